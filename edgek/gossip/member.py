@@ -33,6 +33,7 @@ class Member:
     heard: Address | None = None  # where its last packet came from
     reached: Address | None = None  # where it answers, if not at the address it names
     missed: int = 0  # probes in a row that it answered from there only
+    via: str = ""  # node id of the helper who has last reached it for us
     told_s: float = float("-inf")  # when we last told it what we hold of it
     past: deque[int] = field(factory=lambda: deque(maxlen=INSTANCES_KEPT))
     comebacks: int = 0

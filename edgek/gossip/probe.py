@@ -6,6 +6,9 @@ packet or a bad link of ours), it is pinged again, at its last known source addr
 called by TCP. No answer at all by the deadline: it is accused. Helpers say Nack when they had no
 answer either; a helper that says nothing shows that *we* are unwell.
 
+Unlike in SWIM, a helper that has got through is asked again. Where only one host leads to a member
+(a gateway between two networks), chance misses it most of the time, and each miss is an accusation.
+
 Whoever hears an accusation checks for itself, which makes a true one sure and tells the accused
 of a false one at once: every ping carries what the sender holds of the receiver.
 """
@@ -37,8 +40,8 @@ class Probe:
     target: str
     sent_s: float
     routine: bool  # the round's own, not a check of somebody's accusation
-    helpers: set[str] = field(factory=set)  # asked, and silent so far
-    had_help: bool = False
+    helpers: set[str] = field(factory=set)  # asked
+    silent: set[str] = field(factory=set)  # of those, who have not even said Nack
     late: bool = False  # not answered at once: others were asked, and every place tried
 
 
@@ -49,6 +52,7 @@ class Relay:
     asker: Address
     seq: int  # the asker's
     target: str
+    incarnation: int  # of the target, as the asker knows it
 
 
 class Prober:
@@ -71,6 +75,7 @@ class Prober:
         self._at = 0
         self._probes: dict[int, Probe] = {}
         self._relays: dict[int, Relay] = {}
+        self._via = ""  # node id of the helper who has last reached anybody for us
         self.failed = 0  # probes without any answer
 
     # --- asking ----------------------------------------------------------------------------------
@@ -135,18 +140,24 @@ class Prober:
         member = self._roster.members.get(probe.target) if probe else None
         if probe is None or member is None or member.address is None:
             return
-        others = [m for m in self._roster.reachable_others() if m.node_id != probe.target]
-        count = min(self._settings.indirect_probes, len(others))
         request = PingReq(seq, member.node_id, member.claim, member.address)
-        for helper in self._rng.sample(others, count):
+        for helper in self._helpers(member):
             probe.helpers.add(helper.node_id)
-            probe.had_help = True
+            probe.silent.add(helper.node_id)
             self._outbox.send(helper.address, request)
         probe.late = True
         again = Ping(seq, member.node_id, member.claim)
         for place in member.places:
             self._outbox.send(place, again)
         self._outbox.call(member.address, again)
+
+    def _helpers(self, member: Member) -> list[Member]:
+        """By chance, but for one: who has last reached it for us, or else reached anybody."""
+        others = {m.node_id: m for m in self._roster.reachable_others() if m is not member}
+        count = min(self._settings.indirect_probes, len(others))
+        proven = others.pop(member.via if member.via in others else self._via, None)
+        first = [proven] if proven is not None and count else []
+        return first + self._rng.sample(list(others.values()), count - len(first))
 
     def conclude(self, seq: int, now: float) -> None:
         """The deadline: nobody has had an answer."""
@@ -157,9 +168,12 @@ class Prober:
         self.failed += 1
         self._roster.accuse(probe.target, now)  # before we think worse of ourselves because of it
         if probe.routine:  # Lifeguard §IV.A: silent helpers point at us
-            self._awareness.change(len(probe.helpers) if probe.had_help else 1)
+            self._awareness.change(len(probe.silent) if probe.helpers else 1)
         member = self._roster.members.get(probe.target)
-        if member is not None and member.suspicion is not None:
+        if member is None:
+            return
+        member.via = ""
+        if member.suspicion is not None:
             self._check(member, 1.0, now)  # it is told again, until it answers or is dead
 
     def _check(self, member: Member, share: float, now: float) -> None:
@@ -175,7 +189,7 @@ class Prober:
         """`source`: where the datagram came from; None: it came by a stream."""
         relay = self._relays.get(ack.seq)
         if relay is not None and relay.target == sender:
-            self._outbox.send(relay.asker, Ack(relay.seq, ack.awareness))
+            self._pass_on(relay, ack, now)
             self._forget_relay(ack.seq)
         probe = self._probes.get(ack.seq)
         if probe is None:
@@ -190,6 +204,8 @@ class Prober:
                     self._roster.note_place(member, source, late=probe.late)
         elif sender not in probe.helpers:
             return  # somebody we did not ask
+        elif member is not None:
+            member.via = self._via = sender
         if probe.routine:
             self._awareness.change(-1)
         self._end(ack.seq)
@@ -197,7 +213,7 @@ class Prober:
     def hear_nack(self, nack: Nack, sender: str) -> None:
         probe = self._probes.get(nack.seq)
         if probe is not None:
-            probe.helpers.discard(sender)
+            probe.silent.discard(sender)
 
     # --- for others ------------------------------------------------------------------------------
 
@@ -205,10 +221,20 @@ class Prober:
         if len(self._relays) >= RELAYS_MAX:
             return
         seq = self._seq()
-        self._relays[seq] = Relay(asker, request.seq, request.target)
+        self._relays[seq] = Relay(asker, request.seq, request.target, request.claim.incarnation)
         self._outbox.send(request.address, Ping(seq, request.target, request.claim))
         self._timers.set(("nack", seq), now + NACK_SHARE * self._settings.probe_timeout_s)
         self._timers.set(("relay", seq), now + self._settings.probe_deadline_s)
+
+    def _pass_on(self, relay: Relay, ack: Ack, now: float) -> None:
+        """With the target's newer word, if the asker has missed it: an Ack alone ends no doubt, and
+        he would take for dead somebody who has just answered him."""
+        member = self._roster.members.get(relay.target)
+        answer = Ack(relay.seq, ack.awareness)
+        if member is not None and member.live and member.incarnation > relay.incarnation:
+            self._outbox.send(relay.asker, member.word(now), answer)
+        else:
+            self._outbox.send(relay.asker, answer)
 
     def say_nack(self, seq: int) -> None:
         """It has not answered us either, yet."""

@@ -257,9 +257,9 @@ class Swim:
             case Ping():
                 if message.target == self.roster.me.node_id:
                     self.roster.hear_claim(message.claim, now)
-                    answers.append(Ack(message.seq, self.awareness.score))
                     if not self.roster.is_current(message.claim):  # whoever missed the news
-                        answers.append(self.roster.my_word(now))
+                        answers.append(self.roster.my_word(now))  # first: a helper passes it on
+                    answers.append(Ack(message.seq, self.awareness.score))
             case PingReq():
                 if source is not None:
                     self._prober.relay(message, source, now)

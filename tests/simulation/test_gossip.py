@@ -186,6 +186,24 @@ def test_two_groups_that_meet_only_through_a_third_do_not_flood_each_other(both)
     assert world.quiet()
 
 
+@seeded
+@pytest.mark.parametrize("beyond", [1, 5])
+def test_members_that_only_a_gateway_leads_to_are_left_in_peace(seed, beyond):
+    """Once it has been found. With helpers by chance alone they were accused twice a second, and
+    now and then taken for dead."""
+    world = GossipWorld(seed, FAIR)
+    gateway, *hosts = world.cluster(11, settle_s=30)
+    far, near = hosts[:beyond], hosts[beyond:]
+    world.net.cut({h.where for h in far}, {h.where for h in near})
+    world.net.run(120)
+    before = [incarnation(h) for h in hosts], world.false_deaths()
+    world.net.run(60)
+    assert ([incarnation(h) for h in hosts], world.false_deaths()) == before
+    assert world.quiet()
+    world.kill(gateway)
+    assert world.net.run(60, lambda: near[0].core.view().live == {h.name for h in near})
+
+
 # --- coming and going ------------------------------------------------------------------------
 
 

@@ -257,6 +257,26 @@ def test_a_ping_for_somebody_is_passed_on_and_its_answer_back():
     assert (to, ack) == (asker, Ack(99, 3))
 
 
+def test_a_helper_passes_on_the_defence_that_the_asker_has_missed():
+    m = Machine()
+    m.hear(B, alive(B), alive(C, 2))
+    m.swim._news.drop(C)  # it is news to nobody else any more
+    (ping, *_) = m.replies(B, PingReq(99, C, Claim(State.SUSPECT, 1, 3), PLACE))
+    assert m.replies(C, alive(C, 2), Ack(ping.seq, 0))[:2] == [alive(C, 2), Ack(99, 0)]
+
+
+def test_an_answer_counts_though_its_helper_had_said_nack():
+    m = Machine()
+    m.hear(B, alive(B), alive(C))
+    m.swim.handle_timer(m.swim._timers.at(("tick", "")))
+    ((seq, asked),) = m.swim._prober._probes.items()
+    m.swim._prober.ask_others(seq)
+    (helper,) = {B, C} - {asked.target}
+    m.hear(helper, Nack(seq))
+    m.hear(helper, Ack(seq, 0))
+    assert seq not in m.swim._prober._probes
+
+
 def test_a_ping_for_somebody_silent_ends_in_a_nack_and_is_forgotten():
     m = Machine()
     m.hear(B, alive(B))
