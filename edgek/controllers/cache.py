@@ -22,6 +22,7 @@ good state of the same object is kept, so that a Service survives a bad write.
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
@@ -122,13 +123,7 @@ class Cache:
                     task_status.started()
                 try:
                     while True:
-                        self._idle = watcher
-                        events, turn = await watcher.batch(), Turn()
-                        self._idle = None
-                        for event in events:
-                            await turn.rest()
-                            self.apply((event,))
-                        self._advance(watcher.revision)
+                        await self._take_batch(watcher)
                 except Compacted:
                     self._idle = None
                     log.warning("cache.relist revision=%d", self._revision)
@@ -215,6 +210,16 @@ class Cache:
         )
 
     # --- helpers -----------------------------------------------------------------------------
+
+    async def _take_batch(self, watcher: Watcher) -> None:
+        """Lets go of each event as it is taken in: a batch may be of thousands."""
+        self._idle = watcher
+        events, turn = deque(await watcher.batch()), Turn()
+        self._idle = None
+        while events:
+            await turn.rest()
+            self.apply((events.popleft(),))
+        self._advance(watcher.revision)
 
     async def _list(self, store: Store, kinds: Iterable[str]) -> None:
         for kind in kinds:

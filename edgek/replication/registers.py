@@ -195,7 +195,7 @@ def encode(state: State) -> bytes:
     """A record, a delta or a tombstone as JSON."""
     if isinstance(state, Tombstone):
         dead = {"uid": state.uid, "n": state.n, "dead": tuple(state.mark), "at": state.at_ms}
-        return orjson.dumps({**dead, "seen": state.seen} if state.seen else dead)
+        return _fitted({**dead, "seen": state.seen} if state.seen else dead)
     index: dict[Mark, int] = {}
     regs: dict[str, list[Any]] = {}
     same, at = None, 0  # registers of one write share one Mark object
@@ -218,7 +218,13 @@ def encode(state: State) -> bytes:
     }
     if state.suspects:
         doc["suspects"] = [tuple(m) for m in sorted(state.suspects)]
-    return orjson.dumps(doc)
+    return _fitted(doc)
+
+
+def _fitted(doc: Mapping[str, Any]) -> bytes:
+    """JSON in no more memory than its length. What orjson returns holds its whole buffer, 4 kB at
+    least, and a commit keeps thousands of these until it is on the disk."""
+    return memoryview(orjson.dumps(doc)).tobytes()
 
 
 def decode(data: bytes | memoryview) -> State:

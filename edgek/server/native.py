@@ -7,12 +7,13 @@ then one store commit, so that either all of a file is in force or none of it.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import orjson
 import trio
-from attrs import evolve, frozen
+from attrs import evolve
 
+from edgek import memory
 from edgek.api import codec, podsecurity
 from edgek.api.admission import admit
 from edgek.api.documents import ERRORS_MAX
@@ -38,7 +39,8 @@ STATUS_QUIET_S = 5.0  # without changes: what takes too long becomes Unsettled b
 async def serve(context: Context, route: Route, request: Request) -> Answer:
     match route.native, route.rest:
         case "apply", ():
-            return await _apply(context, request)
+            with memory.bulk():
+                return await _apply(context, request)
         case "status", ():
             await insight.caught_up(context)
             return _status(context, request)
@@ -56,8 +58,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
 # --- apply ---------------------------------------------------------------------------------
 
 
-@frozen
-class _Item:
+class _Item(NamedTuple):
     key: ObjectKey
     doc: Document
     old: Document | None
@@ -85,13 +86,14 @@ async def _apply(context: Context, request: Request) -> Reply:
 
 async def _admit_all(context: Context, documents: list[Any]) -> list[_Item]:
     """Every document checked; all errors together (reading stops at ERRORS_MAX), or all items.
-    Raises Invalid."""
+    Takes each out of `documents`, so that memory never holds all twice. Raises Invalid."""
     items: list[_Item] = []
     errors: list[FieldError] = []
     taken: dict[ObjectKey, int] = {}
     brought, stated, turn = _namespaces(documents), None, Turn()
     spaces = set(brought)
     for number, doc in enumerate(documents):
+        documents[number] = None
         try:
             item = await _admit(context, doc, spaces)
             if (earlier := taken.setdefault(item.key, number)) != number:

@@ -21,19 +21,19 @@ with it.
 
 from __future__ import annotations
 
-import gc
 import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Sequence
+from contextlib import closing, nullcontext
 from queue import SimpleQueue
 from typing import Protocol
 
 import trio
 from attrs import define
 
+from edgek import memory
 from edgek.errors import EdgekError, StoreUnavailable
 from edgek.replication.foreign import Absorb, Adopt, Purge, Reopen
 from edgek.store.api import AnyWrite, Written
@@ -269,13 +269,14 @@ class Writer:
         self.meter.open()
         while (round_ := self._rounds.get()) is not None:
             try:
-                with _collecting_later(round_.requests):
+                with memory.bulk() if _is_bulk(round_) else nullcontext():
                     self._write(round_)
             except BaseException as error:
                 round_.error = error
             self._publish(round_)
             if round_.closing or round_.error is not None:
                 return
+            del round_  # all that it wrote would stay in memory until the next one comes
 
     def _write(self, round_: Round) -> None:
         if not round_.requests:
@@ -338,18 +339,8 @@ class Writer:
             round_.group = self._core.plan(txn, commits, now, mono_ms, refusal)
 
 
-@contextmanager
-def _collecting_later(requests: list[Request]) -> Iterator[None]:
-    """Around a bulk commit, no garbage collection: nothing it makes is garbage, and looking
-    through it over and over takes a third of its time."""
-    bulk = sum(len(r.writes) for r in requests) >= BULK_WRITES and gc.isenabled()
-    if bulk:
-        gc.disable()
-    try:
-        yield
-    finally:
-        if bulk:
-            gc.enable()
+def _is_bulk(round_: Round) -> bool:
+    return sum(len(r.writes) for r in round_.requests) >= BULK_WRITES
 
 
 def _needs_disk(round_: Round) -> bool:

@@ -859,10 +859,10 @@ async def test_a_bulk_commit_leaves_the_collector_as_it_was(tmp_path, monkeypatc
     monkeypatch.setattr(writer, "BULK_WRITES", 10)
     monkeypatch.setattr(writer, "STRAIGHT_CHANGES", 1)
     seen: list[bool] = []
-    commit = LmdbTxn.commit
+    commit, usual = LmdbTxn.commit, gc.get_threshold()
 
     def look(txn: LmdbTxn) -> None:
-        seen.append(gc.isenabled())
+        seen.append(gc.get_threshold() == usual)
         commit(txn)
 
     async with opened(tmp_path) as store:

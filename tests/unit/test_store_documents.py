@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import tracemalloc
 
 import pytest
 from hypothesis import given
@@ -11,7 +12,7 @@ from hypothesis import strategies as st
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.errors import BadRequest, StoreUnavailable
-from edgek.replication.registers import Mark, Record, Register
+from edgek.replication.registers import Mark, Record, Register, encode
 from edgek.store import layout
 from edgek.store.documents import lay, lift, materialise, shape_of, split, timestamp
 
@@ -140,3 +141,14 @@ def test_every_value_of_a_newer_format_is_refused(read):
 def test_times_are_written_as_kubernetes_writes_them():
     assert timestamp(1_790_000_000.9) == "2026-09-21T14:13:20Z"
     assert timestamp(0.0) == "1970-01-01T00:00:00Z"
+
+
+def test_an_encoded_record_holds_no_more_memory_than_it_is_long():
+    record = Record("u", 0, "", {}, {"spec": Register({"a": "b" * 200}, Mark(1, 0, "n", 1, 1))})
+    tracemalloc.start()
+    try:
+        bodies = [encode(record) for _ in range(1000)]
+        held, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert held < 2 * sum(map(len, bodies))
