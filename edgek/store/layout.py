@@ -38,6 +38,7 @@ RECORDS, LOG, REPLICATION = "records", "log", "replication"
 TOMBSTONES, INCARNATIONS, GRAVES, META = "tombstones", "incarnations", "graves", "meta"
 ASIDE = "aside"  # came later than FORMAT 1; a store without it has nothing aside
 DATABASES = (RECORDS, LOG, REPLICATION, TOMBSTONES, INCARNATIONS, GRAVES, ASIDE, META)
+COUNTED = frozenset({RECORDS, LOG, GRAVES})  # those whose size is asked for often
 ORIGIN_ROWS = b"origin/"
 
 REVISION_BITS = 39  # 17 years at 1,000 changes a second
@@ -62,7 +63,9 @@ class Reader(Protocol):
         """Pairs with start <= key < stop, in order."""
         ...
 
-    def count(self, db: str) -> int: ...
+    def count(self, db: str) -> int:
+        """Its entries. Unless it is COUNTED, that may take a look at each."""
+        ...
 
 
 class Txn(Reader, Protocol):

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple, Protocol
 
 from edgek.store.journal import Changes
-from edgek.store.layout import DATABASES, KEY_BYTES_MAX, Reader
+from edgek.store.layout import COUNTED, DATABASES, KEY_BYTES_MAX, Reader
 
 
 class Base(Reader, Protocol):
@@ -103,6 +103,8 @@ class Snapshot:
         return merged(below, ((key, s.value) for key, s in states if s is not None))
 
     def count(self, db: str) -> int:
+        if db not in COUNTED:
+            return _count_each(self, db)
         return self._base.count(db) + self._counts.get(db, 0)
 
     def close(self) -> None:
@@ -133,12 +135,14 @@ class Staging:
         return merged(below, ((key, items[key]) for key in keys))
 
     def count(self, db: str) -> int:
+        if db not in COUNTED:
+            return _count_each(self, db)
         return self._below.count(db) + self.counts.get(db, 0)
 
     def put(self, db: str, key: bytes, value: bytes) -> None:
         if not 0 < len(key) <= KEY_BYTES_MAX:
             raise ValueError(f"put {db}: a key of {len(key)} bytes")  # no checkpoint could
-        if self.get(db, key) is None:
+        if db in COUNTED and self.get(db, key) is None:
             self.counts[db] = self.counts.get(db, 0) + 1
         self.changes.setdefault(db, {})[key] = value
 
@@ -147,12 +151,22 @@ class Staging:
             self.put(db, key, value)
 
     def delete(self, db: str, key: bytes) -> None:
-        if self.get(db, key) is not None:
+        if not 0 < len(key) <= KEY_BYTES_MAX:
+            return  # nothing was put under it, and a checkpoint would fail over it
+        if db in COUNTED:
+            if self.get(db, key) is None:
+                return
             self.counts[db] = self.counts.get(db, 0) - 1
-            self.changes.setdefault(db, {})[key] = None
+        self.changes.setdefault(db, {})[key] = None
 
     def close(self) -> None:
         self._below.close()
+
+
+def _count_each(reader: Reader, db: str) -> int:
+    """To keep count, every put and delete has to read first; for the oldest entries of a log that
+    is a read of the disk."""
+    return sum(1 for _ in reader.range(db, b"", b"\xff" * (KEY_BYTES_MAX + 1)))
 
 
 def merged(

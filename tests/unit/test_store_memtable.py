@@ -15,7 +15,7 @@ from edgek.store.layout import KEY_BYTES_MAX, RECORDS
 from edgek.store.memory import MemoryTxn
 from edgek.store.memtable import Memtable, Staging
 
-DBS = ("records", "log")
+DBS = ("records", "replication")  # of the one the count is kept, of the other not
 keys = st.binary(min_size=1, max_size=2)
 puts = st.tuples(st.just("put"), st.sampled_from(DBS), keys, st.binary(max_size=3))
 deletes = st.tuples(st.just("delete"), st.sampled_from(DBS), keys)
@@ -121,3 +121,10 @@ def test_one_thread_reads_while_another_applies():
     finally:
         sys.setswitchinterval(interval)
         thread.join()
+
+
+@pytest.mark.parametrize("key", [b"", b"k" * (KEY_BYTES_MAX + 1)])
+def test_to_delete_a_key_that_cannot_be_leaves_nothing_for_a_checkpoint(key):
+    staging = Staging(Memtable().snapshot(Below()))
+    staging.delete("replication", key)
+    assert not staging.changes
