@@ -42,6 +42,7 @@ class Turn:
 
 async def aside(work: Callable[[], T], *about: Any) -> T:
     """What `work`, which is pure, makes of the documents `about`; in a thread if one is large."""
-    if any(extent.excess(doc, BRIEF_VALUES_MAX) for doc in about):
-        return await trio.to_thread.run_sync(work, limiter=_ASIDE)
+    for doc in about:
+        if extent.excess(doc, BRIEF_VALUES_MAX):
+            return await trio.to_thread.run_sync(work, limiter=_ASIDE)
     return work()

@@ -46,7 +46,8 @@ def admit(
     The input is not changed.
     Raises Invalid carrying every FieldError.
     """
-    said, kept = tidy(doc), list[carry.Carried]()
+    said = tidy(doc)
+    kept: list[carry.Carried] = []
     if old is not None and not create:
         said = retyped(said, old)
     obj, errors = examine(said, replicas=stated_replicas)
@@ -78,6 +79,8 @@ def examine(doc: Any, *, replicas: bool = True) -> tuple[Object | None, list[Fie
         return None, errors
     obj = default(fold(obj), replicas=replicas)
     broken = validate(obj)
+    if not errors:
+        return obj, broken
     return obj, errors + [e for e in broken if not any(_echo(e.path, s.path) for s in errors)]
 
 
@@ -103,7 +106,9 @@ def tidy(doc: Any) -> Any:
     if kind is not None and kind.status:
         out.pop("status", None)
     meta = doc.get("metadata")
-    if type(meta) is dict or isinstance(meta, Mapping):
+    if type(meta) is dict and BOOKKEEPING.isdisjoint(meta):
+        out["metadata"] = meta.copy()
+    elif isinstance(meta, Mapping):
         out["metadata"] = {k: v for k, v in meta.items() if k not in BOOKKEEPING}
     return out
 

@@ -150,7 +150,8 @@ def tuple_of(inner: Hook, of: Any) -> Hook:
     def tuple_strict(value: Any, _: Any) -> tuple[Any, ...]:
         if not isinstance(value, list | tuple):
             raise _wrong("a list", value)
-        out, errors = [], list[FieldError]()
+        out = []
+        errors: list[FieldError] = []
         for index, entry in enumerate(value):
             try:
                 out.append(inner(entry, of))
@@ -205,7 +206,8 @@ def class_of(cls: type, hook_of: Callable[[Any], Hook]) -> Hook:
     def class_strict(value: Any, _: Any) -> Any:
         if type(value) is not dict and not isinstance(value, Mapping):
             raise _wrong("a mapping", value)
-        said, errors = dict[str, Any](), list[FieldError]()
+        said: dict[str, Any] = {}
+        errors: list[FieldError] = []
         for key, entry in value.items():
             row = known.get(key)
             if row is None:

@@ -96,6 +96,11 @@ def _metadata(found: Findings, obj: Object) -> None:
         found.check("metadata.namespace", label_problem(meta.namespace or ""), meta.namespace)
     elif meta.namespace:
         found.forbidden("metadata.namespace", f"a {kind.name} belongs to no namespace")
+    if meta.labels or meta.annotations or meta.finalizers or meta.owner_references:
+        _marks(found, meta)
+
+
+def _marks(found: Findings, meta: ObjectMeta) -> None:
     for field, marks in (
         ("labels", meta.labels), ("annotations", meta.annotations), ("finalizers", meta.finalizers)
     ):  # fmt: skip

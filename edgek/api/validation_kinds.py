@@ -191,14 +191,20 @@ def endpoint_slice(found: Findings, s: EndpointSlice) -> None:
 
 def config_map(found: Findings, c: ConfigMap) -> None:
     _data_keys(found, "data", c.data)
+    size = sum(map(len, map(str.encode, c.data.values())))
+    if c.binary_data:
+        size += _binary_data(found, c)
+    _data_size(found, "data", size)
+
+
+def _binary_data(found: Findings, c: ConfigMap) -> int:
+    """Returns its size in bytes."""
     _data_keys(found, "binaryData", c.binary_data)
     for key in c.data.keys() & c.binary_data.keys():
         found.bad(
             fields.item("binaryData", key), "the key is in data too", reason="FieldValueDuplicate"
         )
-    size = sum(len(v.encode()) for v in c.data.values())
-    size += _base64_sizes(found, "binaryData", c.binary_data)
-    _data_size(found, "data", size)
+    return _base64_sizes(found, "binaryData", c.binary_data)
 
 
 def secret(found: Findings, s: Secret) -> None:

@@ -126,7 +126,7 @@ def is_open(old: Mapping[str, Any], new: Object) -> bool:
     """Whether no rule below can forbid `new` anything, to tell from the stored document alone:
     then it need not be understood again. False: perhaps one can."""
     meta = old.get("metadata") or {}
-    if (meta.get("namespace") or "", meta.get("name")) != (new.key.namespace, new.key.name):
+    if (meta.get("namespace") or "", meta.get("name")) != new.key[1:]:
         return False
     if meta.get("deletionTimestamp"):
         return False

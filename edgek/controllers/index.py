@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from operator import attrgetter
 from typing import Any, TypeVar, cast
 
 from edgek.api.apps import Deployment, EndpointSlice, ReplicaSet
@@ -33,11 +34,12 @@ Name = tuple[str, str]  # namespace, name
 Values = Callable[[Any], Iterable[str]]
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
+_UID = attrgetter("uid")
 _ANY = "*"  # selectors without a plain key=value pair are filed here
 
 
 def owner_uids(obj: Object) -> Iterator[str]:
-    return (owner.uid for owner in obj.metadata.owner_references)
+    return map(_UID, obj.metadata.owner_references)
 
 
 def all_labels(obj: Object) -> Iterator[str]:
@@ -142,6 +144,8 @@ class Table:
         for index, values in self.indexes.items():
             old = set(values(prev)) if prev is not None else set()
             new = set(values(obj))
+            if old == new:
+                continue
             for value in old - new:
                 self._unfile(index, value, name)
             for value in new - old:

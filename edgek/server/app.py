@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from edgek.errors import EdgekError, Forbidden, Invalid
 from edgek.server import (
@@ -70,10 +71,7 @@ _SUBRESOURCES: dict[str, Verb] = {
 
 
 def make_handler(context: Context) -> Handler:
-    async def handler(request: Request) -> Answer:
-        return await handle(context, request)
-
-    return handler
+    return partial(handle, context)
 
 
 async def handle(context: Context, request: Request) -> Answer:

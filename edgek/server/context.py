@@ -88,6 +88,8 @@ def parse_revision(text: str) -> Revision | None:
 
 def dry_run(request: Request) -> bool:
     """Raises BadRequest for anything but `All`."""
+    if not request.query.pairs:
+        return False
     values = request.query.all("dryRun")
     if any(v != "All" for v in values):
         raise BadRequest("read query dryRun: only All is known")

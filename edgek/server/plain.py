@@ -15,20 +15,22 @@ Source: RFC 9112 §3 to §6, less what the patterns below leave out.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from functools import lru_cache
+from types import MappingProxyType
+from typing import NamedTuple
 
 import h11
-from attrs import frozen
 
 PREAMBLES_KEPT = 64  # pairs of a status and a media type that edgek answers with: about twenty
+SECTIONS_KEPT = 32  # of header fields: a client sends the same ones with request after request
+SECTION_KEPT_BYTES_MAX = 1024
 BODILESS = frozenset({204, 304})  # and all below 200: h11 knows their rules
 
 # One Host, so that nobody upstream can have meant another; no field that is about the connection
 # or about how a body ends, but Content-Length; none empty, padded, folded, repeated or not ASCII.
-_HEAD = re.compile(
-    rb"(DELETE|GET|HEAD|PATCH|POST|PUT) (/[!-~]*) HTTP/1\.1\r\n"
-    rb"((?:[0-9A-Za-z-]+:[ \t]*[!-~]+(?:[ \t]+[!-~]+)*\r\n)+)\r\n"
-)
+_LINE = re.compile(rb"(DELETE|GET|HEAD|PATCH|POST|PUT) (/[!-~]*) HTTP/1\.1\r\n")
+_FIELDS = re.compile(rb"(?:[0-9A-Za-z-]+:[ \t]*[!-~]+(?:[ \t]+[!-~]+)*\r\n)+")
 _ABOUT_THE_CONNECTION = frozenset({
     "connection", "expect", "http2-settings", "keep-alive", "proxy-connection", "te", "trailer",
     "transfer-encoding", "upgrade",
@@ -37,29 +39,38 @@ _SAID_ANYWAY = ("connection", "keep-alive")  # by many a client: what HTTP/1.1 d
 _LENGTH_DIGITS_MAX = 9
 
 
-@frozen
-class Plain:
+class Plain(NamedTuple):
     """One whole request. `target` is as sent; names of `headers` are lower case."""
 
     method: str
     target: str
-    headers: dict[str, str]
+    headers: Mapping[str, str]
     body: bytes
     head_bytes: int
 
 
 def parse(data: bytes) -> Plain | None:
     """`data` as the one request it is from its first byte to its last; None: ask h11."""
-    head = _HEAD.match(data)
-    if head is None:
+    line = _LINE.match(data)
+    if line is None or (blank := data.find(b"\r\n\r\n", line.end())) < 0:
         return None
-    headers = _fields(head[3].decode("ascii"))
+    section, body = data[line.end() : blank + 2], data[blank + 4 :]
+    read = _section_again if len(section) <= SECTION_KEPT_BYTES_MAX else _section
+    headers, length = read(section)
+    if length != len(body):
+        return None
+    return Plain(line[1].decode("ascii"), line[2].decode("ascii"), headers, body, blank + 4)
+
+
+def _section(data: bytes) -> tuple[Mapping[str, str], int]:
+    """The fields and the length of the body; -1: they are not plain."""
+    headers = _fields(data.decode("ascii")) if _FIELDS.fullmatch(data) else None
     if headers is None or "host" not in headers:
-        return None
-    body = data[head.end() :]
-    if _length(headers) != len(body):
-        return None
-    return Plain(head[1].decode("ascii"), head[2].decode("ascii"), headers, body, head.end())
+        return {}, -1
+    return MappingProxyType(headers), _length(headers)
+
+
+_section_again = lru_cache(SECTIONS_KEPT)(_section)
 
 
 def _fields(text: str) -> dict[str, str] | None:

@@ -398,8 +398,8 @@ def _same(a: Any, b: Any) -> bool:
         return True
     if type(a) is str or type(b) is str:  # nearly every leaf that differs
         return False
-    if isinstance(a, Mapping) and isinstance(b, Mapping):
-        return a.keys() == b.keys() and all(_same(v, b[k]) for k, v in a.items())
+    if type(a) is type(b) is dict or (isinstance(a, Mapping) and isinstance(b, Mapping)):
+        return a.keys() == b.keys() and all(map(_same, a.values(), map(b.get, a)))
     if isinstance(a, list | tuple) and isinstance(b, list | tuple):
         return len(a) == len(b) and all(map(_same, a, b))
     return False
