@@ -207,7 +207,7 @@ def show(cli: Path, took_s: float) -> None:
         (f"{rel} scale deployment hello --replicas 4", "more of them"),
         (f"{rel} logs {pod}", "what it wrote"),
         (f"{rel} exec {pod} -- hostname", "a program in its container"),
-        (f"curl http://{vip}/", "each replica answers in turn"),
+        (f"curl http://{vip}/", "one of the replicas answers, by chance"),
         (f"cp fixtures/hello/hello.yaml {ETC}/", "or drop files there: they are applied"),
         ("scripts/quickstart --down", "remove all of it"),
     )
