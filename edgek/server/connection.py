@@ -394,8 +394,16 @@ class Connection:
         ahead, _closed = self._http.trailing_data
         socket = WebSocket(self._stream, bytes(ahead))
         self.streaming = True
-        await upgrade.serve(socket)
-        await socket.close()
+
+        async def watch_client(scope: trio.CancelScope) -> None:
+            await socket.wait_abandoned()
+            scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch_client, nursery.cancel_scope)
+            await upgrade.serve(socket)
+            await socket.close()
+            nursery.cancel_scope.cancel()
 
     async def _refuse(self, refused: _Refused) -> None:
         """Says why, then reads what is still coming for a moment, so that it is not reset."""

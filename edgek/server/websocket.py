@@ -12,6 +12,7 @@ from __future__ import annotations
 import base64
 import hashlib
 from collections import deque
+from contextlib import suppress
 
 import trio
 from wsproto.connection import Connection, ConnectionState, ConnectionType
@@ -20,12 +21,14 @@ from wsproto.events import (
     CloseConnection,
     Event,
     Ping,
+    Pong,
     TextMessage,
 )
 from wsproto.utilities import LocalProtocolError, RemoteProtocolError
 
 MESSAGE_BYTES_MAX = 1 << 20  # kubectl sends stdin in 32 kB pieces
 READ_BYTES = 65_536
+HEARTBEAT_S = 5.0  # while nobody reads; a client that left is noticed after one or two
 _GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 
 
@@ -54,6 +57,7 @@ class WebSocket:
         self._fragments = bytearray()
         self._sending = trio.Lock()
         self._closed = False
+        self._listening = False  # somebody waits for its bytes, and would see their end
 
     async def receive(self) -> bytes | None:
         """The next whole message (text as UTF-8); None once the client closed or broke rules."""
@@ -88,13 +92,26 @@ class WebSocket:
             await self._finish(CloseConnection(code=1000))
         self._closed = True
 
+    async def wait_abandoned(self) -> None:
+        """Returns when the other side has left while nobody reads. The end of the stream lies
+        behind what a program does not take, so only a write can tell: a Pong that nobody asked
+        for, which needs no answer (§5.5.3)."""
+        with suppress(trio.BrokenResourceError):
+            while True:
+                await trio.sleep(HEARTBEAT_S)
+                if not self._listening and self._protocol.state is ConnectionState.OPEN:
+                    await self._write(self._protocol.send(Pong()))
+
     async def _next_event(self) -> Event | None:
         """None at the end of the stream."""
         while not self._events:
+            self._listening = True
             try:
                 data = await self._stream.receive_some(READ_BYTES)
             except trio.BrokenResourceError:
                 return None
+            finally:
+                self._listening = False
             if not data:
                 return None
             try:

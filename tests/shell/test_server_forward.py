@@ -10,10 +10,10 @@ from wsproto.events import BytesMessage
 
 from edgek.controllers.presence import Away, Presence
 from edgek.errors import PeerUnavailable
-from edgek.server import forward
+from edgek.server import forward, websocket
 from edgek.server.messages import Peer
 from tests.shell.test_server_pods import Exec
-from tests.support.serverkit import FakePodIO, serving
+from tests.support.serverkit import FakePodIO, FakeSession, serving
 
 POD = "/api/v1/namespaces/default/pods/web"
 
@@ -124,6 +124,33 @@ async def test_leaving_an_exec_ends_the_process_over_there():
         with trio.fail_after(5):
             while not (far.pod_io.sessions and far.pod_io.sessions[0].killed):  # noqa: ASYNC110
                 await trio.sleep(0.01)
+
+
+@pytest.mark.parametrize("passed_on", [False, True])
+async def test_leaving_ends_a_process_that_takes_no_input(monkeypatch, passed_on):
+    monkeypatch.setattr(websocket, "HEARTBEAT_S", 0.02)
+    async with two() as (near, far, _way):
+        client = await (near if passed_on else far).client()
+        session, _ = await Exec.open(client, "command=cat&stdin=1&stdout=1")
+        stuck, freed = trio.Event(), trio.Event()
+
+        async def deaf(_session, _data):
+            stuck.set()
+            try:
+                await trio.sleep_forever()
+            finally:
+                freed.set()
+
+        monkeypatch.setattr(FakeSession, "send_stdin", deaf)
+        await session.send(BytesMessage(data=b"\x00unread"))
+        with trio.fail_after(5):
+            await stuck.wait()
+            await trio.sleep(5 * websocket.HEARTBEAT_S)
+            assert not freed.is_set(), "who is still there may wait for as long as he likes"
+            client.stream.socket.close()
+            await freed.wait()
+        await trio.testing.wait_all_tasks_blocked()
+        assert far.pod_io.sessions[0].killed
 
 
 async def test_a_program_that_is_not_there_is_told_as_if_it_were_local():
