@@ -152,7 +152,8 @@ class Leases:
         if self._fencing is None:
             return None
         view, epoch = self._company.view, self._fencing.epoch
-        there = {p.node_id for name, p in view.peers.items() if name in view.answering}
+        names = {view.me} if view.alone else view.live  # also whom only others reach: they may ask
+        there = {p.node_id for name, p in view.peers.items() if name in names}
         return epoch.quiet_s if epoch.is_quorum(there) else None
 
     def voters_known(self) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from enum import Enum
+from functools import cached_property
 from typing import Protocol
 
 from attrs import field, frozen
@@ -45,6 +46,7 @@ class Peer:
     witness: bool = False  # votes and stores, runs no pods
     restarting: bool = False  # alive, but its agent is away for a moment, as it said before
     adrift: bool = False  # alive, but it exchanges objects with nobody: what it says is old
+    indirect: bool = False  # alive, but only as others tell: no packet of ours gets there and back
 
     @property
     def live(self) -> bool:
@@ -73,12 +75,15 @@ class View:
     def is_live(self, name: str) -> bool:
         return name in self.live
 
-    @property
+    @cached_property
     def answering(self) -> frozenset[str]:
         """To whom packets may go. To nobody else while nobody answers: until this node has made
         sure of each one's death every request to them would wait in vain, and if they are there
-        after all, one answer ends it."""
-        return frozenset((self.me,)) if self.alone else self.live
+        after all, one answer ends it. Nor to those whom only others reach: gossip and objects go by
+        way of a third host, pods' packets do not."""
+        if self.alone:
+            return frozenset((self.me,))
+        return self.live - {p.name for p in self.peers.values() if p.indirect}
 
     def others(self) -> tuple[Peer, ...]:
         """Members besides this node that answer, by name."""

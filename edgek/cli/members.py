@@ -26,7 +26,8 @@ def members(form: str, watch: bool) -> None:
 
     As seen from this host: two sides of a cut network see each other as dead. A suspect one has not
     answered lately; "unheard" has not been heard of since this agent started; "adrift" answers, but
-    gets no objects from anybody: is its peer_port (TCP 7373) open?
+    gets no objects from anybody: is its peer_port (TCP 7373) open? "indirect" answers other hosts
+    and not this one, whose Services leave its pods out: look at the network between the two.
     """  # fmt: skip
     client = Client()
     said = cluster.get(client, "membership")

@@ -16,6 +16,7 @@ from edgek.gossip.suspicion import Grudge, Suspicion
 from edgek.view import State
 
 INSTANCES_KEPT = 4  # past processes of one member that a clone is recognised by
+DETOURS_MAX = 3  # each stands for two pings and a call by TCP in vain: loss alone does not do that
 
 
 @define
@@ -34,6 +35,7 @@ class Member:
     reached: Address | None = None  # where it answers, if not at the address it names
     missed: int = 0  # probes in a row that it answered from there only
     via: str = ""  # node id of the helper who has last reached it for us
+    detours: int = 0  # probes that helpers got answered since it last answered us itself
     told_s: float = float("-inf")  # when we last told it what we hold of it
     past: deque[int] = field(factory=lambda: deque(maxlen=INSTANCES_KEPT))
     comebacks: int = 0
@@ -51,6 +53,11 @@ class Member:
     def reachable(self) -> bool:
         """Alive, and there to be asked or told something."""
         return self.live and self.back_by_s is None
+
+    @property
+    def indirect(self) -> bool:
+        """It answers others, and not us."""
+        return self.detours >= DETOURS_MAX
 
     @property
     def address(self) -> Address | None:

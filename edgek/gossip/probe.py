@@ -206,6 +206,7 @@ class Prober:
             return  # somebody we did not ask
         elif member is not None:
             member.via = self._via = sender
+            self._roster.note_way(member, direct=False)
         if probe.routine:
             self._awareness.change(-1)
         self._end(ack.seq)

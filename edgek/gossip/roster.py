@@ -252,6 +252,13 @@ class Roster:
             member.reached = None if source == member.named else source
             self.events.append(Changed(live=False))
 
+    def note_way(self, member: Member, *, direct: bool) -> None:
+        """It has answered: ourselves, however late, or a helper of ours."""
+        before = member.indirect
+        member.detours = 0 if direct else member.detours + 1
+        if member.indirect != before:
+            self.events.append(Changed(live=False))
+
     def refuse(self, node_ids: frozenset[str], now: float) -> None:
         self.refused = node_ids - {self.me.node_id}
         for node_id in [i for i in self.members if i in self.refused]:
@@ -396,6 +403,7 @@ class Roster:
         self._timers.cancel(("suspect", member.node_id))
         self._forget_pause(member)
         if member.live != was_live:
+            member.detours = 0
             self.live_count += 1 if member.live else -1
             self.changed_s = now
             if member.live:
@@ -455,4 +463,5 @@ class Roster:
             witness=alive.witness,
             restarting=member is not None and member.back_by_s is not None,
             adrift=adrift(alive),
+            indirect=member is not None and member.indirect,
         )

@@ -291,8 +291,9 @@ class Swim:
 
     def _hear_answer(self, packet: Packet, now: float) -> None:
         """Of a member, not of our own echo or of whoever may be anybody."""
-        if packet.sender in self.roster.members:
+        if (member := self.roster.members.get(packet.sender)) is not None:
             self.silence.answered(now)
+            self.roster.note_way(member, direct=True)
 
     def _take_table(self, number: int, packet: Packet, source: Address, now: float) -> None:
         """The answer to an exchange of ours, so it is fresh."""

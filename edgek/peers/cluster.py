@@ -322,15 +322,14 @@ def _holds_objects(held: list[Document]) -> Conflict:
 
 
 RESTARTING = "restarting"  # alive, but its agent said that it would be away for a moment
-
-
 ADRIFT = "adrift"  # it answers, and exchanges objects with nobody
+INDIRECT = "indirect"  # it answers other hosts, and not this one
 
 
 def _state(peer: Peer) -> str:
     if peer.live and (peer.restarting or peer.adrift):
         return RESTARTING if peer.restarting else ADRIFT
-    return peer.state.value
+    return INDIRECT if peer.live and peer.indirect else peer.state.value
 
 
 def _row(peer: Peer, doc: Document | None, monotonic: float) -> dict[str, Any]:

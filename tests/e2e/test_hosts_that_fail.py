@@ -80,15 +80,24 @@ def test_a_host_that_hears_but_is_not_heard(three: Trio) -> None:
 
 def test_one_cable_cut_between_two_hosts_makes_nobody_dead(three: Trio) -> None:
     first, second, third = three
+    first.apply(SERVICE)
+    everywhere(three, has_address)
     cluster("cut", first.name, "--from", second.name, name=NAME)
     try:
         first.apply(config("around", "first"))
         until(lambda: data(second, "around") == "first", "it came by way of the third")
         time.sleep(6)  # longer than a member needs to be found dead
-        for node in three:
-            assert set(members(node).values()) == {"alive"}, node.name
+        assert set(members(third).values()) == {"alive"}
+        for node, beyond in ((first, second), (second, first)):
+            told = {node.name: "alive", third.name: "alive", beyond.name: "indirect"}
+            until(lambda node=node, told=told: members(node) == told, f"{node.name} knows")
+            near = {pod for pod, where in ready(node).items() if where != beyond.name}
+            assert set(asked(node)) <= (near or {"nobody"}), "no request is sent in vain"
     finally:
         cluster("mend", name=NAME)
+    all_alive(three)
+    until(lambda: set(asked(first)) == set(ready(first)), "all pods are asked again")
+    third.edgek("delete", "service", "hello")
     third.edgek("delete", "configmap", "around")
 
 

@@ -204,6 +204,28 @@ def test_members_that_only_a_gateway_leads_to_are_left_in_peace(seed, beyond):
     assert world.net.run(60, lambda: near[0].core.view().live == {h.name for h in near})
 
 
+@seeded
+@pytest.mark.parametrize("both", [True, False])
+def test_two_that_reach_each_other_only_through_a_third_know_it(seed, both):
+    world = GossipWorld(seed, FAIR)
+    a, b, c = hosts = world.cluster(3)
+    everybody = {h.name for h in hosts}
+    world.net.cut({a.where}, {b.where}, both=both)
+    world.net.run(6)
+    assert world.quiet()
+    assert [everybody - h.core.view().answering for h in (a, b, c)] == [{b.name}, {a.name}, set()]
+    world.net.heal()
+    world.net.run(2)
+    assert all(h.core.view().answering == everybody for h in hosts)
+
+
+@seeded
+def test_loss_alone_makes_nobody_indirect(seed):
+    world = GossipWorld(seed, AWFUL)
+    members = [m for h in world.cluster(4, settle_s=30) for m in h.core.roster.members.values()]
+    assert not world.net.run(300, lambda: any(m.indirect for m in members))
+
+
 # --- coming and going ------------------------------------------------------------------------
 
 
