@@ -326,7 +326,7 @@ class Exchange:
         session.note_theirs(dict(have.positions), now)
         self._note_known(session)
         if have.links is not None:
-            session.links = frozenset(have.links)
+            self._statuses.relink(session, frozenset(have.links))
         self._forks.look(session, have.positions, now)
         for origin in have.positions:
             self._feeds.consider(origin, now)

@@ -59,6 +59,18 @@ class Statuses:
         here = [k for k, s in self._early.items() if uid(k) == s.uid]
         return [ShowStatus(k, self._early.pop(k)) for k in here]
 
+    def relink(self, writer: Session, links: frozenset[str]) -> None:
+        """He has streams with those now. What he said into one that has ended may never have
+        arrived, and we did not pass it on while it stood: so we do now."""
+        lost, writer.links = writer.links - links, links
+        bereft = [s for s in self._streams.sessions.values() if s.ready and s.peer in lost]
+        if not bereft:
+            return
+        his = {k: s for k, s in self._streams.source.statuses().items() if s.mark[2] == writer.peer}
+        for session in bereft:
+            session.statuses.update(his)
+            self._streams.woken.add(session.peer)
+
     def push(self, key: ObjectKey, status: ForeignStatus) -> None:
         """It has changed here."""
         sender = self._from.pop(key, "")

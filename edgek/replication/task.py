@@ -36,7 +36,7 @@ from edgek.replication.drift import Drift
 from edgek.replication.exchange import Exchange, PeerStatistics
 from edgek.replication.foreign import ForeignWrite, Outcome, Progress, Reopen, Source
 from edgek.replication.registers import Conflict
-from edgek.replication.topology import dials, neighbours
+from edgek.replication.topology import dials, wanted
 from edgek.view import Membership, Peer, View
 
 log = logging.getLogger(__name__)
@@ -198,7 +198,7 @@ class Replication:
             return
         me = self._me
         peers = {p.node_id: p for p in view.others() if p.node_id != me}
-        self._wanted = neighbours(me, {me, *peers}) if peers else frozenset()
+        self._wanted = wanted(me, peers.values())
         for node_id in self._dialers.want(me, self._wanted, peers):
             live = self._streams.get(node_id)
             if live is None:

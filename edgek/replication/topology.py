@@ -11,8 +11,10 @@ from anyone to anyone. Every node that leaves changes a few links, never all.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from hashlib import blake2b
+
+from edgek.view import Peer
 
 FULL_MESH_MAX = 8  # 28 streams in all; one more node would add 8
 
@@ -26,6 +28,16 @@ def neighbours(me: str, live: Iterable[str]) -> frozenset[str]:
     base = max(2, round(count ** (1 / 3)))
     steps = (1, base, base * base)
     return frozenset(ring[(at + sign * step) % count] for step in steps for sign in (1, -1)) - {me}
+
+
+def wanted(me: str, others: Collection[Peer]) -> frozenset[str]:
+    """Node ids of those live `others` that `me` keeps a stream with: its neighbours among all and,
+    where some are reached only by way of a third, also among those that it reaches itself. So each
+    side of a gateway has a ring with the gateway in it. Those further streams are asked for by one
+    end alone."""
+    found = neighbours(me, (p.node_id for p in others))
+    direct = [p.node_id for p in others if not p.indirect]
+    return found if len(direct) == len(others) else found | neighbours(me, direct)
 
 
 def dials(me: str, peer: str) -> bool:

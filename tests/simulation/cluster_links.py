@@ -17,7 +17,7 @@ from attrs import define, field
 from edgek.errors import Diverged, EdgekError
 from edgek.replication.foreign import ForeignWrite
 from edgek.replication.session import BATCH_BYTES, CONTROL_MAX, IN_FLIGHT_BYTES
-from edgek.replication.topology import dials, neighbours
+from edgek.replication.topology import dials, neighbours, wanted
 from edgek.store.api import Adopted
 from edgek.view import View
 from tests.simulation.host import Broken
@@ -53,9 +53,11 @@ class Links:
         self.agent = agent
         self.net = agent.world.net
         self.open: dict[str, Link] = {}  # node id -> link
-        self._seen: View | None = None  # what the next two are of
+        self._seen: View | None = None  # what the next four are of
         self._live: dict[str, str] = {}  # node id -> address
         self._wanted: frozenset[str] = frozenset()
+        self._dialed: frozenset[str] = frozenset()  # of those, by this end
+        self._lingering: frozenset[str] = frozenset()  # wanted no more
         self._keeping = False
         self._keep()
 
@@ -73,20 +75,25 @@ class Links:
         if agent.gone:
             return
         if agent.view is not self._seen:
-            self._seen = agent.view
-            self._live = {p.node_id: p.address for p in agent.view.others()}
-            self._wanted = neighbours(agent.node_id, [*self._live, agent.node_id])
-        live, wanted = self._live, self._wanted
+            self._follow(agent.view)
         for peer in sorted(self.open):
-            link = self.open[peer]
-            if peer not in live or (peer not in wanted and self.net.now > link.born_s + LINGER_S):
+            over = peer in self._lingering and self.net.now > self.open[peer].born_s + LINGER_S
+            if over or peer not in self._live:
                 self.close(peer)
-        for peer in sorted(wanted - self.open.keys()):
-            if dials(agent.node_id, peer):
-                self._dial(live[peer])
-                self.keep()
-        if self.open.keys() - wanted:  # they linger
+        for peer in sorted(self._dialed - self.open.keys()):
+            self._dial(self._live[peer])
             self.keep()
+        self._lingering = self._lingering.intersection(self.open)
+        if self._lingering:
+            self.keep()
+
+    def _follow(self, view: View) -> None:
+        """A stream that only the other end wants is his to dial, and to end."""
+        me, others = self.agent.node_id, view.others()
+        self._seen, self._live = view, {p.node_id: p.address for p in others}
+        before, self._wanted = self._wanted, wanted(me, others)
+        self._lingering = (self._lingering | before) - self._wanted
+        self._dialed = self._wanted - {p for p in neighbours(me, self._live) if dials(p, me)}
 
     def _dial(self, place: str) -> None:
         agent, net = self.agent, self.net

@@ -1,5 +1,5 @@
 """Single accidents in a small cluster in fair weather, for what a storm meets too seldom to be
-relied on. Each raises Broken; `run` takes them all."""
+relied on. Each raises Broken; `run` takes all those of three hosts."""
 
 from __future__ import annotations
 
@@ -19,11 +19,13 @@ from edgek.store.api import Apply, Delete
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_leases import LEASE_S
 from tests.simulation.cluster_people import NAMES, SEATS
+from tests.simulation.cluster_rest import at_rest
 from tests.simulation.cluster_world import ClusterWorld, small_limits
 from tests.simulation.host import Broken
 from tests.support.controllerkit import deployment_yaml
 
 SIZE = 3
+SPARSE = 12
 SPREAD_S = 5.0  # a write is everywhere by then, in fair weather
 SEEN_S = 30.0
 NOTES = 20
@@ -287,6 +289,33 @@ def walled_host(seed: int) -> None:
     world.calm()
 
 
+def one_cable(seed: int) -> None:
+    """Two hosts lose each other while pods start. What they had said into their dead stream comes
+    by way of the third, and all comes to rest while the cable is still cut."""
+    world = _fair(seed)
+    agent = world.machines["n1"].agent
+    assert agent is not None
+    for name in NAMES:
+        world.people._deploy(agent, name)
+    world.net.run(world.rng.uniform(0, 1))
+    world.net.cut({agent.place}, {world.machines["n2"].place})
+    if not world._within(MOVED_S, lambda: not at_rest(world)):
+        raise Broken(f"rest: with one cable cut: {at_rest(world)}")
+
+
+def behind_a_gateway(seed: int) -> None:
+    """Of so many that not all have streams with all, a few reach the rest through one host only."""
+    world = _fair(seed, SPARSE)
+    _, *hosts = world.rng.sample(world.agents, SPARSE)
+    beyond = world.rng.randint(1, 3)
+    world.net.cut({a.place for a in hosts[:beyond]}, {a.place for a in hosts[beyond:]})
+    world.net.run(SEEN_S)
+    world.people._deploy(hosts[0], NAMES[0])
+    world.people._deploy(hosts[-1], NAMES[1])
+    if not world._within(2 * MOVED_S, lambda: not at_rest(world)):
+        raise Broken(f"rest: with {beyond} behind a gateway: {at_rest(world)}")
+
+
 TRIALS = (
     restored_disk,
     newcomer_sees_statuses,
@@ -302,6 +331,7 @@ TRIALS = (
     one_works_on_it,
     fenced_set,
     walled_host,
+    one_cable,
 )
 
 
@@ -316,8 +346,8 @@ def run(seed: int) -> str:
     return ""
 
 
-def _fair(seed: int) -> ClusterWorld:
-    world = ClusterWorld(seed, SIZE)
+def _fair(seed: int, size: int = SIZE) -> ClusterWorld:
+    world = ClusterWorld(seed, size)
     world.stormy = world.net.weather = world.fair
     return world
 

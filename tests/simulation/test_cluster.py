@@ -62,6 +62,12 @@ def test_single_accidents_end_well(first):
         assert cluster_trials.run(seed) == "", seed
 
 
+@pytest.mark.parametrize("seed", [2, 5, 10])
+def test_hosts_behind_a_gateway_stay_in_step(seed):
+    """Seeds in which the ring of all members leaves one of them without a stream."""
+    cluster_trials.behind_a_gateway(seed)
+
+
 @pytest.mark.parametrize(
     "name",
     [
@@ -77,6 +83,7 @@ def test_single_accidents_end_well(first):
         "statuses in memory are not told to new streams",
         "the last writer wins, and the other is forgotten",
         "losers are dropped",
+        "statuses said into a dead stream are not passed on",
         "a stale incarnation is accepted",
         "a write is acknowledged before it is on the disk",
         "everybody owns everything",

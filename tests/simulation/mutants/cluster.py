@@ -27,6 +27,7 @@ from edgek.replication.feeds import Feeds
 from edgek.replication.foreign import Absorb
 from edgek.replication.ownlog import OwnLog
 from edgek.replication.registers import Version
+from edgek.replication.statuses import Statuses
 from edgek.store import adopt, history, merging, plan
 from edgek.store.memory import MemoryStore
 from edgek.store.reading import ReadSide
@@ -207,6 +208,9 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
     "everybody owns everything": ((Ownership, "owns", lambda self, uid: True),),
     "who stands in for a fenced pod has an identity of his own": (
         (seats, "identity", lambda pod: pod.metadata.name),
+    ),
+    "statuses said into a dead stream are not passed on": (
+        (Statuses, "relink", lambda self, writer, links: setattr(writer, "links", links)),
     ),
     "nobody is ever adrift": ((Drift, "look", lambda self, **seen: False),),
     "nobody is ever away": ((cluster_agent.Lookout, "look", _nobody_is_away),),
