@@ -150,6 +150,10 @@ class Cluster:
         """Set when our store has had what another member's had; None while there is nobody."""
         return None if self.parts.replication is None else self.parts.replication.current
 
+    def is_recalling(self) -> bool:
+        """Whether others have writes of this node that are still on their way back."""
+        return self.parts.replication is not None and self.parts.replication.is_recalling()
+
     def statistics(self) -> dict[str, Any]:
         """What `edgek status` shows of it; without what has not started."""
         parts = {"listener": self.peers.listener, **asdict(self.parts, recurse=False)}

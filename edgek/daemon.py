@@ -171,6 +171,7 @@ async def _agent(config: Config, who: identity.Identity) -> None:
         )  # fmt: skip
         peers.dialer.listen_removed(company.hear_removed)
         cluster = Cluster(config, trust, peers, store, cache, company, address, board)
+        ledger.recalling = cluster.is_recalling
         pod_io = NodePodIO(config, zygote, cache)
         leases = peers.cluster.voting = Leases(config, trust, peers, cache, company, board)
         report = Report(store, cache, board, config.witness, cluster=cluster, fencing=leases)

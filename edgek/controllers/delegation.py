@@ -8,7 +8,8 @@ controller acts on the rules, `admitting.py` commits an admission.
 How it stays unique. Only a member changes its own blocks, after their first writing by its
 admitter; a grant is one transaction that shrinks the giver and makes the newcomer. Within the
 giver's process the `Ledger` keeps grants and allocations that are being committed apart: neither
-is chosen out of what the other has just promised.
+is chosen out of what the other has just promised. A node that has lost its disk may hear of what it
+was given before it hears of what it gave away; so it hands out nothing while it is `recalling`.
 
 Who inherits. A removed member stays, being deleted, until its heir has taken its blocks in one
 transaction with the end of the deletion. The heir is the first of its lineage (its admitter, its
@@ -47,6 +48,7 @@ from edgek.store.api import Allocate, Delete, Replace, Write
 
 BLOCKS_FINALIZER = "edgek.dev/blocks"  # on a Member: somebody must take its blocks first
 LINEAGE_MAX = 64  # admitters remembered: a longer chain of admissions has other heirs than its root
+RECALL_RETRY_S = 1.0  # the last of our own writes to come back may change nothing that is watched
 
 # Service -> the addresses and ports its last reconcile chose, until the snapshot shows them: a
 # handful, one per worker.
@@ -70,15 +72,18 @@ class Ledger:
     chosen: InFlight = field(factory=dict)
     given: dict[str, AddressBlocks] = field(factory=dict)  # newcomer -> its blocks
     hungry: Callable[[], None] | None = None  # told when an allocator finds nothing left
+    recalling: Callable[[], bool] = lambda: False  # peers have writes of ours that we lack
 
 
 def own_blocks(
     snapshot: Snapshot, config: Config, me: MemberSelf | None, ledger: Ledger
 ) -> AddressBlocks | None:
-    """What this node may hand out of; None while it is no member (not yet, or no longer). `me`
-    None: an agent outside of any cluster owns everything."""
+    """What this node may hand out of; None while it is no member (not yet, or no longer), or
+    is recalling. `me` None: an agent outside of any cluster owns everything."""
     if me is None:
         return blocks.whole(config)
+    if ledger.recalling():
+        return None
     member = snapshot.get(Member, "", me.name)
     if member is None or is_leaving(member) or member.spec.node_id != me.node_id:
         return None
@@ -136,6 +141,11 @@ def admission(
     Raises AlreadyExists while a Member of that name is there, Unavailable when this node has no
     blocks to split (the error names which) or is no member itself."""
     refuse_known(snapshot, name)
+    if ledger.recalling():
+        raise Unavailable(
+            f"admit node {name}: this node is still getting its own earlier writes back",
+            hint="join again when its `edgek status` says that all stores are in step",
+        )
     own = snapshot.get(Member, "", me.name)
     held = own_blocks(snapshot, config, me, ledger)
     if own is None or held is None:

@@ -22,6 +22,7 @@ from edgek.config import Config
 from edgek.controllers.api import DONE, Controller, Notice, Result, Snapshot, Wake
 from edgek.controllers.delegation import (
     BLOCKS_FINALIZER,
+    RECALL_RETRY_S,
     Ledger,
     MemberSelf,
     first_member,
@@ -50,6 +51,8 @@ def make(
     def reconcile(snapshot: Snapshot, asked: ObjectKey, now: float) -> Result:
         if asked != key:
             return DONE
+        if ledger.recalling():
+            return Result(requeue_after_s=RECALL_RETRY_S)
         return reconcile_member(snapshot, config, me, ledger, link)
 
     def wakes(wake: Wake) -> None:

@@ -27,7 +27,7 @@ from edgek.api.meta import Condition, ObjectKey, ObjectMeta, set_condition
 from edgek.api.quantity import Resources
 from edgek.config import Config
 from edgek.controllers.api import DONE, Controller, Notice, Result, Snapshot, Wake
-from edgek.controllers.delegation import Ledger, MemberSelf, own_blocks
+from edgek.controllers.delegation import RECALL_RETRY_S, Ledger, MemberSelf, own_blocks
 from edgek.controllers.writes import create, edit, put_status
 from edgek.network import blocks
 from edgek.node.facts import NodeFacts
@@ -81,6 +81,8 @@ def make(
         result = reconcile_node(
             snapshot, config, have, parts, (address(), ipv6()), now, own, images=board.images
         )
+        if own is None and book.recalling():
+            return attrs.evolve(result, requeue_after_s=RECALL_RETRY_S)
         if result.requeue_after_s is not None and book.hungry is not None:
             book.hungry()
         return result

@@ -42,7 +42,7 @@ from edgek.api.families import DUAL, FAMILIES, IPV4, beside, family, ipv4_of, of
 from edgek.api.meta import Object, ObjectKey
 from edgek.config import Config
 from edgek.controllers.api import DONE, Controller, MapToKeys, Notice, Result, Snapshot
-from edgek.controllers.delegation import InFlight, Ledger, MemberSelf, own_blocks
+from edgek.controllers.delegation import RECALL_RETRY_S, InFlight, Ledger, MemberSelf, own_blocks
 from edgek.controllers.naming import short_hash
 from edgek.network.blocks import Spans, address_spans, clip, port_spans, service_spans
 from edgek.store.api import Allocate, Write
@@ -152,6 +152,8 @@ def make(config: Config, me: MemberSelf | None = None, ledger: Ledger | None = N
         service = snapshot.get(Service, key.namespace, key.name)
         if service is None or service.metadata.deletion_timestamp is not None:
             return DONE
+        if book.recalling():
+            return Result(requeue_after_s=RECALL_RETRY_S)
         held = own_blocks(snapshot, config, me, book)
         given = every if me is None else every.within(held or AddressBlocks())
         result = allocate(service, snapshot, given, in_flight)

@@ -386,6 +386,13 @@ class Exchange:
         own = [o for o in known if o.partition(".")[0] == node]
         return known if all(self.source.position(o).seq >= known[o] for o in own) else {}
 
+    def is_recalling(self) -> bool:
+        """Whether a peer has writes of this very node that are not here: its disk was lost or is an
+        older copy, and it does not know all that it has promised."""
+        mine = f"{self._node}."
+        logs = {o for s in self.sessions.values() for o in s.theirs if o.startswith(mine)}
+        return any(map(self._streams.lacking, logs))
+
     @property
     def linked(self) -> bool:
         """Whether objects are exchanged with anybody."""

@@ -184,6 +184,10 @@ class Replication:
     def _me(self) -> str:
         return self._store.replica.origin.partition(".")[0]
 
+    def is_recalling(self) -> bool:
+        """See `Exchange.is_recalling`."""
+        return self._exchange.is_recalling()
+
     def drop(self, node_id: str) -> None:
         """That node is no member any more: its stream ends now, whatever the view says."""
         live = self._streams.get(node_id)

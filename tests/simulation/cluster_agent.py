@@ -220,7 +220,7 @@ class Agent:
 
     def _open_controllers(self) -> None:
         self.config = attrs.evolve(config(), node_name=self.name)
-        self.ledger = Ledger()
+        self.ledger = Ledger(recalling=self.exchange.is_recalling)
         self.me = MemberSelf(name=self.name, node_id=self.node_id, first=self.machine.first)
         board = self.board = HealthBoard()
         made = daemon.controllers(

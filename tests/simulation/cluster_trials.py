@@ -114,6 +114,21 @@ def wiped_founder(seed: int) -> None:
     _watch_closely(world)
 
 
+def wiped_giver(seed: int) -> None:
+    """It has given half of its addresses away, and loses its disk. What it was given comes back
+    before what it gave."""
+    world = _fair(seed, 2)
+    machine = world.machines["n2"]
+    world.admit(machine.agent)
+    world.net.run(SPREAD_S)
+    world.stop(machine, power=True)
+    world.people._replace_disk(machine, None)
+    machine.sync_s = 0.3
+    world.start(machine)
+    _watch_closely(world)
+    world.calm()
+
+
 def name_that_was(seed: int) -> None:
     """A host that lost its disk is cut off, and makes a Deployment of a name that was deleted."""
     world = _fair(seed)
@@ -322,6 +337,7 @@ TRIALS = (
     newcomer_gets_a_snapshot,
     removed_member,
     wiped_founder,
+    wiped_giver,
     name_that_was,
     child_before_its_owner,
     dead_host,

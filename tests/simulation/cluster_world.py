@@ -36,7 +36,7 @@ from attrs import frozen
 from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import Node, Service
 from edgek.api.meta import ObjectKey
-from edgek.controllers.delegation import is_leaving
+from edgek.controllers.delegation import own_blocks
 from edgek.errors import Unavailable
 from edgek.network import blocks
 from edgek.store import adopt, history
@@ -127,10 +127,11 @@ class ClusterWorld:
         self.machines[first.name] = first
         self.start(first)
 
-    def admit(self) -> None:
+    def admit(self, by: Agent | None = None) -> None:
         """Somebody lets a newcomer in. Raises what he raises. Not one who runs on an older copy of
         his disk: he may give away once more what he gave."""
-        by = self.rng.choice([a for a in self.agents if not a.machine.restored] or self.agents)
+        able = [a for a in self.agents if not a.machine.restored] or self.agents
+        by = by or self.rng.choice(able)
         new = self.machine()
         by.admit(new.name, node_id(new.name))
         kept, given = (by.snapshot.get(Member, "", n) for n in (by.name, new.name))
@@ -344,8 +345,10 @@ _common = lru_cache(DECODED_KEPT)(blocks.common)  # they seldom change
 
 
 def _holds(agent: Agent) -> AddressBlocks:
-    own = agent.snapshot.get(Member, "", agent.name)
-    return AddressBlocks() if own is None or is_leaving(own) else own.spec.blocks
+    """What its allocators would choose from. They take in news of Members before they do."""
+    if any(event.key.kind == Member.KIND for event in agent.watch._buffer):
+        return AddressBlocks()
+    return own_blocks(agent.snapshot, agent.config, agent.me, agent.ledger) or AddressBlocks()
 
 
 def _check_services(agent: Agent) -> None:

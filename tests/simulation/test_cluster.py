@@ -83,6 +83,7 @@ def test_hosts_behind_a_gateway_stay_in_step(seed):
         "statuses in memory are not told to new streams",
         "the last writer wins, and the other is forgotten",
         "losers are dropped",
+        "who lost his disk hands out what he gave away",
         "statuses said into a dead stream are not passed on",
         "a stale incarnation is accepted",
         "a write is acknowledged before it is on the disk",

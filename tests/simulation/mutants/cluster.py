@@ -23,6 +23,7 @@ from edgek.gossip.sync import Syncer
 from edgek.network import blocks
 from edgek.replication import merge as merging_rules
 from edgek.replication.drift import Drift
+from edgek.replication.exchange import Exchange
 from edgek.replication.feeds import Feeds
 from edgek.replication.foreign import Absorb
 from edgek.replication.ownlog import OwnLog
@@ -211,6 +212,9 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
     ),
     "statuses said into a dead stream are not passed on": (
         (Statuses, "relink", lambda self, writer, links: setattr(writer, "links", links)),
+    ),
+    "who lost his disk hands out what he gave away": (
+        (Exchange, "is_recalling", lambda self: False),
     ),
     "nobody is ever adrift": ((Drift, "look", lambda self, **seen: False),),
     "nobody is ever away": ((cluster_agent.Lookout, "look", _nobody_is_away),),
