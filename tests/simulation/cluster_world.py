@@ -259,12 +259,13 @@ class ClusterWorld:
         self.heal_links()
         for machine in self.staying:
             machine.clock_s = machine.sync_s = 0.0
-            machine.restored = False
             if machine.agent is None:
                 self.start(machine)
         self.net.run(self.net.pauses_s)
         self.agree()
         self._await_rest()
+        for machine in self.staying:
+            machine.restored = False
         self.steady = True
         self._check_quiet()
         self.people.check()
