@@ -31,6 +31,7 @@ from edgek.inotify import IN_CLOSE_WRITE, IN_MOVED_TO, Inotify
 
 CONFIG, PID, MASTER = "haproxy.cfg", "haproxy.pid", "master.sock"
 RUNNING = "running.cfg"  # the last configuration that the proxy is known to have taken
+RELOADED = "reloaded.pid"  # the master's number once more: a reload removes PID for a moment
 PROGRAMS = ("/usr/sbin", "/usr/local/sbin", "/usr/bin")
 START_S = 20.0  # to start, or to take a new configuration; a busy board takes a second
 # Without Ingresses nobody has a claim to a connection: a WebSocket would keep it for days.
@@ -97,14 +98,14 @@ class Proxy:
         shutil.rmtree(self.directory, ignore_errors=True)
 
     async def pid(self) -> int | None:
-        """Of the master, if it runs."""
+        """Of the master, if it runs: also while it executes itself anew, as it does after its
+        start and twice in each reload."""
         path = self.directory / PID
         with trio.move_on_after(START_S):
-            while path.exists() and not _text(path):  # noqa: ASYNC110 (a reload writes it anew)
+            # One that starts has made the file, and has yet to write its number.
+            while not self._master() and path.exists() and not _text(path):  # noqa: ASYNC110
                 await trio.sleep(ASK_AGAIN_S)
-        number = _text(path).strip()
-        command = _text(Path(f"/proc/{number or 0}/cmdline"))  # numbers are used again
-        return int(number) if str(self.directory / CONFIG) in command.split("\0") else None
+        return self._master()
 
     async def wait_ended(self) -> None:
         """Until the master is gone; at once if there is none."""
@@ -131,6 +132,17 @@ class Proxy:
 
     # --- the process -------------------------------------------------------------------------
 
+    def _master(self) -> int | None:
+        numbers = (_text(self.directory / name).strip() for name in (PID, RELOADED))
+        return next((int(n) for n in numbers if n.isdigit() and self._is_master(int(n))), None)
+
+    def _is_master(self, pid: int) -> bool:
+        """Numbers are used again. In the middle of an execve a process has a name, but no
+        arguments."""
+        if command := _text(Path(f"/proc/{pid}/cmdline")):
+            return str(self.directory / CONFIG) in command.split("\0")
+        return _text(Path(f"/proc/{pid}/comm")) == "haproxy\n" and not _has_ended(pid)
+
     async def _check(self, haproxy: str) -> None:
         wanted = self.directory / f"{CONFIG}.new"
         await _run([haproxy, "-c", "-f", str(wanted)], "check the proxy's configuration")
@@ -152,6 +164,7 @@ class Proxy:
         )
 
     async def _reload(self, pid: int) -> None:
+        write_private(self.directory / RELOADED, f"{pid}\n")
         before = await self._reloads(pid)
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGUSR2)

@@ -36,6 +36,7 @@ from edgek.config import Config
 from edgek.controllers.cache import Cache
 from edgek.ingress import proxy, task
 from edgek.ingress.doors import Doors
+from edgek.ingress.haproxy import Files
 from edgek.ingress.usual import WORDS
 from edgek.node.health import HealthBoard
 from edgek.store.api import Event, EventType, Revision
@@ -45,6 +46,7 @@ pytestmark = pytest.mark.skipif(shutil.which("haproxy", path="/usr/sbin") is Non
                                 reason="haproxy is not installed")  # fmt: skip
 DEADLINE_S = 90.0  # of a whole test, on a loaded machine
 GATEWAY = "127.81.0.1"
+RELOADS = 20
 
 
 def free_port() -> int:
@@ -87,6 +89,9 @@ class World:
             await nursery.start(task.run, self.config, self.cache, self.board, self.doors)
             yield
             nursery.cancel_scope.cancel()
+
+    async def is_serving(self) -> bool:
+        return self.doors.gateway == GATEWAY
 
     def part(self) -> tuple[bool, str]:
         health = self.board.parts.get(task.PART)
@@ -173,7 +178,8 @@ class Client:
 
     async def get(self, path: str = "/", host: str = "web.test") -> tuple[int, str]:
         if self.stream is None:
-            self.stream = await self._connect(host)
+            await self._connect(host)
+        assert self.stream is not None
         request = f"GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n"
         await self.stream.send_all(request.encode())
         data = await read_head(self.stream)
@@ -187,16 +193,19 @@ class Client:
         self.answered += 1
         return int(data[9:12]), body.decode()
 
-    async def _connect(self, host: str) -> trio.abc.Stream:
-        stream = await trio.open_tcp_stream(GATEWAY, self.port)
+    async def _connect(self, host: str) -> None:
+        """It is `self.stream` from the first moment, to be closed whenever this is cancelled."""
+        sock = trio.socket.socket()
+        self.stream = stream = trio.SocketStream(sock)
+        await sock.connect((GATEWAY, self.port))
         if not self.tls:
-            return stream
+            return
         context = ssl.create_default_context()
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         secure = trio.SSLStream(stream, context, server_hostname=host, https_compatible=True)
         await secure.do_handshake()
         self.certificate = secure.getpeercert(binary_form=True)
-        return secure
+        self.stream = secure
 
     async def close(self) -> None:
         if self.stream is not None:
@@ -263,6 +272,7 @@ async def test_no_request_is_lost_to_any_change(world: World):
                 for client in clients:
                     nursery.start_soon(client.keep_asking)
                 master = await world.proxy.pid()
+                assert master is not None
 
                 before = await certificate(world)
                 world.put(secret(key_pair()))
@@ -290,6 +300,33 @@ async def test_no_request_is_lost_to_any_change(world: World):
                 await answers(world, "/late", (200, "two"))
             assert await world.proxy.pid() == master
             nursery.cancel_scope.cancel()
+
+
+async def test_a_master_that_reloads_is_never_taken_for_gone(world: World):
+    """Who took it for gone would start a second one, or leave this one behind."""
+    world.put(service("web", "127.81.1.9"))
+    world.put(ingress(root="web"))
+    with trio.fail_after(DEADLINE_S):
+        async with world.agent():
+            await until(world.is_serving)
+        master = await world.proxy.pid()
+        assert master is not None
+        config = (world.proxy.directory / proxy.CONFIG).read_text()
+
+        async def keep_looking() -> None:
+            while True:  # as the next agent, who remembers nothing
+                assert await proxy.Proxy(world.proxy.directory, spawn=True).pid() == master
+                await trio.lowlevel.checkpoint()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(keep_looking)
+            others = {p.name: "" for p in world.proxy.directory.iterdir()}  # stay as they are
+            for n in range(RELOADS):
+                await world.proxy.apply(Files(f"{config}# {n}\n", others))
+            nursery.cancel_scope.cancel()
+
+        (world.proxy.directory / proxy.PID).unlink()  # as for some microseconds of each reload
+        assert await world.proxy.pid() == master
 
 
 async def test_secrets_are_private_and_go_with_the_last_ingress(world: World):
@@ -349,11 +386,7 @@ async def test_an_open_tunnel_does_not_keep_it_from_ending(world: World, monkeyp
         async with trio.open_nursery() as nursery:
             await nursery.start(tunnel)
             async with world.agent():
-
-                async def listens() -> bool:
-                    return world.doors.gateway == GATEWAY
-
-                await until(listens)
+                await until(world.is_serving)
                 async with await trio.open_tcp_stream(GATEWAY, world.config.http_port) as stream:
                     upgrade = b"Upgrade: t\r\nConnection: Upgrade\r\n\r\n"
                     await stream.send_all(b"GET / HTTP/1.1\r\nHost: web.test\r\n" + upgrade)
