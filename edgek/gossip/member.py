@@ -36,6 +36,7 @@ class Member:
     missed: int = 0  # probes in a row that it answered from there only
     via: str = ""  # node id of the helper who has last reached it for us
     detours: int = 0  # probes that helpers got answered since it last answered us itself
+    failed_s: float = float("-inf")  # when a probe of ours last ended without any answer
     told_s: float = float("-inf")  # when we last told it what we hold of it
     past: deque[int] = field(factory=lambda: deque(maxlen=INSTANCES_KEPT))
     comebacks: int = 0

@@ -10,7 +10,8 @@ Unlike in SWIM, a helper that has got through is asked again. Where only one hos
 (a gateway between two networks), chance misses it most of the time, and each miss is an accusation.
 
 Whoever hears an accusation checks for itself, which makes a true one sure and tells the accused
-of a false one at once: every ping carries what the sender holds of the receiver.
+of a false one at once: every ping carries what the sender holds of the receiver. And nobody
+is declared dead on old evidence: the verdict needs a probe of our own that has just failed.
 """
 
 from __future__ import annotations
@@ -107,6 +108,19 @@ class Prober:
             share = self._settings.verifiers / max(1, self._roster.live_count - 2)
             self._check(member, share, now)
 
+    def judge(self, node_id: str, now: float) -> None:
+        """The doubt about it has lasted long enough. It is dead if a probe of ours has just failed;
+        else it is asked once more, for the way to it may have been mended since."""
+        member = self._roster.members.get(node_id)
+        if member is None:
+            return
+        deadline_s = self._settings.probe_deadline_s * self._awareness.factor
+        if now - member.failed_s <= deadline_s or len(self._probes) >= PROBES_MAX:
+            self._roster.expire(node_id, now)
+        else:
+            self._start(member, now, routine=False)
+            self._timers.set(("suspect", node_id), now + deadline_s)
+
     def tell(self, member: Member, now: float) -> None:
         """Let it know what we hold of it, so that it can contradict. Not too often."""
         if now - member.told_s >= TELL_INTERVAL_S:
@@ -172,7 +186,7 @@ class Prober:
         member = self._roster.members.get(probe.target)
         if member is None:
             return
-        member.via = ""
+        member.via, member.failed_s = "", now
         if member.suspicion is not None:
             self._check(member, 1.0, now)  # it is told again, until it answers or is dead
 

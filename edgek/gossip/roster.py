@@ -129,7 +129,7 @@ class Roster:
         if member is None or member.is_believed(suspect.incarnation):
             return
         if member.state is State.SUSPECT and member.incarnation == suspect.incarnation:
-            self._confirm(member, suspect)
+            self._confirm(member, suspect, now)
         elif not member.supersedes(State.SUSPECT, suspect.incarnation):
             self._doubt(member, suspect, now)
 
@@ -388,9 +388,10 @@ class Roster:
         self._news.push(member.node_id, suspect)
         self.suspected.append(member.node_id)
 
-    def _confirm(self, member: Member, suspect: Suspect) -> None:
+    def _confirm(self, member: Member, suspect: Suspect, now: float) -> None:
         if member.suspicion is not None and member.suspicion.confirm(suspect.accuser):
-            self._timers.set(("suspect", member.node_id), member.suspicion.ends_s)
+            # Not in the past: a timer that rings late means that we did not run.
+            self._timers.set(("suspect", member.node_id), max(now, member.suspicion.ends_s))
             self._news.push(member.node_id, suspect)
 
     def _become(self, member: Member, state: State, incarnation: int, now: float) -> None:

@@ -329,7 +329,7 @@ class Swim:
             case ("relay", int(seq)):
                 self._prober.end_relay(seq)
             case ("suspect", str(node_id)):
-                self.roster.expire(node_id, now)
+                self._prober.judge(node_id, now)
             case ("pause", str(node_id)):
                 self.roster.end_pause(node_id, now)
             case ("gossip", _):

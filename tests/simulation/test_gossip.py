@@ -13,6 +13,7 @@ import pytest
 from attrs import evolve
 
 from edgek.gossip.events import Clone, NameClash
+from edgek.gossip.messages import Suspect
 from edgek.gossip.settings import LAN, WAN
 from edgek.view import State
 from tests.simulation.gossip_world import GossipWorld, Host
@@ -110,6 +111,52 @@ def test_one_bad_link_between_two_members_harms_neither(seed):
     world.net.cut({hosts[1].where}, {hosts[2].where})
     world.net.run(200)
     assert not world.false_deaths(), f"seed {seed}: {world.false_deaths()}"
+
+
+def doubted_in_secret(seed: int) -> tuple[GossipWorld, Host, Host]:
+    """The first doubts the second, which was often accused wrongly, and nobody has heard of it."""
+    world = GossipWorld(seed, FAIR)
+    doubter, doubted, *_ = world.cluster(20, settle_s=30)
+    roster = doubter.core.roster
+    for _ in range(100):
+        roster.members[doubted.node_id].grudge.add(world.net.now)
+    doubter.core._prober._ring.remove(doubted.node_id)  # its turn is far off
+    roster.accuse(doubted.node_id, world.net.now)
+    roster._news.drop(doubted.node_id)
+    world.act(doubter, lambda core, now: core.handle_timer(now))
+    return world, doubter, doubted
+
+
+@seeded
+def test_nobody_is_buried_without_having_been_asked_lately(seed):
+    """A doubt from the last moments of a cut lasts for seconds after it."""
+    world, _, _ = doubted_in_secret(seed)
+    world.net.run(25)
+    assert not world.false_deaths()
+    assert world.quiet()
+
+
+@seeded
+def test_who_does_not_answer_the_last_question_is_buried(seed):
+    world, doubter, doubted = doubted_in_secret(seed)
+    suspicion = doubter.core.roster.members[doubted.node_id].suspicion
+    assert suspicion is not None
+    world.net.run(suspicion.ends_s - world.net.now - 0.01)
+    assert state(doubter, doubted) is State.SUSPECT
+    world.kill(doubted)
+    world.net.run(0.02 + LAN.probe_deadline_s)
+    assert state(doubter, doubted) is State.DEAD
+
+
+@seeded
+def test_a_late_confirmation_does_not_make_us_think_that_we_slept(seed):
+    """It moves the end of the doubt into the past."""
+    world, doubter, doubted = doubted_in_secret(seed)
+    world.net.run(15)
+    suspect = Suspect(doubted.node_id, incarnation(doubted), "f" * 16)
+    world.act(doubter, lambda core, now: core.roster.hear_suspect(suspect, now))
+    world.net.run(1)
+    assert doubter.core.counts["late"] == 0
 
 
 # --- partitions ------------------------------------------------------------------------------
