@@ -50,7 +50,6 @@ class Service:
         self._path = config.podman_socket
         self._argv = command(config)
         self._socket = _listen(self._path)
-        self._process: trio.Process | None = None
         self.starts = 0
 
     def __enter__(self) -> Service:
@@ -58,11 +57,6 @@ class Service:
 
     def __exit__(self, *exc: object) -> None:
         self._socket.close()
-
-    @property
-    def pid(self) -> int | None:
-        """Of the running service, if one runs."""
-        return self._process.pid if self._process is not None else None
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Start the service whenever somebody connects. Until cancelled; then it is told to end,
@@ -94,7 +88,6 @@ class Service:
             stderr=subprocess.PIPE,
             start_new_session=True,
         )
-        self._process = process
         log.info("podman.service_started pid=%d", process.pid)
         last = bytearray()
         try:
@@ -105,7 +98,6 @@ class Service:
                 wait_s = LAST_WORDS_S if code else 0.0
                 nursery.cancel_scope.deadline = trio.current_time() + wait_s
         finally:
-            self._process = None
             with trio.CancelScope(shield=True):
                 if process.returncode is None:
                     process.terminate()

@@ -11,6 +11,7 @@ from pathlib import Path
 import attrs
 import pytest
 import trio
+import trio.testing
 
 from edgek.config import Config
 from edgek.errors import RuntimeUnavailable
@@ -61,10 +62,11 @@ async def ask(path: Path, words: bytes = b"") -> str:
 async def test_the_service_starts_when_somebody_calls(config, nursery):
     with Service(config) as service:
         await nursery.start(service.run)
-        assert service.pid is None
+        await trio.testing.wait_all_tasks_blocked()
+        assert service.starts == 0
         said = await ask(config.podman_socket)
         pid, group, *_ = said.split()
-        assert int(pid) == service.pid
+        assert int(group) == int(pid)
         assert int(group) != os.getpgid(0)  # a session of its own: it outlives the agent's group
         assert f"--time={IDLE_EXIT_S}" in said
         assert (await ask(config.podman_socket)).split()[0] == pid
@@ -86,9 +88,8 @@ async def test_killed_it_comes_back(config, nursery, monkeypatch):
     monkeypatch.setattr(service_module, "RESTART_S_MIN", 0.01)
     with Service(config) as service:
         await nursery.start(service.run)
-        await ask(config.podman_socket)
-        assert service.pid is not None
-        os.kill(service.pid, signal.SIGKILL)
+        pid, *_ = (await ask(config.podman_socket)).split()
+        os.kill(int(pid), signal.SIGKILL)
         with trio.fail_after(20):
             while not await ask(config.podman_socket):  # noqa: ASYNC110
                 await trio.sleep(0.01)  # refused while the pause lasts
