@@ -115,7 +115,7 @@ def test_till(node: Node) -> None:
         node.edgek("rollout", "restart", "deployment/till")
         node.edgek("rollout", "status", "deployment/till", "--timeout=90s")
         told = json.loads(load.communicate(timeout=120)[0])
-        assert told["failed"] == 0, told
+        assert told["failed"] == 0, json.dumps(told)
         assert fetch(node, "till") not in served
 
 

@@ -83,7 +83,7 @@ def test_rolling_update_loses_no_request(hello: Node) -> None:
     hello.edgek("rollout", "restart", "deployment/hello")
     hello.edgek("rollout", "status", "deployment/hello", "--timeout=60s")
     result = report(load)
-    assert result["failed"] == 0, result
+    assert result["failed"] == 0, json.dumps(result)
     assert result["ok"] == 7000
     assert not before & set(pods(hello)), "every pod was replaced"
 
@@ -97,7 +97,7 @@ def test_killed_agent_loses_nothing(hello: Node) -> None:
         os.kill(pid, signal.SIGKILL)
         wait_until(lambda pid=pid: agent_answers(hello, pid))
     result = report(load)
-    assert result["failed"] == 0, result
+    assert result["failed"] == 0, json.dumps(result)
     hello.settled()
     after = {n: p["status"]["containerStatuses"][0]["containerID"] for n, p in pods(hello).items()}
     assert after == names, "the agent's death restarted no container"
@@ -127,7 +127,7 @@ def test_stalled_agent_is_replaced_and_no_pod_notices(hello: Node) -> None:
     wait_until(lambda: agent_answers(hello, pid))
     print(f"another agent answers after {time.monotonic() - began:.1f} s")
     result = report(load)
-    assert result["failed"] == 0, result
+    assert result["failed"] == 0, json.dumps(result)
     hello.settled()
     after = {n: p["status"]["containerStatuses"][0]["containerID"] for n, p in pods(hello).items()}
     assert after == names

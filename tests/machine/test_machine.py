@@ -186,7 +186,7 @@ def test_killed_agent_under_traffic(machine: Machine) -> None:
     say(f"kill -9 of the agent: it answers again after {wait_agent(machine, old):.1f} s")
     result = load_result(machine)
     say(f"load through kill -9: {result}")
-    assert result["failed"] == 0, result
+    assert result["failed"] == 0, json.dumps(result)
     assert container_ids(machine) == before
 
 
@@ -198,7 +198,7 @@ def test_restarted_agent_under_traffic(machine: Machine) -> None:
     say(f"systemctl restart: it answers again after {wait_agent(machine, old):.1f} s")
     result = load_result(machine)
     say(f"load through systemctl restart: {result}")
-    assert result["failed"] == 0, result
+    assert result["failed"] == 0, json.dumps(result)
     assert container_ids(machine) == before
 
 
@@ -271,7 +271,7 @@ def test_upgrade_under_traffic(machine: Machine) -> None:
     assert f"agent {was}.dev1 " in machine.out(f"{EDGEK} version")
     result = load_result(machine)
     say(f"load through the upgrade: {result}")
-    assert result["failed"] == 0, result
+    assert result["failed"] == 0, json.dumps(result)
     assert container_ids(machine) == before
 
 
