@@ -71,11 +71,13 @@ def suspect(record: Record, marks: Collection[Mark]) -> Record:
 
 def prune(record: Record, adopted: Callable[[Mark], bool]) -> Record:
     """The record without flags of dots that are here (`adopted`) and have been replaced since.
-    A flag that came before its dot stays."""
+    A flag that came before its dot stays; so does one of a dot that this record has yet to see,
+    which may come once more, from an incarnation that ends (`creations.py`)."""
     if not record.suspects:
         return record
-    live = live_marks(record.registers)
-    kept = frozenset(m for m in record.suspects if m in live or not adopted(m))
+    gone = record.suspects - live_marks(record.registers)
+    contexts = [seen(register) for register in record.registers.values()] if gone else []
+    kept = record.suspects - {m for m in gone if adopted(m) and any(covers(c, m) for c in contexts)}
     return record if kept == record.suspects else evolve(record, suspects=kept)
 
 

@@ -70,10 +70,10 @@ def merge_in(batch: Batch, key: ObjectKey, key_bytes: bytes, state: State, *, wh
     aside = batch.aside(key_bytes)
     merged = state if aside is None else merge(aside, state)
     assert isinstance(merged, Record)
-    merged = batch.prune(merged)
     if merged.n != state.n or not whole:
-        batch.asides[key_bytes] = merged
+        batch.asides[key_bytes] = merged  # with all its flags: what they flag may be yet to come
         return False
+    merged = batch.prune(merged)
     if aside is not None:
         batch.asides[key_bytes] = None
     left = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+from itertools import permutations
 from typing import Any
 
 import pytest
@@ -871,6 +872,31 @@ def test_it_becomes_one_with_what_the_others_made_of_that_name_since(a, b, met):
     lost = {c.register: c.lost.value for c in found}
     assert lost["scale"] == 5
     assert lost["spec"] == {"spec": {"template": MINE["spec"]["template"]}}
+
+
+@pytest.mark.parametrize("again", [False, True], ids=["deleted", "made again"])
+def test_a_flag_of_what_has_gone_on_is_kept_in_whatever_order_logs_come(a, b, c, again):
+    ahead = Node("w")
+    ahead.now += 4 * 3600
+    ahead.write(Create(WEB, MINE))
+    a.write(Create(WEB, SPEC))
+    a.write(Delete(WEB))
+    if again:
+        a.write(Create(WEB, SPEC))
+    b.pull(ahead, a)  # it goes on here
+    c.write(a.entries())
+    c.write(ahead.entries())
+    (w,) = c.write(b.entries())
+    (flag,) = w.skewed
+    c.write(flag)
+    editor = Node("editor")
+    editor.pull(a, c)
+    editor.write(Replace(WEB, SPEC))
+    b.pull(c, editor)
+    for order in permutations((a, b, c, ahead, editor)):
+        late = Node("late")
+        late.write(*(writer.entries() for writer in order))
+        assert late.store.replica.record(WEB) == b.store.replica.record(WEB)
 
 
 def test_deleting_that_is_final_for_whoever_comes_late(a, b, c):
