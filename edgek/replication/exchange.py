@@ -9,6 +9,7 @@ Here is what concerns all streams: who is met, and what he has. The rest has a f
     feeds.py      how a write gets everywhere, about once: which log is fed to whom
     snapshots.py  who is too far behind for that gets everything, and may have to reseed
     forks.py      a third one's log that a peer has otherwise than we
+    strays.py     what was taken from the continuation of a log that all have given up
     ownlog.py     our own log, further or otherwise elsewhere: this disk is an older copy
     statuses.py   what lives in memory and goes no way over logs
 
@@ -154,7 +155,7 @@ class Exchange:
         self._own.lose(peer)
         self._feeds.lose(peer)
         self._tell_links()
-        self._feeds.consider_all(now)
+        self._go_on(now)
 
     def receive(self, peer: str, data: bytes, now: float) -> list[ForeignWrite]:
         """Bytes of that peer. Returns writes, to be committed in order; tell `committed` of each.
@@ -187,9 +188,13 @@ class Exchange:
             for session in self.sessions.values():
                 session.feed(self.source.origin, 0)
                 session.say(self._hello())
+            if self.source.position(self.source.origin).seq:
+                # What was written again has lost its old dots, which a third one may have repeated.
+                self._snapshots.want_of(self.sessions, now)
         if progress.origins:
             self._answered = None
         for origin in progress.origins:
+            self._forks.grew(origin, now)
             self._feeds.grew(origin, now)
         for key, status in progress.statuses.items():
             self._statuses.push(key, status)
@@ -219,7 +224,7 @@ class Exchange:
             self._streams.say(session, SnapshotAck(1))
             if write.positions and self._snapshots.is_from(peer):
                 self._end_snapshot(whole=True)
-                self._feeds.consider_all(now)
+                self._go_on(now)
         if outcome is None:
             return []
         flags = [flag for flag in outcome.skewed if self._flags(flag)]
@@ -234,6 +239,11 @@ class Exchange:
     def _end_snapshot(self, *, whole: bool = False) -> None:
         self._snapshots.end(whole=whole)
         self._look_current()
+
+    def _go_on(self, now: float) -> None:
+        """Ask for what had to wait for a snapshot, or for a stream that has ended."""
+        self._snapshots.go_on(now)
+        self._feeds.consider_all(now)
 
     def _flags(self, flag: Flag) -> bool:
         """Whether it is on us to write that flag: one node's is enough, two do no harm."""
@@ -266,7 +276,7 @@ class Exchange:
         stalled = self._snapshots.due()
         if stalled is not None and now >= stalled:
             self._end_snapshot()
-            self._feeds.consider_all(now)
+            self._go_on(now)
         if self._snapshots.incoming is None:
             self._feeds.tick(now)
 
@@ -306,6 +316,7 @@ class Exchange:
         self._own.check(session, first=first)
         self._snapshots.check_retention(session, now)
         self._forks.look(session, hello.positions, now)
+        self._snapshots.go_on(now)
         for origin in hello.positions:
             self._feeds.consider(origin, now)
         self._look_current()

@@ -29,11 +29,13 @@ class Adopt:
 class Absorb:
     """A batch of a peer's snapshot: whole states, merged. `positions`: with the last batch, what
     the snapshot covers (origin -> seq, hash of that entry). `doubtful`: logs that the peer has
-    otherwise than we, so that their entries' numbers prove nothing."""
+    otherwise than we, so that their entries' numbers prove nothing. `reach`: how far he was with
+    each log, at least, when he read these items."""
 
     items: tuple[SnapshotItem, ...]
     positions: Mapping[str, tuple[int, bytes]] = field(factory=dict)
     doubtful: frozenset[str] = frozenset()
+    reach: Mapping[str, int] = field(factory=dict)
 
 
 @frozen
@@ -52,6 +54,16 @@ class Purge:
     not seen are kept aside, and an object whose creation he has not seen stays."""
 
     keys: tuple[bytes, ...]
+    covered: Mapping[str, int]  # origin -> seq
+
+
+@frozen
+class Repeat:
+    """A peer's snapshot knew nothing of these objects. Those that it should have known, by what it
+    `covered`, are written to our own log, whole: no other will tell him (`strays.py`). Not those
+    whose tombstone he may have forgotten."""
+
+    objects: tuple[tuple[bytes, str], ...]  # encoded key, uid
     covered: Mapping[str, int]  # origin -> seq
 
 
@@ -100,7 +112,7 @@ class Forget:
     floor: int
 
 
-ForeignWrite = Adopt | Absorb | Purge | ShowStatus | Flag | Reopen | Forget
+ForeignWrite = Adopt | Absorb | Purge | Repeat | ShowStatus | Flag | Reopen | Forget
 
 
 class Outcome(Protocol):

@@ -33,6 +33,14 @@ class Forks:
             if self._streams.differs(session, origin):
                 self._ask(session, origin, now)
 
+    def grew(self, origin: str, now: float) -> None:
+        """That log grew here. Of one that now ends where his does, nobody would speak again."""
+        seq = self._streams.source.position(origin).seq
+        for session in self._streams.sessions.values():
+            theirs = session.theirs.get(origin)
+            if theirs is not None and theirs.seq == seq:
+                self.look(session, (origin,), now)
+
     def diverged(self, session: Session, write: ForeignWrite, now: float) -> bool:
         """The store refused that write of his: it does not continue what is here. Whether the
         stream can go on; False: he was asked about this log before, or it is none."""
@@ -46,5 +54,7 @@ class Forks:
 
     def _ask(self, session: Session, origin: str, now: float) -> None:
         session.forks.add(origin)
+        session.haves.add(origin)  # it may be he who has to give his up
+        self._streams.woken.add(session.peer)
         self._feeds.end(origin, by=session.peer)
-        self._snapshots.ask([session], now)
+        self._snapshots.want_of([session.peer], now)

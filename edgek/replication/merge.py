@@ -113,11 +113,12 @@ def _merge_register(
         return _rank(name, list(one.versions()), seen(one), flags)
     seen_a, seen_b = seen(a), seen(b)
     versions_a, versions_b = a.versions(), b.versions()
-    marks_a = {m for _, m in versions_a}
-    marks_b = {m for _, m in versions_b}
-    kept = [v for v in versions_a if v.mark in marks_b or not covers(seen_b, v.mark)]
-    kept += [v for v in versions_b if v.mark not in marks_a and not covers(seen_a, v.mark)]
-    return _rank(name, kept, join(seen_a, seen_b), flags)
+    # By dot, not by mark: where a log was continued twice, two writes have one dot, and both stay.
+    dots_a = {m.dot for _, m in versions_a}
+    dots_b = {m.dot for _, m in versions_b}
+    kept = {v.mark: v for v in versions_b if v.mark.dot in dots_a or not covers(seen_a, v.mark)}
+    kept |= {v.mark: v for v in versions_a if v.mark.dot in dots_b or not covers(seen_b, v.mark)}
+    return _rank(name, list(kept.values()), join(seen_a, seen_b), flags)
 
 
 def _rank(

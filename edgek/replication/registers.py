@@ -13,6 +13,7 @@ rule of `merge.py` ranked below; a later write replaces them all.
 
 Bytes: JSON, marks once in a table: {"uid", "n", "born", "gen": {origin: count}, "marks":
 [[wall_ms, counter, node, epoch, seq]], "regs": {name: [value, mark index, replaced?, losers?]}}.
+An entry of a log may end in "whole": true; an older edgek reads past it.
 
 Source: dotted version vector sets (Almeida, Baquero, Gonçalves, Preguiça 2014), riak_dt.
 """
@@ -30,6 +31,7 @@ from edgek.replication.hlc import Stamp
 Vector = Mapping[str, int]  # origin ("node.epoch") -> highest seq
 NOTHING: Vector = {}
 SUSPECTS = b'"suspects":'  # in the bytes of every record that has some
+_UID, _WHOLE = b'{"uid":"', b',"whole":true}'
 
 
 class Mark(NamedTuple):
@@ -47,6 +49,10 @@ class Mark(NamedTuple):
     @property
     def origin(self) -> str:
         return f"{self.node}.{self.epoch}"
+
+    @property
+    def dot(self) -> tuple[str, int, int]:
+        return self[2:]
 
     @property
     def stamp(self) -> Stamp:
@@ -219,6 +225,21 @@ def encode(state: State) -> bytes:
     if state.suspects:
         doc["suspects"] = [tuple(m) for m in sorted(state.suspects)]
     return _fitted(doc)
+
+
+def encode_whole(record: Record) -> bytes:
+    """As an entry of a log that is all of the object: shown also by who never saw it made."""
+    return encode(record)[:-1] + _WHOLE
+
+
+def is_whole(data: bytes) -> bool:
+    """Whether these bytes are `encode_whole`'s."""
+    return data.endswith(_WHOLE)
+
+
+def uid_of(data: bytes) -> bytes:
+    """Of the bytes of a state, which begin with it, without reading the rest."""
+    return data[len(_UID) : data.find(b'"', len(_UID))]
 
 
 def _fitted(doc: Mapping[str, Any]) -> bytes:

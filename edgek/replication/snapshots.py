@@ -7,21 +7,32 @@ A snapshot is everything, in batches, and the positions it stands for. Who is al
 tombstones still tell has to reseed: after the snapshot he drops what he has whole from others and
 the peer no longer has (it was deleted), and keeps aside what only he has. If both are behind each
 other, the one who knows fewer logs reseeds.
+
+What we have and a snapshot should have had, but has not, is written to our log (`strays.py`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from attrs import define
+from attrs import define, field
 
-from edgek.replication.foreign import Absorb, ForeignWrite, Purge
-from edgek.replication.session import Outgoing, Session
+from edgek.replication.foreign import (
+    START,
+    Absorb,
+    Cursor,
+    ForeignWrite,
+    Purge,
+    Repeat,
+)
+from edgek.replication.registers import uid_of
+from edgek.replication.session import BATCH_BYTES, SNAPSHOT_ITEMS, Outgoing, Session
 from edgek.replication.streams import Streams
 from edgek.replication.wire import At, Snapshot, SnapshotAck, WantSnapshot
 
 SNAPSHOT_STALLED_S = 30.0
 PURGE_KEYS = 500  # of one write, when reseeding
+REPEAT_KEYS = 100  # of one write: each is a whole object in our log
 
 
 @define
@@ -31,6 +42,9 @@ class Incoming:
     peer: str
     at_s: float
     seen: set[bytes] | None = None
+    his: set[bytes] = field(factory=set)  # uids that he has told of
+    ours: dict[bytes, bytes] = field(factory=dict)  # uid -> key, of what is here ...
+    cursor: Cursor | None = START  # ... as far as it has been read
 
 
 class Snapshots:
@@ -40,6 +54,7 @@ class Snapshots:
         self.incoming: Incoming | None = None
         self.reseeds = 0
         self._must_reseed = False  # until one has come whole, from whomever
+        self._owing: set[str] = set()  # peers of whom one is wanted, each in his turn
         self._streams = streams
 
     @property
@@ -58,6 +73,8 @@ class Snapshots:
 
     def end(self, *, whole: bool) -> None:
         """The one under way has come, or will not."""
+        if whole and self.incoming is not None:
+            self._owing.discard(self.incoming.peer)
         self.incoming = None
         self._must_reseed = self._must_reseed and not whole
 
@@ -73,6 +90,17 @@ class Snapshots:
         self.incoming = Incoming(chosen.peer, now, set() if reseed else None)
         self.reseeds += reseed
         streams.say(chosen, WantSnapshot())
+
+    def want_of(self, peers: Iterable[str], now: float) -> None:
+        """One of each of them, as soon as none is under way and there is a stream."""
+        self._owing.update(peers)
+        self.go_on(now)
+
+    def go_on(self, now: float) -> None:
+        """Ask the next of whom one is wanted."""
+        sessions = self._streams.sessions.values()
+        if owing := [s for s in sessions if s.ready and s.peer in self._owing]:
+            self.ask(owing, now)
 
     def check_retention(self, session: Session, now: float) -> None:
         """Whether one of us is behind what the other's tombstones still tell."""
@@ -103,10 +131,15 @@ class Snapshots:
         incoming.at_s = now
         if incoming.seen is not None:
             incoming.seen.update(i.key for i in snapshot.items if not i.aside)
-        positions = snapshot.positions
-        if positions is not None and incoming.seen is not None:
-            yield from self._purges(incoming.seen, positions)
-        yield Absorb(snapshot.items, positions or {}, self._doubtful(session))
+        incoming.his.update(uid_of(i.body) for i in snapshot.items)
+        self._read_ours(incoming)
+        if snapshot.positions is not None:
+            covered = {o: seq for o, (seq, _) in snapshot.positions.items()}
+            yield from self._repeats(incoming, covered)
+            if incoming.seen is not None:
+                yield from self._purges(incoming.seen, covered)
+        reach = {o: at.seq for o, at in session.theirs.items()}
+        yield Absorb(snapshot.items, snapshot.positions or {}, self._doubtful(session), reach)
 
     def _doubtful(self, session: Session) -> frozenset[str]:
         """Logs that he has otherwise than we; ours too, if he has more of it."""
@@ -116,10 +149,23 @@ class Snapshots:
             found.add(own)
         return frozenset(found)
 
-    def _purges(
-        self, seen: set[bytes], positions: Mapping[str, tuple[int, bytes]]
-    ) -> Iterable[Purge]:
-        covered = {o: seq for o, (seq, _) in positions.items()}
+    def _read_ours(self, incoming: Incoming) -> None:
+        """A batch of ours for each of his, so that no turn has to read all there is."""
+        if incoming.cursor is not None:
+            items, incoming.cursor = self._streams.source.snapshot(
+                incoming.cursor, count_max=SNAPSHOT_ITEMS, bytes_max=BATCH_BYTES
+            )
+            incoming.ours.update((uid_of(i.body), i.key) for i in items)
+
+    def _repeats(self, incoming: Incoming, covered: Mapping[str, int]) -> Iterable[Repeat]:
+        while incoming.cursor is not None:
+            self._read_ours(incoming)
+        uids = sorted(incoming.ours.keys() - incoming.his)
+        unknown = [(incoming.ours[uid], uid.decode()) for uid in uids]
+        for start in range(0, len(unknown), REPEAT_KEYS):
+            yield Repeat(tuple(unknown[start : start + REPEAT_KEYS]), covered)
+
+    def _purges(self, seen: set[bytes], covered: Mapping[str, int]) -> Iterable[Purge]:
         gone = [key for key in self._streams.source.replicated() if key not in seen]
         for start in range(0, len(gone), PURGE_KEYS):
             yield Purge(tuple(gone[start : start + PURGE_KEYS]), covered)
@@ -129,6 +175,7 @@ class Snapshots:
     def give(self, session: Session, message: WantSnapshot, now: float) -> Iterable[ForeignWrite]:
         positions = {o: (at.seq, at.head) for o, at in self._streams.source.positions().items()}
         session.outgoing = Outgoing(positions)
+        session.haves.update(positions)  # ahead of the first batch: by them he knows what strays
         self._streams.woken.add(session.peer)
         return ()
 

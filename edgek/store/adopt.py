@@ -12,7 +12,7 @@ asked for it. Pure.
 from __future__ import annotations
 
 import struct
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from attrs import evolve
 
@@ -20,7 +20,7 @@ from edgek.api.meta import ObjectKey
 from edgek.errors import BadRequest, Diverged
 from edgek.replication import log
 from edgek.replication.creations import is_new
-from edgek.replication.foreign import Absorb, Adopt, Flag, Forget, Purge, ShowStatus
+from edgek.replication.foreign import Absorb, Adopt, Flag, Forget, Purge, Repeat, ShowStatus
 from edgek.replication.hlc import is_far_future
 from edgek.replication.log import Entry, Position
 from edgek.replication.merge import covers, join, suspect
@@ -31,9 +31,11 @@ from edgek.replication.registers import (
     State,
     Tombstone,
     decode,
+    is_whole,
     live_marks,
     seen,
 )
+from edgek.replication.strays import has_strays
 from edgek.store.api import Adopted, Document, Event, EventType, Revision, Written
 from edgek.store.batch import Batch, Change, Live
 from edgek.store.documents import materialise
@@ -44,7 +46,7 @@ from edgek.store.layout import (
     origin_prefix,
     u64,
 )
-from edgek.store.merging import end, is_creation, merge_in, outlived, restage
+from edgek.store.merging import end, is_creation, merge_in, outlived, restage, say_whole, state_of
 
 _GARBAGE = (ValueError, TypeError, KeyError, IndexError, AttributeError, BadRequest)
 NO_DOC: Document = {}
@@ -65,7 +67,7 @@ def adopt(batch: Batch, w: Adopt) -> Adopted:
         batch.positions[w.origin] = position = position._replace(seq=seq, head=entry.hash)
         try:
             state = decode(entry.delta)
-            touched.merge(entry.key, state, whole=is_creation(state))
+            touched.merge(entry.key, state, whole=_is_all_of_it(batch, entry, state))
         except _GARBAGE as error:
             raise Diverged(
                 f"adopt log of {w.origin}: entry {seq} cannot be read: {error}"
@@ -73,6 +75,12 @@ def adopt(batch: Batch, w: Adopt) -> Adopted:
     fresh_seqs = {seq for seq, _ in fresh}
     batch.rows += [(prefix + u64(seq), data) for seq, data in w.entries if seq in fresh_seqs]
     return touched.outcome()
+
+
+def _is_all_of_it(batch: Batch, entry: Entry, state: State) -> bool:
+    """Whether that entry alone is enough to show the object. Not one that repeats what may have
+    been deleted so long ago that no tombstone tells."""
+    return state.n >= batch.view.floor() if is_whole(entry.delta) else is_creation(state)
 
 
 def absorb(batch: Batch, w: Absorb) -> Adopted:
@@ -84,7 +92,10 @@ def absorb(batch: Batch, w: Absorb) -> Adopted:
             known = _known_of_gone(batch, item.key, state, w.doubtful) if whole else set()
             if known and isinstance(state, Record) and known >= live_marks(state.registers):
                 continue
+            strayed = _has_strayed(batch, item.key, state, w.reach)
             touched.merge(item.key, state, whole=whole and not known)
+            if strayed:
+                say_whole(batch, item.key, state.uid)
         except _GARBAGE as error:
             raise Diverged(f"absorb snapshot: {item.key[:80]!r}: {error}") from error
     for origin, (seq, head) in w.positions.items():
@@ -98,6 +109,27 @@ def absorb(batch: Batch, w: Absorb) -> Adopted:
     if w.positions:
         _forget_flags(batch)
     return touched.outcome()
+
+
+def _has_strayed(batch: Batch, key_bytes: bytes, his: State, reach: Mapping[str, int]) -> bool:
+    """Whether one of us has something of it that no log will bring the other."""
+    ours = state_of(batch, key_bytes, his.uid)
+    if ours is None and his.n < batch.view.floor():
+        return False  # its tombstone may have been here
+    if has_strays(his, ours, lambda origin: batch.position(origin).seq):
+        return True
+    return ours is not None and has_strays(ours, his, lambda origin: reach.get(origin, 0))
+
+
+def repeat(batch: Batch, w: Repeat) -> Written:
+    """See `foreign.Repeat`."""
+    for key_bytes, uid in w.objects:
+        ours = state_of(batch, key_bytes, uid)
+        if ours is None or ours.n < batch.view.floor():
+            continue
+        if has_strays(ours, None, lambda origin: w.covered.get(origin, 0)):
+            say_whole(batch, key_bytes, uid)
+    return _adopted(batch, changed=False)
 
 
 def _known_of_gone(

@@ -11,7 +11,7 @@ cannot be encoded fails its own commit and no other's.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from hashlib import sha1
 from typing import Any, NamedTuple, Protocol
 
@@ -228,9 +228,7 @@ class Batch:
         return self.view.buried(key_bytes) if n is None else n - 1
 
     def tombstone(self, uid: str) -> Tombstone | None:
-        staged = [g.body for g in self.graves if g.uid == uid]
-        found = decode(staged[-1]) if staged else self.view.tombstone(uid)
-        return found if isinstance(found, Tombstone) else None
+        return merged_tombstone(self.view.tombstone(uid), self.graves, uid)
 
     def aside(self, key_bytes: bytes) -> Record | None:
         if key_bytes in self.asides:
@@ -399,6 +397,14 @@ def succeed(old: Live, record: Record, revision: int, doc: Document) -> Live:
         return new
     status = old.record.registers.get("status")
     return new._replace(under=status if old.provisional is None else old.under)
+
+
+def merged_tombstone(stored: State | None, graves: Iterable[Buried], uid: str) -> Tombstone | None:
+    """The tombstone of that uid as it will be stored when those have been put."""
+    found = stored
+    for staged in (decode(g.body) for g in graves if g.uid == uid):
+        found = staged if found is None else merge(found, staged)
+    return found if isinstance(found, Tombstone) else None
 
 
 def shape_for(key: ObjectKey) -> Shape:

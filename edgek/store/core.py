@@ -35,7 +35,7 @@ from edgek.replication.hlc import Hlc
 from edgek.replication.log import Position
 from edgek.replication.registers import SUSPECTS, Record, Tombstone, decode, decode_record
 from edgek.store import layout, rows
-from edgek.store.batch import Batch, Live, Origin
+from edgek.store.batch import Batch, Live, Origin, merged_tombstone
 from edgek.store.documents import materialise
 from edgek.store.group import Group, Pending, Request, note_pending
 from edgek.store.history import (
@@ -340,12 +340,9 @@ class _GroupView:
         return self.reader.get(layout.TOMBSTONES, uid.encode()) is not None
 
     def tombstone(self, uid: str) -> Tombstone | None:
-        staged = [g.body for g in self.group.graves if g.uid == uid]
-        stored = self.reader.get(layout.TOMBSTONES, uid.encode())
-        if not staged and stored is None:
-            return None
-        dead = decode(staged[-1] if stored is None or staged else stored[1:])
-        return dead if isinstance(dead, Tombstone) else None
+        data = self.reader.get(layout.TOMBSTONES, uid.encode())
+        stored = None if data is None else decode(data[1:])
+        return merged_tombstone(stored, self.group.graves, uid)
 
     def collects(self) -> bool:
         return bool(self.core.meta.collected)

@@ -20,10 +20,13 @@ sees this buries the object; the tombstones merge.
 
 from __future__ import annotations
 
+from typing import Any
+
 from attrs import evolve
 
 from edgek.api.meta import ObjectKey
 from edgek.replication.creations import CREATED, is_seen, known_dead, unseen
+from edgek.replication.hlc import ZERO
 from edgek.replication.merge import merge
 from edgek.replication.registers import (
     Mark,
@@ -33,11 +36,14 @@ from edgek.replication.registers import (
     Tombstone,
     conflicts,
     encode,
+    encode_whole,
     seen,
 )
+from edgek.replication.strays import overtaken
 from edgek.store.api import Event, EventType, Revision
 from edgek.store.batch import Batch, Change, Live, held, is_due
 from edgek.store.documents import materialise
+from edgek.store.layout import decode_key
 
 OLD_MS = 60_000  # a deletion; what had been written before may be on its way for so long
 NO_MARK = Mark(0, 0, "", 0, 0)  # of a tombstone that follows from a newer incarnation
@@ -100,6 +106,25 @@ def _bury_again(batch: Batch, key_bytes: bytes, state: Record) -> None:
     batch.entomb(key_bytes, dead.uid, dead.n, encode(again))
 
 
+def state_of(batch: Batch, key_bytes: bytes, uid: str) -> State | None:
+    """What is here of that incarnation: shown, kept aside or buried."""
+    live = batch.live(decode_key(key_bytes), key_bytes)
+    if live is not None and live.record.uid == uid:
+        return live.dotted
+    aside = batch.aside(key_bytes)
+    return aside if aside is not None and aside.uid == uid else batch.tombstone(uid)
+
+
+def say_whole(batch: Batch, key_bytes: bytes, uid: str) -> None:
+    """Write that incarnation to our log as it stands, under the marks that it has. Not what is kept
+    aside: others would take it for shown."""
+    state = state_of(batch, key_bytes, uid)
+    if isinstance(state, Tombstone):
+        batch.note(key_bytes, state)
+    elif state is not None and state != batch.aside(key_bytes):
+        batch.notes.append((batch.mark(True, ZERO).seq, key_bytes, encode_whole(state)))
+
+
 def stage(batch: Batch, key: ObjectKey, key_bytes: bytes, old: Live | None, new: Live) -> None:
     """An adopted change and its event."""
     type_ = EventType.ADDED if old is None else EventType.MODIFIED
@@ -135,7 +160,15 @@ def _merge_live(batch: Batch, key: ObjectKey, key_bytes: bytes, live: Live, stat
         now_is = batch.live(key, key_bytes)
         assert now_is is not None
         batch.bury(key, now_is, merged)
+    elif values := overtaken(stored, merged, batch.origin.name):
+        _write_again(batch, key, values)
     return len(conflicts(merged)) > len(conflicts(stored))
+
+
+def _write_again(batch: Batch, key: ObjectKey, values: dict[str, Any]) -> None:
+    live = batch.live(key)
+    assert live is not None
+    batch.update(key, live, values, raise_generation="spec" in values or "scale" in values)
 
 
 def restage(batch: Batch, key: ObjectKey, key_bytes: bytes, live: Live, merged: Record) -> None:

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from edgek.errors import AlreadyExists, BadRequest, Conflict, EdgekError, NotFound
-from edgek.replication.foreign import Absorb, Adopt, Flag, Forget, Purge, Reopen, ShowStatus
+from edgek.replication.foreign import Absorb, Adopt, Flag, Forget, Purge, Reopen, Repeat, ShowStatus
 from edgek.replication.registers import Record
-from edgek.store.adopt import absorb, adopt, flag, forget, purge, show_status
+from edgek.store.adopt import absorb, adopt, flag, forget, purge, repeat, show_status
 from edgek.store.allocations import allocated
 from edgek.store.api import (
     Allocate,
@@ -290,6 +290,7 @@ _PLANNERS: dict[type, Callable[[Batch, Any], Written]] = {
     Adopt: adopt,
     Absorb: absorb,
     Purge: purge,
+    Repeat: repeat,
     ShowStatus: show_status,
     Flag: flag,
     Forget: forget,

@@ -24,11 +24,12 @@ from edgek.replication.registers import (
     Version,
     decode,
     encode,
+    is_whole,
 )
 from edgek.store.api import Revision, Written
 from edgek.store.batch import Batch, Live
 from edgek.store.layout import decode_key, revision_prefix
-from edgek.store.merging import is_creation
+from edgek.store.merging import is_creation, say_whole
 
 
 def reopen(batch: Batch, w: Reopen) -> Written:
@@ -59,9 +60,12 @@ def _entry(batch: Batch, seq: int) -> Entry | None:
 
 def _write_again(batch: Batch, cut: list[Entry], old: str, common: int) -> None:
     created: dict[bytes, bool] = {}  # key -> whether it was made after the cut
+    repeated: list[tuple[bytes, str]] = []  # key, uid: not our writes, but our word of them
     for entry in cut:
         delta = decode(entry.delta)
-        if isinstance(delta, Tombstone):
+        if is_whole(entry.delta):
+            repeated.append((entry.key, delta.uid))
+        elif isinstance(delta, Tombstone):
             _bury_again(batch, entry.key, delta)
             created.pop(entry.key, None)
         elif not delta.registers:  # a flag of somebody's clock
@@ -73,6 +77,8 @@ def _write_again(batch: Batch, cut: list[Entry], old: str, common: int) -> None:
         live = batch.live(key, key_bytes)
         if live is not None:
             _stamp_again(batch, key, key_bytes, live, old, 0 if new else common)
+    for key_bytes, uid in dict.fromkeys(repeated):
+        say_whole(batch, key_bytes, uid)
 
 
 def _bury_again(batch: Batch, key_bytes: bytes, dead: Tombstone) -> None:

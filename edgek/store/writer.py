@@ -35,7 +35,7 @@ from attrs import define
 
 from edgek import memory
 from edgek.errors import EdgekError, StoreUnavailable
-from edgek.replication.foreign import Absorb, Adopt, Purge, Reopen
+from edgek.replication.foreign import Absorb, Adopt, Purge, Reopen, Repeat
 from edgek.store.api import AnyWrite, Written
 from edgek.store.asyncwrite import WAIT_S
 from edgek.store.core import Core
@@ -354,7 +354,7 @@ def _changes(request: Request) -> int:
         len(w.entries)
         if isinstance(w, Adopt)
         else GROUP_WRITES_MAX
-        if isinstance(w, Absorb | Purge | Reopen)
+        if isinstance(w, Absorb | Purge | Repeat | Reopen)
         else 1
         for w in request.writes
     )

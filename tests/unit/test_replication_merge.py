@@ -16,7 +16,10 @@ from edgek.replication.registers import (
     conflicts,
     decode,
     encode,
+    encode_whole,
+    is_whole,
     seen,
+    uid_of,
     write,
 )
 
@@ -109,6 +112,24 @@ def test_merge_is_commutative_associative_and_idempotent(states, data):
 def test_bytes_carry_everything(states):
     for state in states:
         assert decode(encode(state)) == state
+        assert uid_of(encode(state)) == state.uid.encode()
+        assert not is_whole(encode(state))
+        if isinstance(state, Record):
+            assert decode(encode_whole(state)) == state
+            assert is_whole(encode_whole(state))
+
+
+def test_two_writes_under_one_dot_both_stay_until_a_later_one():
+    """An older copy of a disk gives the numbers of its log once more."""
+    one, other = Replica("a"), Replica("a")
+    for replica, value in ((one, 1), (other, 2)):
+        replica.create(0, 5)
+        replica.write(("scale",), value, 10 + value)
+    merged = merge(one.state, other.state)
+    assert merged == merge(other.state, one.state)
+    assert [(c.kept.value, c.lost.value) for c in conflicts(merged)] == [(2, 1)]
+    one.write(("scale",), 3, 20)
+    assert merge(merged, one.state).registers == one.state.registers
 
 
 @given(executions(), st.randoms(use_true_random=False))

@@ -10,7 +10,7 @@ import pytest
 
 from edgek.api.meta import ObjectKey
 from edgek.errors import Diverged
-from edgek.replication.foreign import Absorb, Adopt, Forget, Purge, Reopen, ShowStatus
+from edgek.replication.foreign import Absorb, Adopt, Forget, Purge, Reopen, Repeat, ShowStatus
 from edgek.store import history
 from edgek.store.api import (
     Adopted,
@@ -25,6 +25,7 @@ from edgek.store.api import (
     Scale,
 )
 from edgek.store.core import COMPACT_EVERY
+from edgek.store.layout import encode_key
 from edgek.store.memory import MemoryStore
 from tests.support.replicas import dump
 
@@ -653,6 +654,62 @@ def test_flags_that_a_snapshot_overtakes_are_forgotten(a, b, c):
     snapshot(b, c)
     a.pull(b)
     equal(a, b, c)
+
+
+# --- strays -----------------------------------------------------------------------------------
+
+
+def repeat(node: Node, doc: Any, covered: dict[str, int]) -> None:
+    node.write(Repeat(((encode_key(WEB), doc["metadata"]["uid"]),), covered))
+
+
+def test_what_is_repeated_is_shown_by_who_never_saw_it_made(a, b, c):
+    a.write(Create(WEB, SPEC))
+    a.write(Delete(WEB), Forget(5))
+    a.write(Create(WEB, SPEC))  # no register tells of its creation
+    a.write(Replace(WEB, {"spec": {"paused": True}}))
+    b.pull(a)
+    repeat(b, a.doc(), {a.origin: 9})
+    c.write(b.entries())
+    assert c.doc()["spec"] == a.doc()["spec"]
+
+
+def test_what_was_deleted_long_ago_does_not_return_by_being_repeated(a, b, forgetful):
+    a.write(Create(WEB, SPEC))
+    b.pull(a)
+    delete_and_forget(a, WEB)
+    repeat(b, b.doc(), {a.origin: 9})  # he has not heard that some are forgotten
+    assert b.store.replica.position(b.origin).seq == 1
+    a.pull(b)
+    assert a.doc() is None
+    b.write(Forget(a.store.replica.floor()))
+    repeat(b, b.doc(), {a.origin: 9})
+    assert b.store.replica.position(b.origin).seq == 1
+
+
+@pytest.mark.parametrize("wrote", [False, True])
+def test_an_older_copy_that_meets_its_own_future_keeps_the_later_write(a, b, wrote):
+    a.write(Create(WEB, SPEC))
+    a.write(Scale(WEB, 2))
+    old = Node("a", disk=copy.deepcopy(a.store.disk))
+    for replicas in (3, 4, 5):
+        a.write(Scale(WEB, replicas))
+    b.pull(a)
+    old.now += 60
+    if wrote:
+        old.write(Scale(WEB, 9))
+    snapshot(b, old)
+    assert old.doc()["spec"]["replicas"] == (9 if wrote else 5)
+
+
+def test_what_is_kept_aside_is_not_repeated(a, b):
+    (made,) = a.write(Create(WEB, SPEC))
+    b.pull(a)
+    b.write(Scale(WEB, 7))
+    b.write(Purge((encode_key(WEB),), {a.origin: 9}))
+    assert b.store.replica.aside() == [WEB]
+    repeat(b, made.doc, {a.origin: 9})
+    assert b.store.replica.position(b.origin).seq == 1
 
 
 # --- a new epoch ------------------------------------------------------------------------------

@@ -1,0 +1,71 @@
+"""Writes that one store holds and no log will bring to another. Pure.
+
+Equal logs mean equal stores only as long as everything in a store has come from those logs. When a
+log was continued twice (an older copy of a disk), all hosts end with one continuation, and what
+some had taken from the other is in no log any more. Such a write is a stray. It shows when a
+snapshot is taken: one side has it, and the other has not, though his log is past its number.
+Whoever sees one writes the whole object to his own log (`store/adopt.py`), and so all get it.
+
+The numbers of the two continuations say nothing of each other. Where both wrote one register, the
+higher number replaces the lower; if that was the later write, its writer makes it again.
+
+To take a write for a stray that is none costs one entry, and changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from edgek.replication.creations import CREATED
+from edgek.replication.merge import merge
+from edgek.replication.registers import Mark, Record, Register, State, Tombstone, live_marks, seen
+
+Reach = Callable[[str], int]  # origin -> how far somebody is with that log
+
+
+def has_strays(state: State, other: State | None, reach: Reach) -> bool:
+    """Whether `state` has something that `other` lacks, and that no entry beyond `reach` accounts
+    for. Both are of one uid; `reach` is of who holds `other`, None if he knows no such uid."""
+
+    def is_passed(mark: Mark) -> bool:
+        return 0 < mark.seq <= reach(mark.origin)
+
+    merged = state if other is None else merge(other, state)
+    if merged == other:
+        return False
+    if isinstance(merged, Tombstone):
+        return isinstance(state, Tombstone) and is_passed(state.mark)
+    if not isinstance(other, Record):
+        return any(map(is_passed, live_marks(merged.registers)))
+    news = [_news(r, other.registers.get(name)) for name, r in merged.registers.items()]
+    changes = [marks for marks in news if marks is not None]
+    if not changes:
+        return merged.generations != other.generations
+    return any(not marks or any(map(is_passed, marks)) for marks in changes)
+
+
+def overtaken(ours: Record, merged: Record, origin: str) -> dict[str, Any]:
+    """Values that we (`origin`) wrote, by register, of which a merge has left only earlier writes
+    of ours. Those are of a forgotten continuation of our log, where they had higher numbers."""
+
+    def is_overtaken(name: str, mine: Mark) -> bool:
+        left = (mark for _, mark in merged.registers[name].versions())
+        return all(mark.origin == origin and mark.stamp < mine.stamp for mark in left)
+
+    return {
+        name: r.value
+        for name, r in ours.registers.items()
+        if merged.registers[name].mark != r.mark and r.mark.origin == origin
+        if name not in (CREATED, "status") and is_overtaken(name, r.mark)
+    }
+
+
+def _news(register: Register, before: Register | None) -> set[Mark] | None:
+    """The versions that it has gained. None: it is as it was, but perhaps for their order. Empty:
+    it has only seen more, by a write that has since been replaced."""
+    marks = {mark for _, mark in register.versions()}
+    if before is None:
+        return marks
+    had = {mark for _, mark in before.versions()}
+    return None if marks == had and seen(register) == seen(before) else marks - had
