@@ -17,14 +17,7 @@ from collections.abc import Iterable, Mapping
 
 from attrs import define, field
 
-from edgek.replication.foreign import (
-    START,
-    Absorb,
-    Cursor,
-    ForeignWrite,
-    Purge,
-    Repeat,
-)
+from edgek.replication.foreign import START, Absorb, Cursor, ForeignWrite, Purge, Repeat
 from edgek.replication.registers import uid_of
 from edgek.replication.session import BATCH_BYTES, SNAPSHOT_ITEMS, Outgoing, Session
 from edgek.replication.streams import Streams
@@ -73,8 +66,6 @@ class Snapshots:
 
     def end(self, *, whole: bool) -> None:
         """The one under way has come, or will not."""
-        if whole and self.incoming is not None:
-            self._owing.discard(self.incoming.peer)
         self.incoming = None
         self._must_reseed = self._must_reseed and not whole
 
@@ -86,6 +77,7 @@ class Snapshots:
         if self.incoming is not None or streams.held:
             return
         chosen = streams.rng.choice(having)
+        self._owing.discard(chosen.peer)  # once: no log is asked for while he makes us wait
         reseed = self._must_reseed = reseed or self._must_reseed
         self.incoming = Incoming(chosen.peer, now, set() if reseed else None)
         self.reseeds += reseed

@@ -24,6 +24,7 @@ from edgek.replication.session import (
     SILENT_S_MAX,
     SNAPSHOT_WINDOW,
 )
+from edgek.replication.snapshots import SNAPSHOT_STALLED_S
 from edgek.replication.wire import (
     HASH_BYTES,
     At,
@@ -644,6 +645,24 @@ def test_of_two_ends_of_equal_length_both_keep_the_same(mine_higher):
     assert all(node.store.get(deployment(n)) for n in ("only-here", "only-there"))
     node.hear(Have({origin: At(2, his[:HASH_BYTES])}), peer=THIRD)
     assert not of(WantSnapshot, node.said(THIRD)), "once a stream"
+
+
+def test_of_two_who_have_a_log_otherwise_each_is_asked_in_his_turn_and_once():
+    node, there = forked()
+    origin = there.replica.origin
+    end = {origin: At(2, there.replica.positions()[origin].head[:HASH_BYTES])}
+    silent = node_id("silent")
+    node.connect(silent, positions=end)
+    node.connect(THIRD, positions=end)
+    assert of(WantSnapshot, node.said(silent))
+    assert not of(WantSnapshot, node.said(THIRD))
+    node.now += SNAPSHOT_STALLED_S
+    for peer in (silent, THIRD):
+        node.hear(Ping(1), peer=peer)
+    node.exchange.handle_timer(node.now)
+    assert of(WantSnapshot, node.said(THIRD))
+    hand_over(node, there, THIRD)
+    assert not of(WantSnapshot, node.said(silent))
 
 
 def test_who_goes_on_with_entries_that_do_not_fit_is_dropped():
