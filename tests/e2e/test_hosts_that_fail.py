@@ -228,27 +228,60 @@ def address(node: Node, name: str) -> str:
     return found["address"]
 
 
+def back_up(node: Node) -> None:
+    cluster("kill", node.name, name=NAME)
+    subprocess.run(["cp", "-a", "store", "store.copy"], cwd=node.state_dir, check=True)
+    cluster("restart", node.name, name=NAME)
+
+
+def restore(*nodes: Node) -> None:
+    """None of them runs before all have gone back."""
+    for node in nodes:
+        cluster("kill", node.name, name=NAME)
+        shutil.rmtree(node.state_dir / "store")
+        (node.state_dir / "store.copy").rename(node.state_dir / "store")
+    for node in nodes:
+        cluster("restart", node.name, name=NAME)
+
+
 def test_a_restored_old_disk_loses_nothing_and_revives_nothing(three: Trio) -> None:
     first, second, third = three
     second.apply(config("early", "1"))
     everywhere(three, lambda n: data(n, "early") == "1")
-    cluster("kill", second.name, name=NAME)
-    store, copy = second.state_dir / "store", second.state_dir / "store.copy"
-    subprocess.run(["cp", "-a", store, copy], check=True)
-    cluster("restart", second.name, name=NAME)
+    back_up(second)
     all_alive(three)
     second.apply(config("late", "2"))
     second.edgek("delete", "configmap", "early")
     everywhere(three, lambda n: data(n, "late") == "2" and data(n, "early") is None)
-    cluster("kill", second.name, name=NAME)
-    shutil.rmtree(store)
-    copy.rename(store)
-    cluster("restart", second.name, name=NAME)
+    restore(second)
     all_alive(three)
     everywhere(three, lambda n: data(n, "late") == "2" and data(n, "early") is None)
     second.apply(config("after", "3"))
     everywhere(three, lambda n: data(n, "after") == "3")
     first.edgek("delete", "configmap", "late", "after")
+    third.settled()
+
+
+def test_two_restored_hosts_that_worked_on_together_agree_with_the_third(three: Trio) -> None:
+    """One's log has two continuations, and each of the others has taken one."""
+    first, second, third = three
+    back_up(third)
+    back_up(second)
+    all_alive(three)
+    second.apply(config("forgotten", "1"))
+    second.apply(config("contested", "older"))
+    until(lambda: data(first, "contested") == "older", "the first has what the others will forget")
+    cluster("cut", first.name, name=NAME)
+    restore(second, third)
+    second.apply(config("contested", "newer"))
+    second.apply(config("meanwhile", "2"))
+    until(lambda: data(third, "meanwhile") == "2", "the third has the other continuation")
+    cluster("mend", name=NAME)
+    wanted = {"forgotten": "1", "contested": "newer", "meanwhile": "2"}
+    everywhere(three, lambda n: {name: data(n, name) for name in wanted} == wanted)
+    first.edgek("delete", "configmap", *wanted)
+    everywhere(three, lambda n: not any(data(n, name) for name in wanted))
+    all_alive(three)
     third.settled()
 
 
