@@ -96,12 +96,18 @@ def newcomer_gets_a_snapshot(seed: int) -> None:
 
 
 def removed_member(seed: int) -> None:
-    """One heir takes what it had, and nobody else, not even for a moment."""
+    """One heir takes what it had, and nobody else, not even for a moment: also if both who are
+    left know of the removal, and lose each other before either hears what the other does."""
     world = _fair(seed)
-    by = world.machines["n1"].agent
+    by, other = world.machines["n1"].agent, world.machines["n2"].agent
     assert by is not None
+    assert other is not None
     world.remove(world.machines["n3"], by)
+    world.net.pause(by.place, 1.0)  # what it has said is on its way
+    world.net.run(0.5)
+    world.net.cut({by.place}, {other.place})
     _watch_closely(world)
+    world.calm()
 
 
 def wiped_founder(seed: int) -> None:

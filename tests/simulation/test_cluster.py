@@ -76,6 +76,7 @@ def test_hosts_behind_a_gateway_stay_in_step(seed):
         "a snapshot's positions are kept, its objects are not",
         "who hears of entries he lacks asks nobody",
         "a block grant leaves the giver what it gives",
+        "every member inherits",
         "a founder with an empty store founds again",
         "nobody is ever away",
         "nobody is ever adrift",
