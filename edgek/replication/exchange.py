@@ -151,6 +151,7 @@ class Exchange:
             return
         self.failed.pop(peer, None)
         if self._snapshots.is_from(peer):
+            self._snapshots.lose()
             self._end_snapshot()
         self._own.lose(peer)
         self._feeds.lose(peer)

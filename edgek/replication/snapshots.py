@@ -35,6 +35,7 @@ class Incoming:
     peer: str
     at_s: float
     seen: set[bytes] | None = None
+    owed: bool = False  # nobody else's will do
     his: set[bytes] = field(factory=set)  # uids that he has told of
     ours: dict[bytes, bytes] = field(factory=dict)  # uid -> key, of what is here ...
     cursor: Cursor | None = START  # ... as far as it has been read
@@ -69,6 +70,11 @@ class Snapshots:
         self.incoming = None
         self._must_reseed = self._must_reseed and not whole
 
+    def lose(self) -> None:
+        """The stream of the one under way has ended. What he owed, he owes on the next."""
+        if self.incoming is not None and self.incoming.owed:
+            self._owing.add(self.incoming.peer)
+
     # --- asking --------------------------------------------------------------------------
 
     def ask(self, having: list[Session], now: float, *, reseed: bool = False) -> None:
@@ -77,9 +83,10 @@ class Snapshots:
         if self.incoming is not None or streams.held:
             return
         chosen = streams.rng.choice(having)
-        self._owing.discard(chosen.peer)  # once: no log is asked for while he makes us wait
         reseed = self._must_reseed = reseed or self._must_reseed
         self.incoming = Incoming(chosen.peer, now, set() if reseed else None)
+        self.incoming.owed = chosen.peer in self._owing
+        self._owing.discard(chosen.peer)  # not again if it stalls: all logs wait meanwhile
         self.reseeds += reseed
         streams.say(chosen, WantSnapshot())
 

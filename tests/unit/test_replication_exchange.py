@@ -665,6 +665,17 @@ def test_of_two_who_have_a_log_otherwise_each_is_asked_in_his_turn_and_once():
     assert not of(WantSnapshot, node.said(silent))
 
 
+def test_a_snapshot_that_is_owed_is_asked_for_again_on_the_next_stream():
+    node, there = forked()
+    origin = there.replica.origin
+    head = there.replica.positions()[origin].head
+    node.connect(THIRD, positions={origin: At(2, head[:HASH_BYTES])})
+    assert of(WantSnapshot, node.said(THIRD))
+    node.exchange.disconnect(THIRD, node.now)
+    node.connect(THIRD)
+    assert of(WantSnapshot, node.said(THIRD))
+
+
 def test_who_goes_on_with_entries_that_do_not_fit_is_dropped():
     node, there = forked()
     node.connect(THIRD)
