@@ -126,7 +126,7 @@ def test_no_query_is_lost_to_kill_9(address: tuple[str, int], tmp_path: Path):
 
     def client(index: int) -> None:
         ident = 0
-        while not stop.is_set():
+        while not stop.is_set() or answered[index] <= KILLS:  # it may wait out all the kills
             ident = (ident + 1) % 65536
             try:
                 try:
@@ -153,7 +153,7 @@ def test_no_query_is_lost_to_kill_9(address: tuple[str, int], tmp_path: Path):
         thread.join(REPLY_TIMEOUT_S * 2)
     assert sum(again) <= KILLS
     assert failures == []
-    assert sum(answered) > KILLS  # one client may have waited nearly all the time for a lost reply
+    assert min(answered) > KILLS
 
 
 def test_a_connection_made_while_nobody_serves_is_answered(
