@@ -10,8 +10,8 @@ Unlike in SWIM, a helper that has got through is asked again. Where only one hos
 (a gateway between two networks), chance misses it most of the time, and each miss is an accusation.
 
 Whoever hears an accusation checks for itself, which makes a true one sure and tells the accused
-of a false one at once: every ping carries what the sender holds of the receiver. And nobody
-is declared dead on old evidence: the verdict needs a probe of our own that has just failed.
+of a false one at once: every ping carries what the sender holds of the receiver. A verdict of
+our own needs a probe that has just failed, unless PROBES_MAX are open; another's is believed.
 """
 
 from __future__ import annotations
