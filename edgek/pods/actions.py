@@ -48,13 +48,14 @@ from edgek.pods.lifecycle import ContainerLifecycle
 from edgek.pods.state import Context, PodState
 from edgek.pods.status import MESSAGE_CHARS_MAX
 from edgek.runtime.credentials import credentials_for
-from edgek.runtime.ids import ids_of
+from edgek.runtime.ids import Ids, ids_of
 from edgek.runtime.model import (
     Action,
     AllocateAddress,
     CheckImage,
     CreateContainer,
     CreateSandbox,
+    Image,
     KillSandbox,
     ObservedContainer,
     Phase,
@@ -386,6 +387,42 @@ class ActionRunner:
         verify_ids(state.pod, user, ids)
         env = self._environment(spec)
         mounts = await self._bind_mounts(spec, prepared, env, user)
+        inputs = await self._inputs(action, spec, sandbox, image, env, mounts, ids)
+        await self._check_access(spec, user, mounts, inputs)
+        if state.failures.get(action.target, 0) >= REFUSALS_MAX:
+            name = payload.container_name(state.pod, spec.name, action.attempt)
+            await deps.runtime.remove_container(name)
+        id = await deps.runtime.create_container(
+            payload.container_payload(
+                state.pod, spec, action.kind, action.attempt, action.crashes, inputs
+            )
+        )
+        state.replace(
+            ObservedContainer(
+                id=id,
+                name=action.name,
+                kind=action.kind,
+                attempt=action.attempt,
+                crashes=action.crashes,
+                sandbox=sandbox.id,
+                image=action.image,
+                image_id=image.id,
+                stop_signal=inputs.stop_signal,
+                unenforced=payload.unenforced(spec, inputs.controllers),
+                since=trio.current_time(),
+            )
+        )
+        if spec.image_pull_policy == "Always":  # the next attempt must pull again
+            state.images.pop(action.image, None)
+        self._context.event("Normal", "Created", f"Created container {action.name}")
+        await self._give_volumes(id, mounts, user)
+
+    async def _inputs(
+        self, action: CreateContainer, spec: Container, sandbox: Sandbox, image: Image,
+        env: Mapping[str, str], mounts: Sequence[Mount], ids: Ids | None,
+    ) -> payload.ContainerInputs:  # fmt: skip
+        """Make the container's log files, take its devices, and return what Podman needs."""
+        state, deps = self._state, self._deps
         log_path, termination_file = await self._write(
             partial(state.files.make, action.name, action.attempt)
         )
@@ -396,7 +433,7 @@ class ActionRunner:
         plain += await self._visible_gpus(spec, env.get("NVIDIA_VISIBLE_DEVICES", image.gpus))
         if deps.devices.specs is not None:
             deps.devices.specs.verify(name for name in plain if not name.startswith("/"))
-        inputs = payload.ContainerInputs(
+        return payload.ContainerInputs(
             cluster=deps.cluster,
             sandbox=sandbox.id,
             address=state.address,
@@ -417,40 +454,21 @@ class ActionRunner:
             fenced=state.identity if state.fenced else "",
             ids=ids,
         )
-        if ids is not None and any(mount.host_path for mount in mounts):
+
+    async def _check_access(
+        self, spec: Container, user: User, mounts: Sequence[Mount], inputs: payload.ContainerInputs
+    ) -> None:
+        """Report the host paths and devices that the container's user cannot open."""
+        state, deps, ids, env = self._state, self._deps, inputs.ids, inputs.env
+        if ids is None:
+            return
+        if any(mount.host_path for mount in mounts):
             found = hostpath_advice.warnings(state.pod, spec, user, ids, state.claims, mounts, env)
             for message in await self._write(lambda: list(found)):
                 self._context.event("Warning", "HostPathNotAccessible", message)
-        if ids is not None and (held or any(mount.host_path for mount in mounts)):
+        if inputs.held or any(mount.host_path for mount in mounts):
             closed = closed_devices(state.pod, spec, user, ids, inputs.devices, deps.devices)
             state.closed_devices[spec.name] = await self._write(lambda: next(closed, ""))
-        if state.failures.get(action.target, 0) >= REFUSALS_MAX:
-            name = payload.container_name(state.pod, spec.name, action.attempt)
-            await deps.runtime.remove_container(name)
-        id = await deps.runtime.create_container(
-            payload.container_payload(
-                state.pod, spec, action.kind, action.attempt, action.crashes, inputs
-            )
-        )
-        state.replace(
-            ObservedContainer(
-                id=id,
-                name=action.name,
-                kind=action.kind,
-                attempt=action.attempt,
-                crashes=action.crashes,
-                sandbox=sandbox.id,
-                image=action.image,
-                image_id=image.id,
-                stop_signal=stop_signal,
-                unenforced=payload.unenforced(spec, inputs.controllers),
-                since=trio.current_time(),
-            )
-        )
-        if spec.image_pull_policy == "Always":  # the next attempt must pull again
-            state.images.pop(action.image, None)
-        self._context.event("Normal", "Created", f"Created container {action.name}")
-        await self._give_volumes(id, mounts, user)
 
     async def _visible_gpus(self, spec: Container, visible: str) -> Sequence[str]:
         """Return the GPUs that a container without a limit on them gets by its runtime class."""
