@@ -7,12 +7,12 @@ from itertools import islice
 
 from attrs import evolve
 
-from edgek.api.advice import namespace_flag
+from edgek.api.advice import command, namespace_flag
 from edgek.api.container import Container
 from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, host_command
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.pod import DEVICES_ATTACHED
+from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.meta import Condition, ObjectKey, get_condition
 from edgek.api.networkpolicy import NetworkPolicy
@@ -25,6 +25,7 @@ from edgek.api.pod import (
     PodTemplateSpec,
 )
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.devices import views_of_dev
 from edgek.api.selectors import matches
 from edgek.api.workload import Workload
 from edgek.behaviours.base import Behaviour, Host
@@ -127,6 +128,9 @@ def _dry_run(pod: Pod, snapshot: Snapshot) -> PodSet:
 def _settled(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     """Return the verdict, with the command for what the pod's host has not granted."""
     verdict, lack = _verdict(pod, snapshot, now), lacking(pod, snapshot)
+    if late := get_condition(pod.status.conditions, DEVICES_CURRENT):
+        again = f"if it needs that, run: {command('delete', pod.key)}"
+        verdict = evolve(verdict, warnings=(*verdict.warnings, Caution(late.message or "", again)))
     if lack is None or podstate.is_deleting(pod) or _out_of_reach(pod, snapshot, now):
         return verdict
     if lack.required and not podstate.is_terminal(pod):
@@ -462,6 +466,11 @@ def _partition_state(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
 
 def _grants(pod: Pod, snapshot: Snapshot) -> Iterator[str]:
     node = snapshot.get(Node, "", pod.spec.node_name or "")
+    if node and any(views_of_dev(pod.spec, c) for c in pod.spec.every_container):
+        yield (
+            "of the host's devices, only granted ones open for every user; "
+            f"`edgek get devices {node.key.name}` shows what to grant"
+        )
     if lack := lacking(pod, snapshot):
         yield f"it {'needs' if lack.required else 'may need'} {lack.what}: {lack.remedy}"
     elif pod.spec.host_network and node and node.grant(HOST_NETWORK) and lowest_port(node):

@@ -19,6 +19,8 @@ NODES = "/dev/edgek"
 SYS = Path("/sys")
 USB = re.compile("usb:([0-9a-f]{4}):([0-9a-f]{4})")  # vendor and product, as lsusb prints them
 DEVICES_MAX = 256  # of one pattern; a pattern such as /dev/* is a slip
+_LISTED = ("ttyUSB*", "ttyACM*", "serial/by-id", "video*", "dri", "nvidia[0-9]*", "accel", "apex_*")
+_PCI_VENDORS = {"0x1002": "AMD", "0x10de": "NVIDIA", "0x8086": "Intel"}
 
 
 def twin(path: str) -> str:
@@ -57,6 +59,16 @@ def with_names(paths: Iterable[str]) -> dict[str, list[str]]:
     return found
 
 
+def worth_listing() -> dict[str, list[str]]:
+    """Return serial sticks, cameras, GPUs and other USB devices, as `with_names` does."""
+    found = [path for pattern in _LISTED for path in matches(f"{DEV}/{pattern}")]
+    known = set(map(_usb, found))
+    others = (path for path in matches(f"{DEV}/bus/usb") if _usb(path) not in known)
+    found += [path for path in others if _read(_usb(path), "bDeviceClass") != "09"]  # 09 is a hub.
+    consoles = _read(SYS / "class/tty/console", "active").split()
+    return {p: links for p, links in with_names(found).items() if Path(p).name not in consoles}
+
+
 def in_sysfs(path: str) -> Path:
     return (SYS / "dev" / number(path)).resolve()
 
@@ -66,7 +78,8 @@ def identity(path: str) -> dict[str, str]:
     if (at := _usb(path)) is None:
         at = in_sysfs(path) / "device"
         product = _read(at, "model") or _read(at, "device")
-        return {"vendor": _read(at, "vendor"), "product": product, "serial": _read(at, "serial")}
+        vendor = _PCI_VENDORS.get(_read(at, "vendor")) or _read(at, "vendor")
+        return {"vendor": vendor, "product": product, "serial": _read(at, "serial")}
     return {
         "vendor": _read(at, "manufacturer"),
         "product": _read(at, "product"),

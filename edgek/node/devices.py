@@ -74,10 +74,10 @@ class Devices:
         """See what is there now. True when something has changed."""
         before = self.counts, self.attached
         found = {name: _usable(pattern) for name, pattern in self._patterns.items()}
-        for grant in self._granted():
+        for grant in self.granted():
             matched = (p for pattern in device_patterns(grant) for p in nodes.matches(pattern))
             found.setdefault(grant.name, []).extend(filter(has_twin, matched))
-        self._shared = {grant.name for grant in self._granted() if grant.options.get("shared")}
+        self._shared = {grant.name for grant in self.granted() if grant.options.get("shared")}
         self._present = {
             name: tuple(dict.fromkeys(map(os.path.realpath, paths)))
             for name, paths in found.items()
@@ -111,7 +111,7 @@ class Devices:
             **{key: text for key, text in nodes.identity(path).items() if text},
         )
 
-    def _granted(self) -> tuple[Grant, ...]:
+    def granted(self) -> tuple[Grant, ...]:
         return self._grants.of(DEVICE) if self._grants is not None else ()
 
     async def run(
@@ -146,7 +146,7 @@ class Devices:
         for pattern in (*self._patterns.values(), *of_specs):
             parts = os.path.dirname(pattern).split("/")
             yield from ("/".join(parts[:end]) for end in range(2, len(parts) + 1))
-        if self._granted():
+        if self.granted():
             yield os.path.dirname(nodes.NODES)
             yield from (folder for folder, _, _ in os.walk(nodes.NODES))
 

@@ -429,7 +429,7 @@ class ActionRunner:
         signal_name = self._lifecycle.spec(action.name).stop_signal
         stop_signal = responses.stop_signal(signal_name) if signal_name else image.stop_signal
         held = deps.devices.take(state.uid, spec.name, classes(spec))
-        bound, plain = self._devices.mounts(held, mounts)
+        bound, plain = self._devices.mounts(spec, held, mounts)
         plain += await self._visible_gpus(spec, env.get("NVIDIA_VISIBLE_DEVICES", image.gpus))
         if deps.devices.specs is not None:
             deps.devices.specs.verify(name for name in plain if not name.startswith("/"))
@@ -468,7 +468,7 @@ class ActionRunner:
                 self._context.event("Warning", "HostPathNotAccessible", message)
         if inputs.held or any(mount.host_path for mount in mounts):
             closed = closed_devices(state.pod, spec, user, ids, inputs.devices, deps.devices)
-            state.closed_devices[spec.name] = await self._write(lambda: next(closed, ""))
+            state.closed_devices[spec.name] = await self._write(lambda: ", and ".join(closed))
 
     async def _visible_gpus(self, spec: Container, visible: str) -> Sequence[str]:
         """Return the GPUs that a container without a limit on them gets by its runtime class."""
@@ -539,7 +539,7 @@ class ActionRunner:
         c = state.container(action.id)
         assert c is not None
         if c.started_at:  # it ran before a reboot
-            if self._deps.devices.let_go_if_changed(state.uid, c.name):
+            if self._devices.must_be_created_again(c.name):
                 state.replace(adopt.interrupted(c, time.time()))
                 return
             await self._write(partial(state.files.forget_cut_off, c))

@@ -3,6 +3,9 @@
 A mounted node goes stale when its device is pulled, even if the device returns under the same name.
 So such a container is stopped, which does not count as a crash, and is created again once a device
 is there. A mounted folder follows the devices in it by itself.
+
+A container that sees all of the host's devices gets those that are granted when it is created. It
+is never stopped for one of them, because nothing tells which of them it uses.
 """
 
 from __future__ import annotations
@@ -16,10 +19,10 @@ from pathlib import Path
 from attrs import define, evolve, field
 
 from edgek.api.container import Container
-from edgek.api.kinds.pod import DEVICES_ACCESSIBLE, DEVICES_ATTACHED
+from edgek.api.kinds.pod import DEVICES_ACCESSIBLE, DEVICES_ATTACHED, DEVICES_CURRENT
 from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import Pod
-from edgek.api.podspec.devices import classes, host_paths, is_device
+from edgek.api.podspec.devices import REFUSED, classes, host_paths, is_device, views_of_dev
 from edgek.mounts.model import Mount
 from edgek.node import device_nodes as nodes
 from edgek.node.devices import Devices, has_twin
@@ -43,6 +46,7 @@ class DeviceWatch:
     stale: Mapping[str, str] = field(factory=dict)  # running container -> why it must stop
     blocked: Mapping[str, WaitingReason] = field(factory=dict)  # by target
     message: str = ""  # what its containers lack
+    late: Condition | None = None  # the granted devices that a view of /dev lacks
     _granted: set[str] = field(factory=set)  # the hostPaths that were mounted from twins
 
     def look(self) -> bool:
@@ -63,6 +67,9 @@ class DeviceWatch:
                     lacks.append(f"container {spec.name} waits for {what}")
                     blocked[target] = WaitingReason("WaitingForDevice", lacks[-1])
         self.stale, self.blocked, self.message = stale, blocked, "; ".join(dict.fromkeys(lacks))
+        late = "; ".join(filter(None, map(self._why_late, pod.spec.every_container)))
+        old = Condition(type=DEVICES_CURRENT, status="False", reason="StartedEarlier", message=late)
+        self.late = old if late else None
         return self.message != before
 
     def condition(self) -> Condition | None:
@@ -83,15 +90,12 @@ class DeviceWatch:
                     yield each, f"the device {path}, which is not attached or not granted"
 
     def _why_stale(self, spec: Container, c: ObservedContainer) -> str:
-        state, mounts = self._state, ""
+        state, mounts = self._state, _mount_table(c)
         held, mounted = self._devices.held(state.uid, c.name), host_paths(state.pod.spec, spec)
-        with suppress(OSError):  # It has just ended.
-            mounts = (PROC / str(c.pid) / "mountinfo").read_text(errors="replace")
         for path in (*held, *mounted):
             # The kernel marks a mount whose source was removed. A twin's path ends as its device's.
             source = path if path in held else nodes.twin(path)
-            source = source.removeprefix(nodes.DEV).replace("\\", r"\134").replace(" ", r"\040")
-            if f"{source}//deleted " in mounts:
+            if f"{_in_table(source)}//deleted " in mounts:
                 return f"container {c.name} lost the device {path}"
         closed = get_condition(state.pod.status.conditions, DEVICES_ACCESSIBLE)
         said = state.closed_devices.get(c.name, (closed.message or "") if closed else "")
@@ -99,6 +103,36 @@ class DeviceWatch:
             if _cannot_open(spec, path) in said and self._twin(path):
                 return f"container {c.name} starts again to get the device {path}"
         return ""
+
+    def _why_late(self, spec: Container) -> str:
+        c, wanted = self._state.running(spec.name), self._in_views(spec).values()
+        if c is None or not wanted or not (table := _mount_table(c)):
+            return ""
+        # Podman also gives a privileged container the twins under their own names.
+        rows = (line.split(" ") for line in table.split("\n")[:-1])
+        have = tuple(row[3] for row in rows if not row[4].startswith(f"{nodes.NODES}/"))
+        ends = {path: _in_table(nodes.twin(path)) for path in wanted}
+        late = [path for path, end in ends.items() if not any(s.endswith(end) for s in have)]
+        return f"container {c.name} started before it could get {', '.join(late)}" if late else ""
+
+    def _in_views(self, spec: Container) -> dict[str, str]:
+        """Map places in the container's views of /dev to the granted devices that belong there."""
+        granted, found = [d for d in self._devices.attached if d.granted], {}
+        for view in views_of_dev(self._state.pod.spec, spec) if granted else ():
+            own = [Path(os.path.normpath(m.mount_path)) for m in spec.volume_mounts]
+            inner = [at for at in own if Path(view) in at.parents]
+            # The host's own /dev has the links already, and they lead to the mounted twins.
+            for path in (n for d in granted for n in (d.path, *d.links * (Path(view) not in own))):
+                place = Path(view, os.path.relpath(path, nodes.DEV))
+                if not any(map(place.is_relative_to, inner)):
+                    found[str(place)] = path
+        return found
+
+    def must_be_created_again(self, name: str) -> bool:
+        """Return whether a container that ran before a reboot may have mounts of other devices."""
+        spec, devices = self._state.spec(name), self._devices
+        sees_all = bool(spec and devices.granted() and views_of_dev(self._state.pod.spec, spec))
+        return devices.let_go_if_changed(self._state.uid, name) or sees_all
 
     def _twin(self, path: str) -> str:
         """Return the twin of a granted device, or of a folder that has one, or else ""."""
@@ -115,16 +149,29 @@ class DeviceWatch:
             self._granted.add(path)
         return evolve(mount, source=Path(twin), part=None) if twin else mount
 
-    def mounts(self, held: Sequence[str], own: Sequence[Mount]) -> tuple[list[Mount], list[str]]:
+    def mounts(
+        self, spec: Container, held: Sequence[str], own: Sequence[Mount]
+    ) -> tuple[list[Mount], list[str]]:
         """Return the mounts for a container's devices, and the devices that Podman must add."""
-        mounts, plain = [], []
+        sources = {place: nodes.twin(path) for place, path in self._in_views(spec).items()}
+        plain = []
         for path in held:
             source = self._twin(path) or os.path.realpath(path)
             if source == path or not os.path.isabs(path):  # The second is a CDI name.
                 plain.append(path)
             elif not any(Path(path).is_relative_to(m.destination) for m in own):
-                mounts.append(Mount(path, Path(source), False, host_path=True))
-        return mounts, plain
+                sources[path] = source
+        return [Mount(at, Path(s), False, host_path=True) for at, s in sources.items()], plain
+
+
+def _mount_table(c: ObservedContainer) -> str:
+    with suppress(OSError):  # It has just ended.
+        return (PROC / str(c.pid) / "mountinfo").read_text(errors="replace")
+    return ""
+
+
+def _in_table(path: str) -> str:
+    return path.removeprefix(nodes.DEV).replace("\\", r"\134").replace(" ", r"\040")
 
 
 def closed_devices(
@@ -146,7 +193,19 @@ def closed_devices(
             rights += [each.st_mode >> 3 for each in found if each.st_gid in kept]
             if found and not any(each & (os.R_OK | os.W_OK) for each in rights):
                 owner, mode = f"{found[0].st_uid}:{found[0].st_gid}", stat.S_IMODE(found[0].st_mode)
-                yield f"{_cannot_open(container, path)} which belongs to {owner} with mode {mode:o}"
+                facts = f"which belongs to {owner} with mode {mode:o}"
+                facts += "" if of_spec else _refused(inside)
+                yield f"{_cannot_open(container, path)} {facts}"
+
+
+def _refused(paths: Sequence[str]) -> str:
+    from edgek.install.grants.device import refusals
+    from edgek.install.system import InstallError
+
+    with suppress(OSError, InstallError):  # The command will then give the reason.
+        for path, reason in refusals(paths).items():
+            return f"{REFUSED}, because {path} {reason}"
+    return ""
 
 
 def _cannot_open(container: Container, path: str) -> str:

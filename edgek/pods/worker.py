@@ -26,7 +26,7 @@ import trio
 from attrs import evolve
 
 from edgek.api.core import Node, Service
-from edgek.api.kinds.pod import DEVICES_ATTACHED, PORTS_OPEN
+from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT, PORTS_OPEN
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_condition
@@ -487,6 +487,7 @@ class PodWorker:
             leased,
             self.ports.found,
             self.devices.message,
+            self.devices.late,
             lan,
         )
         if inputs == self._status_inputs:
@@ -509,6 +510,7 @@ class PodWorker:
         ports = self.ports.found.condition() if self.ports.found is not None else None
         now = _with_condition(self._with_limits(now), PORTS_OPEN, ports)
         now = _with_condition(now, DEVICES_ATTACHED, self.devices.condition())
+        now = _with_condition(now, DEVICES_CURRENT, self.devices.late)
         self._publisher.publish(_with_condition(now, LAN_ADDRESS, lan))
 
     def _with_limits(self, now: PodStatus) -> PodStatus:

@@ -11,18 +11,23 @@ from attrs import evolve
 from edgek.api.core import Node
 from edgek.api.grant import DEVICE, device_patterns, host_command
 from edgek.api.kinds.runtimeclass import NVIDIA, NVIDIA_GPU, RuntimeClass, handler_of
-from edgek.api.pod import Pod
-from edgek.api.podspec.devices import classes, host_paths
+from edgek.api.meta import get_condition
+from edgek.api.pod import DEVICES_ACCESSIBLE, Pod
+from edgek.api.podspec.devices import ALWAYS_REFUSED, classes, closed_in, host_paths
 from edgek.scheduling.need import Need
 
 GENERATE_SPEC = "sudo nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml"
 
 
 def needs(pod: Pod, nodes: Sequence[Node]) -> Iterator[Need]:
+    closed = get_condition(pod.status.conditions, DEVICES_ACCESSIBLE)
+    grantable = closed_in(closed.message if closed else "")
     for container in pod.spec.every_container:
         for name in classes(container):
             yield _of_class(name)
         for path in host_paths(pod.spec, container):
+            if ALWAYS_REFUSED.fullmatch(path) or not grantable.get(path, True):
+                continue
             # While the device is attached nowhere, the pod waits on a node that would offer it.
             # A pod that has its node needs no command if that node would offer it.
             met = has if not pod.spec.node_name and any(has(path, n) for n in nodes) else _grants

@@ -120,6 +120,11 @@ def _images(_route: Route, request: Request, _rights: Rights) -> Iterator[Access
     yield Access("list", NATIVE_GROUP, "images") if _verb(request) == "get" else ADMINISTER
 
 
+def _devices(*_: object) -> Iterator[Access]:
+    """Nodes show their granted devices to the same clients."""
+    yield Access("list", "", "nodes")
+
+
 def _volumes(route: Route, request: Request, rights: Rights) -> Iterator[Access]:
     query, action = request.query, "/".join(route.rest)
     verb = {"ls": "get", "du": "get", "download": "get", "upload": "update", "chown": "update"}
@@ -184,6 +189,7 @@ RULES: dict[str, Rule] = {
     "loops": _loops,
     "autoscaling": _autoscaling,
     "images": _images,
+    "devices": _devices,
     "volumes": _volumes,
     "backup": _administrator,
     "notify": _administrator,

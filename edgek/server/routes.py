@@ -117,6 +117,9 @@ def parse(method: str, path: str) -> Route:
         case ("apis", group, "v1", "loops" | "notify" as verb, *rest) if group == NATIVE_GROUP:
             _allow(method, ("POST",) if verb == "notify" else ("GET", "HEAD"))
             return Route(verb, rest=tuple(rest))
+        case ("apis", "edgek.dev", "v1", "devices"):
+            _allow(method, ("GET",))
+            return Route("devices")
         case ("apis", group, "v1", "volumes", *rest) if group == NATIVE_GROUP:
             _allow(method, ("GET", "POST", "DELETE"))
             return Route("volumes", rest=tuple(rest))

@@ -152,9 +152,30 @@ def test_any_user_opens_a_granted_device_by_class_by_host_path_and_by_its_link(h
     user = {"runAsUser": 1000, "fsGroup": 2000}
     apply_pod(host, "stick", container, volumes=volumes, securityContext=user)
     assert "--class edgek.dev/serial`" in host.attempt("edgek why pod/stick").stdout
+    assert link in host.run("edgek get devices | grep ttyUSB0")
     host.run("edgek host device '/dev/serial/by-id/*' --class serial")
     eventually(lambda: "OPENED" in host.attempt("edgek logs stick").stdout, "the open device")
-    assert "/dev/ttyUSB0   edgek.dev/serial" in host.run("edgek get devices")
+    row = host.run("edgek get devices | grep ttyUSB0").split()
+    assert (row[2], row[-1]) == ("edgek.dev/serial", "granted")
+
+    # The rig's /sys is read-only, so a privileged container starts only on the host's network.
+    host.run("edgek host privileged && edgek host host-network --lowest-port 81")
+    views = {"all": "/dev", "mounted": "/dev", "beside": "/host/dev"}
+    sleeper = {"image": IMAGE, "command": ["sleep", "1000"]}
+    containers = [
+        {"name": name, **sleeper, "volumeMounts": [{"name": "dev", "mountPath": at}]}
+        for name, at in views.items()
+    ]
+    containers[0] |= {"volumeMounts": [], "securityContext": {"privileged": True}}
+    spec = {"volumes": host_paths(dev="/dev"), "securityContext": user, "hostNetwork": True}
+    apply_pod(host, "views", {}, containers=containers, **spec)
+    host.run("edgek wait pod/views --for=condition=Ready --timeout=120s")
+    in_views = " && ".join(
+        f"edgek exec views -c {name} -- head -c 1 {at}/ttyUSB0 {at}/serial/by-id/usb-stick"
+        for name, at in views.items()
+    )
+    host.run(in_views)
+    assert "started before" not in host.run("edgek why pod/views")
 
     udev = "MAJOR=1 MINOR=5 /opt/edgek/venv/bin/python -m edgek.install.grants.device"
     host.run(f"mv /dev/ttyUSB0 /dev/pulled && ACTION=remove {udev}")
@@ -163,13 +184,26 @@ def test_any_user_opens_a_granted_device_by_class_by_host_path_and_by_its_link(h
     host.run(f"mv /dev/pulled /dev/ttyUSB0 && ACTION=add {udev}")
     host.run("edgek wait pod/stick --for=condition=Ready --timeout=300s")
     eventually(lambda: "OPENED" in host.attempt("edgek logs stick").stdout, "the device again")
+    late = [f"container {name} started before it could get /dev/ttyUSB0" for name in views]
+    eventually(lambda: all(map(host.run("edgek why pod/views").count, late)), "the warning")
+    assert not any(c["restartCount"] for c in host.get("pod views")["status"]["containerStatuses"])
 
     at_boot = f"c /dev/ttyUSB0 660 - - - 1:5\nL {link} - - - - ../../ttyUSB0\n"
     host.run("cat > /etc/tmpfiles.d/stick.conf", at_boot)
     host.cut_power_and_boot()
     opens = f"edgek exec stick -- head -c 1 {link} /stick /ids/usb-stick"
     eventually(lambda: host.attempt(opens).returncode == 0, "the device after a boot")
-    host.run("edgek delete pod/stick")
+    eventually(lambda: host.attempt(in_views).returncode == 0, "the views after a boot")
+    eventually(lambda: "DevicesCurrent" not in str(host.get("pod views")), "the end of the warning")
+    host.run("edgek delete pod/stick pod/views && edgek host revoke privileged")
+
+    host.run("mknod -m 600 /dev/screen c 4 1")  # Nothing opens it.
+    container = {**sleeper, "volumeMounts": [{"name": "screen", "mountPath": "/screen"}]}
+    apply_pod(host, "screen", container, volumes=host_paths(screen="/dev/screen"))
+    reason = "/dev/screen gives control of the host"
+    eventually(lambda: reason in host.attempt("edgek status").stdout, "the reason")
+    assert "host device" not in host.attempt("edgek status; edgek why pod/screen").stdout
+    host.run("edgek delete pod/screen && rm /dev/screen")
 
 
 SHARE = """

@@ -73,7 +73,8 @@ def by_class(box, wire):
     until_why(box, "class", "sudo edgek host device DEVICE --class edgek.dev/serial")
     box.run("edgek host device '/dev/serial/by-id/*' --class serial")
     exchange(wire)
-    (device,) = json.loads(box.out("edgek get devices -o json"))["items"]
+    listed = json.loads(box.out("edgek get devices -o json"))["items"]
+    (device,) = (each for each in listed if each["granted"])
     assert (device["vendor"], device["serial"], device["usb"]) == ("QEMU", "A1", "0403:6001")
     assert box.run("runuser -u nobody -- ls /dev/edgek/ttyUSB0", check=False).returncode
     replug(box, wire, "class")

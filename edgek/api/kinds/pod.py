@@ -20,6 +20,7 @@ from edgek.api.volume import Volume
 
 DEVICES_ACCESSIBLE = "edgek.dev/DevicesAccessible"  # A pod has it only while it is False.
 DEVICES_ATTACHED = "edgek.dev/DevicesAttached"  # Likewise: a container lacks a device.
+DEVICES_CURRENT = "edgek.dev/DevicesCurrent"  # Likewise: its /dev lacks a granted device.
 # A pod has this condition only while it is False: its host cannot enforce the pod's limits.
 LIMITS_ENFORCED = "edgek.dev/LimitsEnforced"
 # A condition that a ready pod has only while a port that its Services need is closed.

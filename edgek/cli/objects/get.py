@@ -52,7 +52,7 @@ edgek get deploy web -o yaml        one object as YAML
 edgek get svc,deploy -l app=web     two kinds, by label
 edgek get all                       pods, Services and workloads
 edgek get -f web.yaml               the objects in the file
-edgek get devices                   the granted devices of all hosts
+edgek get devices                   the devices of all hosts, granted or not
 edgek get pods -w                   keep printing changes
 edgek get pod web -o jsonpath={.status.podIP}
 edgek get pods -o jsonpath='{range .items[*]}{.metadata.name}{"\\t"}{.status.podIP}{"\\n"}{end}'

@@ -5,8 +5,6 @@ Only the pod's own node decides this, so a partition never moves a pod that has 
 
 from __future__ import annotations
 
-import re
-
 from edgek.api.advice import command
 from edgek.api.core import Node
 from edgek.api.grant import DEVICE, host_command
@@ -15,7 +13,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Condition
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.podspec.devices import host_paths
+from edgek.api.podspec.devices import closed_in, host_paths
 from edgek.api.workload import OnNodeLost, on_node_lost
 from edgek.cache.claims import keeps_data_on_node
 from edgek.cache.snapshot import Snapshot
@@ -47,9 +45,12 @@ def reconcile(pod: Pod, lacks: Condition, snapshot: Snapshot, now: float) -> Res
 def remedy(pod: Pod, lacks: Condition, snapshot: Snapshot) -> str:
     node = pod.spec.node_name
     if lacks.type == DEVICES_ACCESSIBLE:
-        path = re.search(r"the device (.*), which belongs", lacks.message or "")
-        grant = f"on node {node}, run `{host_command(DEVICE, path[1] if path else 'DEVICE')}`"
-        if path and not path[1].startswith("/"):  # A grant does not open the nodes of a CDI spec.
+        closed = closed_in(lacks.message)
+        if refused := [path for path, grantable in closed.items() if not grantable]:
+            return f"no grant opens {' or '.join(refused)}: remove it from the pod, or use another"
+        path = next(iter(closed), "")
+        grant = f"on node {node}, run `{host_command(DEVICE, path or 'DEVICE')}`"
+        if path and not path.startswith("/"):  # A grant does not open the nodes of a CDI spec.
             again = command("delete", pod.key)
             return f"on node {node}, give its nodes mode 0666 with a udev rule; then run: {again}"
         is_last = pod.spec.restart_policy == "Never" or podstate.is_terminal(pod)

@@ -11,7 +11,7 @@ import grp
 import os
 import re
 import stat
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -46,13 +46,17 @@ _SYSTEM = re.compile(
 
 
 def _check(grant: Grant, _: Sequence[Grant]) -> None:
-    disks = system_disks()
     for pattern in device_patterns(grant):
         if not pattern.startswith(f"{nodes.DEV}/") and not nodes.USB.fullmatch(pattern):
             raise InstallError(f"{pattern} is neither a path below /dev nor like usb:1a6e:089a.")
-        for path in nodes.matches(pattern):
-            if reason := _refusal(path, disks):
-                raise InstallError(f"{path} {reason}, so pods cannot have it. Name other devices.")
+        for path, reason in refusals(nodes.matches(pattern)).items():
+            raise InstallError(f"{path} {reason}, so pods cannot have it. Name other devices.")
+
+
+def refusals(paths: Iterable[str]) -> dict[str, str]:
+    """Return why a grant would be refused, for those of the devices where it would."""
+    disks = system_disks()
+    return {path: reason for path in paths if (reason := _refusal(path, disks))}
 
 
 def _refusal(path: str, disks: set[str]) -> str:

@@ -10,7 +10,7 @@ Source: k8s.io/metrics/pkg/apis/metrics/v1beta1.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any
 
 import orjson
@@ -61,8 +61,11 @@ Describe = Callable[[Context, Measured], Iterator[Document]]
 async def _list(
     context: Context, request: Request, kind: str, describe: Describe, namespace: str = ""
 ) -> Reply:
-    gathering = _Gathering(context, request)
-    docs = await gathering.collect(describe)
+    async def own() -> Iterable[Document]:
+        return describe(context, await context.pod_io.usage())
+
+    gathering = Gathering(context, request)
+    docs = await gathering.collect(own)
     selects = parse_label_selector(request.query.get("labelSelector"))
     chosen = (d for d in docs if namespace in ("", d["metadata"].get("namespace")) and selects(d))
     items = sorted(chosen, key=lambda d: (d["metadata"].get("namespace"), d["metadata"]["name"]))
@@ -90,8 +93,8 @@ async def _one(
     raise NotFound(f'{"pods" if namespace else "nodes"} "{name}" has no metrics')
 
 
-class _Gathering:
-    """Sends one request to every member and measures this node meanwhile."""
+class Gathering:
+    """Sends one request to every member and collects this node's items meanwhile."""
 
     def __init__(self, context: Context, request: Request) -> None:
         self._context = context
@@ -99,13 +102,13 @@ class _Gathering:
         self._docs: list[Document] = []
         self.silent = dict.fromkeys(others(context, request), f"no answer in {ANSWER_S:g} s")
 
-    async def collect(self, describe: Describe) -> list[Document]:
+    async def collect(self, own: Callable[[], Awaitable[Iterable[Document]]]) -> list[Document]:
         with trio.move_on_after(ANSWER_S):
             async with trio.open_nursery() as nursery:
                 room = trio.Semaphore(AT_ONCE_MAX)
                 for node in tuple(self.silent):
                     nursery.start_soon(self._ask, node, room)
-                self._docs += describe(self._context, await self._context.pod_io.usage())
+                self._docs.extend(await own())
         return self._docs
 
     async def _ask(self, node: str, room: trio.Semaphore) -> None:

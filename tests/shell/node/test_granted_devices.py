@@ -22,6 +22,7 @@ from edgek.install.system import InstallError
 from edgek.node import device_nodes, grant_file
 from edgek.node.devices import Devices
 from edgek.pods import devices as of_pods
+from tests.shell.server.rest.test_metrics import two
 from tests.support import podman_rig
 from tests.support.podman_rig import pod_document, running_rig
 
@@ -223,3 +224,46 @@ async def test_a_pod_stops_without_its_stick_and_runs_with_it(board, monkeypatch
         assert f"{board.dev}/ttyUSB1" in sources()
         assert rig.status("a").container_statuses[0].last_state.terminated.reason == "CutOff"
         nursery.cancel_scope.cancel()
+
+
+async def listed(world, query=""):
+    return (await (await world.client()).ask("GET", f"/apis/edgek.dev/v1/devices{query}")).json()
+
+
+@pytest.mark.real_clock
+async def test_each_host_lists_what_could_be_granted(board, monkeypatch):
+    monkeypatch.setattr("edgek.server.rest.metrics.ANSWER_S", 120)
+    board.plug("A", 0)
+    board.plug("console", 1)
+    (board.root / "sys/class/tty/console").mkdir(parents=True)
+    (board.root / "sys/class/tty/console/active").write_text("tty0 ttyUSB1\n")
+    board.node("bus/usb/001/007", 189, 6, place="usb/A")
+    for n, (name, kind) in enumerate({"hub": "09", "radio": "00", "disk": "00"}.items()):
+        own = board.node(f"bus/usb/001/00{n}", 189, n, place=f"usb/{name}")
+        for fact, text in {"idVendor": "0bda", "idProduct": "2838", "bDeviceClass": kind}.items():
+            (own / fact).write_text(text)
+    board.node("sda", 8, 0, stat.S_IFBLK, "usb/disk/scsi/block/sda")
+    board.node("video0", 81, 0)
+    board.node("tty1", 4, 1)
+    (gpu := board.node("dri/card0", 226, 0) / "device").mkdir()
+    (gpu / "vendor").write_text("0x8086\n")
+    async with two() as (near, way):
+        answer = await listed(near)
+        assert answer["silent"] == []
+        for node in ("n1", "n2"):
+            own = (d for d in answer["items"] if d["node"] == node)
+            assert [(d["grantAs"], d.get("vendor"), d.get("serial")) for d in own] == [
+                ("usb:0bda:2838", None, None),
+                (f"{board.dev}/dri/card0", "Intel", None),
+                (f"{board.dev}/serial/by-id/A", "FTDI", "A"),
+                (f"{board.dev}/video0", None, None),
+            ]
+        assert {d["node"] for d in (await listed(near, "?node=n2"))["items"]} == {"n2"}
+        way.away = True
+        assert (await listed(near, "?node=n1"))["silent"] == []
+        assert [each["node"] for each in (await listed(near))["silent"]] == ["n2"]
+
+        way.away = False
+        monkeypatch.setattr(device, "system_disks", (board.root / "gone").read_text)
+        answer = await listed(near)
+        assert (answer["items"], [each["node"] for each in answer["silent"]]) == ([], ["n1", "n2"])

@@ -147,6 +147,7 @@ ADMINISTRATION = [
         "volumes/ls?namespace=shop&claim=x&volume=y", "autoscaling/measurements/x", "members")),
     ("DELETE", f"{NATIVE}/images?name=x"),
     ("GET", "/metrics"),
+    ("GET", f"{NATIVE}/devices"),
 ]  # fmt: skip
 
 

@@ -6,7 +6,7 @@ from attrs import evolve
 
 from edgek.api.core import Node
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.pod import DEVICES_ATTACHED
+from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT
 from edgek.api.machinery import times
 from edgek.api.meta import Condition
 from edgek.api.pod import (
@@ -229,6 +229,10 @@ CASES = (
     of_pod("A device", "It was pulled, or is not attached to the pod's node.",
            condition(Condition(type=DEVICES_ATTACHED, status="False", message="lost the device")),
            "lost the device", "attach the device", mended=steps(deleted(Pod), applied(pod()))),
+    of_pod("All of `/dev`", "A granted device came after the container started.",
+           condition(Condition(type=DEVICES_CURRENT, status="False", message="started before")),
+           "started before", "edgek delete", state=WARNING,
+           mended=steps(deleted(Pod), applied(pod()))),
     of_pod("`priorityClassName`", "The class does not exist.",
            applied(pod({"priorityClassName": "high"})), "PriorityClass high", state=WARNING,
            healthy=applied(),

@@ -192,3 +192,10 @@ def test_a_node_that_grants_a_device_is_not_told_to_grant_it_when_another_has_it
     assert "sudo edgek host device" in why(bench)
     grant(bench, "n2", Grant(type="device", name="a.b/c", options={"paths": "/dev/ttyUSB*"}))
     assert "sudo edgek host device" not in why(bench)
+
+
+@pytest.mark.parametrize("path", ["/dev/tty1", "/dev/console", "/dev/nvme0", "/dev/cpu/0/msr"])
+def test_no_command_is_given_for_a_device_that_every_host_refuses(bench, path):
+    volumes = [{"name": "v", "hostPath": {"path": path}}]
+    apply(bench, {"volumeMounts": [{"name": "v", "mountPath": "/d"}]}, volumes=volumes)
+    assert "host device" not in why(bench)
