@@ -37,17 +37,20 @@ class Folder:
     groups: tuple[int, ...]  # the login's group, and then the folder's if that is another
     uids: tuple[int, ...]  # of containers; the first is for those that do not say who they will be
     disk: str  # the mount point of its file system
+    trusts_edgek: bool = False  # Root accepts that the user edgek could act as the owner.
 
     @classmethod
     def of(cls, grant: Grant) -> Folder:
         owner, groups, uids = (
             tuple(map(int, grant.options[key].split(","))) for key in ("owner", "groups", "uids")
         )
-        return cls(Path(grant.name), owner[0], groups, uids, grant.options["disk"])
+        trusts = "trusts" in grant.options
+        return cls(Path(grant.name), owner[0], groups, uids, grant.options["disk"], trusts)
 
     def grant(self) -> Grant:
         ids = {"owner": (self.owner,), "groups": self.groups, "uids": self.uids}
         options = {key: ",".join(map(str, value)) for key, value in ids.items()}
+        options |= {"trusts": "edgek"} if self.trusts_edgek else {}
         return Grant(type=FOLDER, name=str(self.path), options={**options, "disk": self.disk})
 
     def view(self, uid: int) -> Path:

@@ -8,7 +8,7 @@ import shlex
 import pytest
 
 from tests.installed import cache
-from tests.installed.host import eventually
+from tests.installed.host import AS_EDGEK, eventually
 from tests.support import cdi
 from tests.support.netns import Namespace
 
@@ -238,9 +238,18 @@ def test_a_login_and_its_pods_change_each_others_files(host):
     login("echo login > old/file; chmod 600 old/file")
     for refused in ("/home/pi", "/home/pi/.ssh", "/etc/media"):
         assert "Name a folder" in host.attempt(f"edgek host folder {refused}").stderr
+    give = f"edgek host folder {quoted}"
+    for opens, closes in (
+        ("chmod 701 /home/pi", "chmod 700 /home/pi"),
+        ("chgrp edgek /home/pi; chmod 710 /home/pi", "chgrp pi /home/pi"),
+        (f"mkdir /mnt/second; mount --bind {quoted}/old /mnt/second", "umount /mnt/second"),
+    ):
+        host.run(opens)
+        assert "allows setuid files" in host.attempt(give).stderr
+        host.run(closes)
     start("puid", SHARE, env=[{"name": "PUID", "value": "1000"}])
     told("puid", f"sudo edgek host folder {quoted}")
-    host.run(f"edgek host folder {quoted}")
+    host.run(give)
     eventually(lambda: host.exists(f"{quoted}/new/puid/file"), "the pod's files")
 
     assert login("stat -c %U:%a old/file own/file new/puid") == "pi:600\npi:600\npi:755\n"
@@ -250,6 +259,14 @@ def test_a_login_and_its_pods_change_each_others_files(host):
     assert seen == "login\npod\npod\nlogin\n"
     assert host.attempt("edgek exec puid -- chown 33 /data/later").returncode != 0
     assert "nosuid" in host.run(f"findmnt -no OPTIONS {quoted}")
+    # The pod's setuid file is out of edgek's reach also where the nosuid mount is absent.
+    assert login("stat -c %U:%a suid") == "pi:4755\n"
+    host.run("mount --bind /home /mnt/second")
+    bare = shlex.quote(folder.replace("/home", "/mnt/second") + "/suid")
+    assert "nosuid" not in host.run(f"findmnt -no OPTIONS -T {bare}")
+    for user in ("", "podman unshare", "podman unshare setpriv --reuid 1000"):
+        assert "Permission denied" in host.attempt(f"{AS_EDGEK} {user} stat {bare}").stderr
+    host.run("umount /mnt/second")
 
     script = "echo www >> /data/own/file; touch /part/file; exec sleep 1000"
     start("www", script, securityContext={"runAsUser": 33})
@@ -267,7 +284,7 @@ def test_a_login_and_its_pods_change_each_others_files(host):
 
 
 def test_a_folder_grant_leaves_later_disks_and_the_shares_alone(host):
-    give = "edgek host folder --user 1234 /home/data/disk/media"
+    give = "edgek host folder --user 1234 --trust-edgek /home/data/disk/media"
     host.run("mkdir -p /home/data/disk; echo 'x /home/data/disk tmpfs noauto' >> /etc/fstab")
     assert "/home/data/disk, which is not mounted" in host.attempt(give).stderr
     host.run("sed -i '$d' /etc/fstab")

@@ -2,7 +2,8 @@
 
 One unit for each folder mounts its views (see `mounts/folders.py`), in a directory that only edgek
 can enter. Through a view, a pod can make a setuid file of the login's. So the folder itself is
-mounted again with nosuid, and such bits are removed with the grant.
+mounted again with nosuid, and such bits are removed with the grant. That mount does not hold
+against the user edgek on the host, so `_refuse_setuid` asks for more.
 """
 
 from __future__ import annotations
@@ -132,6 +133,33 @@ def _check(grant: Grant, recorded: Sequence[Grant]) -> None:
             f"The file system of {path} cannot map ids ({error.strerror}). `edgek help folders` "
             f"lists those that can, and what to do on the others."
         ) from error
+    if not folder.trusts_edgek:
+        _refuse_setuid(folder)
+
+
+def _refuse_setuid(folder: Folder) -> None:
+    """Refuse a folder whose setuid files edgek could run. The nosuid mount on the folder is absent
+    while its unit is stopped, and from other mounts of the disk. edgek can also unmount it in an
+    older namespace, and link a file out. So the whole disk must be nosuid, or each way to the
+    folder must pass a directory that is closed to edgek. A view can open the folder itself."""
+    table, agent = _mounts(), _agent()
+    disk = next(mount for mount in reversed(table) if mount.point == Path(folder.disk))
+    mounts = [m for m in table if m.device == disk.device and VIEWS not in m.point.parents]
+    if all("nosuid" in mount.options for mount in mounts):
+        return
+    uids = [(agent.pw_uid, 1), *_subordinate("uid")]
+    gids = [*((gid, 1) for gid in os.getgrouplist(USER, agent.pw_gid)), *_subordinate("gid")]
+    on_disk = disk.root / folder.path.relative_to(disk.point)
+    ways = [m.point / on_disk.relative_to(m.root) for m in mounts if m.root in on_disk.parents]
+    for way in (*ways, *(m.point for m in mounts if m.root.is_relative_to(on_disk))):
+        above = (each for each in way.parents if not each.is_relative_to(folder.path))
+        if all(folder_files.may_enter(str(each), uids, gids) for each in above if each.exists()):
+            raise InstallError(
+                f"The user edgek can reach {way} on a disk that allows setuid files, so a program "
+                f"that escapes from a pod could act as the login. Name a folder below a private "
+                f"directory, such as a home of mode 700, or on a disk that /etc/fstab mounts with "
+                f"nosuid. To accept the risk, add --trust-edgek."
+            )
 
 
 def refuse_home(path: Path) -> None:

@@ -18,7 +18,7 @@ from edgek.install.grants.idmap import opened
 from edgek.mounts.folders import Folder
 
 ACCESS, DEFAULT = "system.posix_acl_access", "system.posix_acl_default"
-USER, ANYONE = 0x02, 0xFFFFFFFF
+USER, NAMED_GROUP, ANYONE = 0x02, 0x08, 0xFFFFFFFF
 OWNER, GROUP, MASK, OTHER = ((tag, ANYONE) for tag in (0x01, 0x04, 0x10, 0x20))
 DEPTH_MAX = 500  # Each level takes a stack frame and a descriptor.
 
@@ -66,6 +66,21 @@ def unshare(top: int, folder: Folder, agent: int) -> None:
         return True
 
     _walk(top, change)
+
+
+def may_enter(directory: str, uids: list[tuple[int, int]], gids: list[tuple[int, int]]) -> bool:
+    """Return whether any of these ids can enter, or can change the mode. Each pair has a first id
+    and a count. An entry that denies one id does not count, because the others get past it."""
+    found, acl = os.stat(directory), _read(directory, ACCESS)
+    let_in = [(USER, found.st_uid)]
+    if found.st_mode & stat.S_IXGRP:  # With an ACL, this is the mask.
+        let_in += [key for key, has in acl.items() if has & 1]
+        let_in += [(NAMED_GROUP, found.st_gid)] if acl.get(GROUP, 1) & 1 else []
+    return bool(found.st_mode & stat.S_IXOTH) or any(
+        first <= id < first + count
+        for tag, id in let_in
+        for first, count in {USER: uids, NAMED_GROUP: gids}.get(tag, ())
+    )
 
 
 def _walk(

@@ -60,6 +60,30 @@ def test_a_wider_mask_gives_third_users_nothing(tmp_path):
     assert (users(top)[5], folder_files._read(str(top), ACCESS)[GROUP]) == (5, 5)
 
 
+@needs_root
+@pytest.mark.parametrize(
+    ("owner", "mode", "entries", "enters"),
+    [
+        (LOGIN, 0o750, {}, False),
+        (LOGIN, 0o701, {}, True),
+        (100005, 0o700, {}, True),
+        (0, 0o750, {(USER, LOGIN): 5}, False),
+        (0, 0o750, {(USER, 100005): 1}, True),
+        (0, 0o750, {(folder_files.NAMED_GROUP, 996): 1}, True),
+        (0, 0o700, {(USER, AGENT): 7}, False),
+        (0, 0o755, {(USER, AGENT): 0}, True),
+    ],
+)
+def test_a_directory_is_closed_only_if_no_id_of_edgek_enters(
+    tmp_path, owner, mode, entries, enters
+):
+    top = make(tmp_path / "top", owner, mode)
+    if entries:
+        acl = {folder_files.OWNER: 7, GROUP: 0, MASK: mode >> 3 & 7, folder_files.OTHER: mode & 7}
+        folder_files._write(str(top), ACCESS, acl | entries)
+    assert folder_files.may_enter(str(top), [(AGENT, 1), (100000, 10)], [(996, 1)]) == enters
+
+
 def test_a_map_has_every_id_once():
     extents = idmap.complete([(5, 105, 2), (0, 6, 1), (7, 5, 1)], 10)
     assert extents == [(0, 6, 1), (1, 1, 4), (5, 105, 2), (7, 5, 1), (8, 8, 2)]
