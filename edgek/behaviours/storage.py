@@ -77,6 +77,10 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     if moving:
         return Settled(SETTLING, moving)
     if problem := _why_unreachable(volume, snapshot):
+        from edgek.mounts import folders  # An idle agent does not need its memory.
+
+        if volume.node() and (grant := folders.remedy(volume, problem)):
+            return Settled(UNSETTLED, problem, remedy=grant)
         advice = f"; {known_copies.advice(claim, snapshot)}" if volume.node() else ""
         remedy = f"bring its host or disk back, or {_recover(claim)}" if advice else _REPAIR
         return Settled(UNSETTLED, problem + advice, remedy=remedy, causes=_away(volume, snapshot))

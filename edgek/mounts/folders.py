@@ -10,6 +10,7 @@ paths are checked and created there.
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import os
 import stat
@@ -21,6 +22,7 @@ from attrs import evolve, frozen
 
 from edgek.api import share
 from edgek.api.grant import Grant, host_command
+from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.mounts.model import Mount, PathRefused
 
 FOLDER = "folder"
@@ -154,6 +156,16 @@ def is_personal(path: Path) -> bool:
     if top in _SYSTEM.split():
         return any(map(path.is_relative_to, _DATA))
     return bool(rest) or top not in ("tmp", "opt")
+
+
+def remedy(volume: PersistentVolume, problem: str) -> str:
+    """Return the grant that opens a static volume to which its node is denied access, or ""."""
+    source = volume.spec.host_path or volume.spec.local
+    if source is None or volume.is_provisioned() or not problem.endswith(os.strerror(errno.EACCES)):
+        return ""
+    is_file = volume.spec.host_path and (volume.spec.host_path.type or "").startswith("File")
+    path = Path(source.path).parent if is_file else Path(source.path)
+    return f"on node {volume.node()}, run `{command(path)}`" if is_personal(path) else ""
 
 
 def command(path: Path, uid: int | None = None) -> str:

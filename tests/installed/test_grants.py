@@ -280,7 +280,23 @@ def test_a_login_and_its_pods_change_each_others_files(host):
     host.run("edgek delete pod/puid pod/www")
     eventually(lambda: host.attempt(revoke).returncode == 0, "the end of the containers")
     assert login("stat -c %U:%a suid; rm -r own new") == "pi:755\n"
+
+    spec = {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}
+    size = {"storage": "1Gi"}
+    for kind, more in {
+        "PersistentVolume": {"capacity": size, "hostPath": {"path": "/home/pi/made"}},
+        "PersistentVolumeClaim": {"resources": {"requests": size}, "volumeName": "made"},
+    }.items():
+        made = {"apiVersion": "v1", "kind": kind, "metadata": {"name": "made"}, "spec": spec | more}
+        host.run("edgek apply -f -", json.dumps(made))
+    volumes = [{"name": "v", "persistentVolumeClaim": {"claimName": "made"}}]
+    apply_pod(host, "made", {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}, volumes=volumes)
+    remedy = "remedy: on node grants, run `sudo edgek host folder /home/pi/made`"
+    eventually(lambda: remedy in host.attempt("edgek why pvc/made").stdout, remedy)
+    assert "volume recover" not in host.attempt("edgek why pvc/made").stdout
     host.run("edgek host folder /home/pi/made")
+    host.run("edgek wait pod/made --for=condition=Ready --timeout=200s")
+    host.run("edgek delete pod/made pvc/made pv/made")
 
 
 def test_a_folder_grant_leaves_later_disks_and_the_shares_alone(host):
