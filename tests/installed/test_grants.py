@@ -118,6 +118,7 @@ def test_an_exporter_sees_the_hosts_processes_and_mounts_but_no_other_files(host
 
 def test_a_log_shipper_finds_the_logs_at_the_paths_of_kubernetes(host):
     paths = {"log": "/var/log", "pods": "/var/log/pods", "docker": "/var/lib/docker/containers"}
+    paths["id"] = "/etc/machine-id"
     mounts = [{"name": name, "mountPath": path} for name, path in paths.items()]
     mounts.append({"name": "pods", "mountPath": "/pods"})
     container = {"command": ["sh", "-c", "echo hi; exec sleep 600"], "volumeMounts": mounts}
@@ -131,6 +132,14 @@ def test_a_log_shipper_finds_the_logs_at_the_paths_of_kubernetes(host):
     eventually(lambda: host.attempt(both).stdout.count(" stdout F hi\n") == 2, "the links")
     assert inside(f"{both} {by_pod}").count(" stdout F hi\n") == 3
     assert "Read-only" in inside(f"rm -f /var/log{by_pod} 2>&1 || :")
+
+    journal = "head -c 8 /var/log/journal/$(cat /etc/machine-id)/system.journal"
+    assert "Permission denied" in inside(f"{journal} 2>&1 || :")
+    guide = (cache.ROOT / "edgek/docs/monitoring.md").read_text()
+    host.run(guide.partition("## The host's journal")[2].split("```")[1].removeprefix("sh"))
+    assert inside(journal) == "LPKSHHRH"  # The signature of a journal file.
+    host.run("journalctl --rotate")
+    assert inside(journal) == "LPKSHHRH"
 
     host.run("edgek delete pod/shipper")
     eventually(lambda: "shipper" not in host.run("ls /var/log/{pods,containers}/"), "no links")
