@@ -16,6 +16,7 @@ from edgek.api.container import Container, SeccompProfile
 from edgek.api.core import Service
 from edgek.api.kinds.certificate import Certificate
 from edgek.api.kinds.controllerrevision import ControllerRevision
+from edgek.api.kinds.gitsource import GitSource
 from edgek.api.kinds.issuer import ClusterIssuer, Issuer
 from edgek.api.kinds.notifier import Notifier
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -218,6 +219,9 @@ def _of_input(key: ObjectKey, rights: Rights) -> Powers:
     for notifier in rights.snapshot.list(Notifier, key.namespace) if key.kind == "Secret" else ():
         if any(ref.name == key.name for ref in notifier.spec.secrets().values()):
             yield "metadata.name", f"{notifier.key} sends the cluster's state to the URL in it"
+    for source in rights.snapshot.list(GitSource):
+        if key in source.spec.secrets():
+            yield "metadata.name", f"{source.key} applies objects with it"
     for issuer in (*rights.snapshot.list(Issuer), *rights.snapshot.list(ClusterIssuer)):
         needs = {
             ("Secret", issuer.secret_namespace, r.name) for r in issuer.spec.secrets().values()

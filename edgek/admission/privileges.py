@@ -32,6 +32,7 @@ RESERVED = {
     "ControllerRevision": "controllers create pods from it",
     "Endpoints": "it sends a Service's traffic to any address",
     "EndpointSlice": "it sends a Service's traffic to any address",
+    "GitSource": "it applies any object as an administrator",
     "Image": "it decides what every pod with that image name runs",
     "IPAddressPool": "it takes over addresses of the LAN",
     "L2Advertisement": "it decides which hosts receive the traffic of LoadBalancers",

@@ -54,6 +54,7 @@ _MODULES = (
     "autoscaler",
     "horizontalpodautoscaler",
     "notifier",
+    "gitsource",
     "issuer",
     "certificate",
     "volumereplica",

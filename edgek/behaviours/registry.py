@@ -69,6 +69,7 @@ BEHAVIOURS = {
     "HTTPRoute": Entry("gateway:HTTP_ROUTE"),
     "Middleware": Entry("middleware:MIDDLEWARE"),
     "Ingress": Entry("ingress:INGRESS", at_start=True),
+    "GitSource": Entry("gitsource:GIT_SOURCE"),
     "Notifier": Entry("notifier:NOTIFIER"),
     "Namespace": Entry("namespace:NAMESPACE", at_start=True),
     "Member": Entry("node:MEMBER", at_start=True),

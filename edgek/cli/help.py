@@ -17,7 +17,7 @@ GROUPS = {
     "Concepts": "concepts settledness failures security",
     "Guides": """
         workloads statefulsets daemonsets jobs containers images manifests python-apps autoscaling
-        quotas
+        git quotas
         grants folders devices gpus shares monitoring
         volumes volume-files snapshots replicas moving-volumes recovery
         networking ingress gateway annotations logins certificates acme firewalls lan

@@ -21,6 +21,7 @@ SECTIONS = {
         "scale": ("objects.scale:scale", "Change the number of replicas"),
         "autoscale": ("objects.autoscale:autoscale", "Scale a workload by its cpu or memory use"),
         "rollout": ("objects.rollout:rollout", "Follow, undo, restart or pause a rollout"),
+        "sync": ("objects.sync:sync", "Fetch and apply a GitSource's repository now"),
         "explain": ("manifests.explain:explain", "Show the documentation of a kind or a field"),
         "schema": ("manifests.schema:schema", "Print the JSON Schema of manifests for an editor"),
         "validate": ("manifests.validate:validate", "Check manifests without an agent"),

@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from edgek.api.core import Namespace
+from edgek.admission.reserved import is_record
+from edgek.api.core import ConfigMap, Namespace
+from edgek.api.kinds.gitsource import GitSource
 from edgek.api.machinery import times
 from edgek.api.meta import Object, get_condition
 from edgek.api.pod import Pod
@@ -19,6 +21,7 @@ from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZ
 from edgek.controllers.lifecycle.namespace import REMAINING
 from edgek.controllers.storage import protection
 from edgek.explain.settled import named
+from edgek.scheduling.ownership import root
 
 PODS_SHOWN_MAX = 20  # further pods are only counted
 
@@ -28,7 +31,8 @@ Explain = Callable[[Any, Snapshot, float], Iterator[str]]
 def lines(obj: Object, snapshot: Snapshot, now: float, of_kind: Explain | None) -> tuple[str, ...]:
     """Return the explanation, with the most important line first."""
     own = of_kind(obj, snapshot, now) if of_kind is not None else ()
-    return (*_deletion(obj, snapshot, now), *own, *_owners(obj, snapshot))
+    origin = (*_owners(obj, snapshot), *_commits(obj, snapshot))
+    return (*_deletion(obj, snapshot, now), *own, *origin)
 
 
 def _deletion(obj: Object, snapshot: Snapshot, now: float) -> Iterator[str]:
@@ -70,6 +74,18 @@ def _owners(obj: Object, snapshot: Snapshot) -> Iterator[str]:
             state = "which this node has not seen; this object is kept"
         verb = "managed" if ref.controller else "owned"
         yield f"{verb} by {ref.kind} {ref.name}, {state}"
+
+
+def _commits(obj: Object, snapshot: Snapshot) -> Iterator[str]:
+    """Reads the records that `edgek.gitsource.applier` writes."""
+    for source in snapshot.list(GitSource):
+        top = root(obj, snapshot.find)
+        for record in snapshot.owned(ConfigMap, source.metadata.uid or ""):
+            _, listed, rest = record.data.get("files", "").partition(f"\n{top.key}\t")
+            if listed and is_record(record.key):
+                who, file = "it" if top is obj else top.key, rest.partition("\n")[0]
+                commit = record.data.get("commit", "")[:12]
+                yield f"{who} comes from {file} in commit {commit} of {source.key}"
 
 
 def ago(moment: Any, now: float) -> str:

@@ -63,12 +63,12 @@ class Committer:
         Raises Invalid with every error, Unavailable while one of the objects is terminating, or the
         store's errors. Nothing has changed then.
         """
-        admitted = await self._admitted(name, manifests, deletes)
+        admitted = await self.admitted(name, manifests, deletes)
         keys = [write.key for write in admitted]
         objects = {**{key: self._uid(key) for key in keys}, **dict(held)}
         applied = Applied(name, hash_, directory, objects, frozenset(k for k, _ in held))
         # Deletions come first, so that a renamed Service can reuse its address and ports.
-        going = self._deletes(deletes)
+        going = self.deletes(deletes)
         writes = [*going, *admitted, self._record(applied)]
         done = await gate.commit(self._store, self._cache, writes)
         now = dict(zip(keys, done[len(going) :], strict=False))
@@ -78,7 +78,7 @@ class Committer:
 
     async def remove(self, before: Applied, removal: core.Delete) -> Applied | None:
         """Deletes a file's objects. Returns what remains of its record, if anything."""
-        changes = self._deletes(removal.deletes)
+        changes = self.deletes(removal.deletes)
         left = _left(before, removal)
         if left is not None:
             changes.append(self._record(left))
@@ -94,7 +94,7 @@ class Committer:
         except EdgekError as error:
             log.warning("filedrop.record_incomplete files=%d cause=%s", len(applied), error)
 
-    async def _admitted(
+    async def admitted(
         self, name: str, manifests: tuple[Manifest, ...], deletes: Keyed
     ) -> list[Write]:
         errors: list[FieldError] = []
@@ -124,7 +124,7 @@ class Committer:
             log.warning("filedrop.warning file=%s %s", shown(name), warning)
         return admitted
 
-    def _deletes(self, keyed: Keyed) -> list[Write]:
+    def deletes(self, keyed: Keyed) -> list[Write]:
         """Deletions for the objects that still have these uids and are not terminating.
 
         Raises as the admission chain does.
@@ -179,5 +179,5 @@ def _left(before: Applied, removal: core.Delete) -> Applied | None:
 
 
 def _placed(error: FieldError, name: str, manifest: Manifest) -> FieldError:
-    line, column = manifest.positions(error.path)
-    return evolve(error, file=name, line=line, column=column)
+    spot = manifest.positions(error.path)
+    return evolve(error, file=getattr(spot, "file", name), line=spot[0], column=spot[1])

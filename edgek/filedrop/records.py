@@ -88,8 +88,8 @@ def split(
         whose, applied = parsed
         if whose == node:
             index[applied.file] = applied
-        elif not removed(whose):
+        elif not whose or not removed(whose):  # A GitSource's record has no node.
             for key in applied.listed:
-                source = f"{applied.file} of node {whose}"
+                source = f"{applied.file} of node {whose}" if whose else applied.file
                 elsewhere.setdefault(key, {})[applied.hash] = source
     return index, elsewhere

@@ -491,6 +491,20 @@ async def test_a_claim_cannot_reach_a_static_volume():
         await it.refuses("ed", claim(storageClassName="local"), "volume free")
 
 
+async def test_a_gitsource_and_its_secrets_are_closed_to_an_editor_of_everything():
+    async with cluster() as it:
+        rules = [{"apiGroups": ["*"], "resources": ["gitsources", "secrets"], "verbs": ["*"]}]
+        await it.put(doc("ClusterRole", "git", rules=rules), binding("ed", "git", namespace=""))
+        refs = {"secretRef": {"name": "login"}, "variablesRef": {"name": "values"}}
+        source = doc("GitSource", spec={"url": "https://git.invalid/site", **refs})
+        await it.refuses("ed", source, "it applies any object")
+        await it.put(source)
+        assert await it.code("ed", "PATCH", path(source), {"spec": {"suspend": True}}) == 403
+        assert await it.code("ed", "DELETE", path(source)) == 403
+        for name in ("login", "values"):
+            await it.refuses("ed", doc("Secret", name, "kube-system"), "GitSource x")
+
+
 async def test_no_field_of_a_notifier_and_none_of_its_secrets_is_open_to_an_editor():
     async with cluster() as it:
         names = ("user", "password", "beat", "beat-ca")

@@ -1,0 +1,94 @@
+"""GitSources. `edgek.gitsource` writes the status on the home node; a controller replaces that."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from edgek.api.advice import command
+from edgek.api.kinds.gitsource import PENDING, REACHABLE, READY, SYNC, GitSource
+from edgek.api.meta import ObjectKey, get_condition
+from edgek.behaviours.base import Behaviour, Host
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition import home
+from edgek.controllers.runtime.types import DONE, Controller, Result
+from edgek.explain import settled
+from edgek.explain.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.printers.tables import AGE, NAME, NONE, Column
+from edgek.store.api import Document
+
+OFFLINE_S = 86400.0  # A server that is unreachable for longer is a warning.
+
+
+def _controllers(host: Host) -> list[Controller]:
+    def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        source = snapshot.find(key)
+        return home.gate(source, snapshot, host.config.node_name, now).result if source else DONE
+
+    watches = {GitSource: lambda obj, _: (obj.key,), **home.watches(GitSource)}
+    return [Controller("gitsource", reconcile, watches)]
+
+
+def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
+    meta, status, sync = source.metadata, source.status, f"edgek sync {source.key.name}"
+    ready, online = (get_condition(status.conditions, name) for name in (READY, REACHABLE))
+    since_s = settled.seconds_since(ready.last_transition_time if ready else None, now)
+    if source.spec.suspend:
+        return Settled(SETTLED, "it is suspended", since_s)
+    if waiting := home.waiting(source, snapshot):
+        return Settled(SETTLING, waiting, since_s)
+    answered = status.observed_generation, status.last_handled_sync
+    if ready is None or answered != (meta.generation, meta.annotations.get(SYNC)):
+        return Settled(SETTLING, "fetching the repository")
+    if ready.reason == PENDING and since_s < PATIENCE_S:
+        return Settled(SETTLING, ready.message or "", since_s, changes_in_s=PATIENCE_S - since_s)
+    if ready.status != "True":
+        remedy = "push a commit that corrects or reverts it"
+        if ready.reason != "Invalid":
+            remedy = f"check the server, the spec and the Secret, then run: {sync} --wait"
+        return Settled(UNSETTLED, ready.message or "", since_s, remedy=remedy)
+    warnings, left_s = [], 0.0
+    if status.drift:
+        text = f"the cluster has drifted from git: {'; '.join(status.drift[:3])}"
+        warnings.append(Caution(text, f"commit the change, or undo it with: {sync}"))
+    if online is not None and online.status != "True":
+        left_s = OFFLINE_S - settled.seconds_since(online.last_transition_time, now)
+        if left_s <= 0:
+            text = f"its server has been unreachable for more than a day: {online.message}"
+            warnings.append(Caution(text, f"check the site's connection, then run: {sync} --wait"))
+    return Settled(SETTLED, "", since_s, (), max(left_s, 0) or None, warnings=tuple(warnings))
+
+
+def _why(source: GitSource, snapshot: Snapshot, _now: float) -> Iterator[str]:
+    spec, status = source.spec, source.status
+    if spec.suspend:
+        resume = command("patch", source.key, """-p '{"spec": {"suspend": false}}'""")
+        yield f"it is suspended; to resume: {resume}"
+    yield f"node {home.home_of(source, snapshot)} looks at {spec.url} every {spec.interval}"
+    if status.commit:
+        yield f"commit {status.commit} is applied; objects: {status.objects}"
+    if (online := get_condition(status.conditions, REACHABLE)) and online.message:
+        yield f"the server is unreachable: {online.message}"
+    yield from (*status.drift, *status.kept, *status.warnings)
+
+
+def _state(doc: Document, _now: float) -> str:
+    if doc["spec"].get("suspend"):
+        return "Suspended"
+    status = doc.get("status", {})
+    failed = [c["reason"] for c in status.get("conditions", ()) if c["status"] != "True"]
+    if failed or status.get("drift"):
+        return str(failed[0]) if failed else "Drifted"
+    return "Applied" if status.get("commit") else PENDING
+
+
+GIT_SOURCE = Behaviour(
+    kind=GitSource, controllers=_controllers, settled=_settled, why=_why,
+    columns=(
+        NAME,
+        Column("URL", lambda doc, _: doc["spec"]["url"]),
+        Column("Ref", lambda doc, _: doc["spec"].get("branch") or doc["spec"].get("tag") or "HEAD"),
+        Column("Commit", lambda doc, _: doc.get("status", {}).get("commit", NONE)[:12]),
+        Column("Status", _state),
+        AGE,
+    ),
+)  # fmt: skip

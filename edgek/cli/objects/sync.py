@@ -1,0 +1,56 @@
+"""`edgek sync`: makes a GitSource fetch and apply its repository now."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+
+import click
+
+from edgek.cli import options
+from edgek.cli.client import kinds
+from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline, Document, timed_out, until
+from edgek.cli.failure import Failure
+from edgek.cli.output import formats as output
+
+SYNC = "edgek.dev/sync-requested-at"  # as in edgek.api.kinds.gitsource
+
+
+@click.command(epilog=options.examples("edgek sync site --wait"))
+@click.argument("name")
+@click.option("--wait", is_flag=True, help="Wait for the result, and fail if it is not applied.")
+@options.timeout_option("5m")
+def sync(name: str, wait: bool, timeout_s: float) -> None:
+    """Make the GitSource NAME fetch its repository now, and apply it.
+
+    This also puts back what was changed by hand.
+    """
+    name, client, kind = name.removeprefix("gitsource/"), Client(), kinds.find("gitsource")
+    path, request, title = kind.path("", name), datetime.now(UTC).isoformat(), f"gitsource/{name}"
+    if client.get(path)["spec"].get("suspend"):
+        hint = f"""resume it: edgek patch {title} -p '{{"spec": {{"suspend": false}}}}'"""
+        raise Failure(f"{title} is suspended", hint)
+    patch = json.dumps({"metadata": {"annotations": {SYNC: request}}}).encode()
+    client.request("PATCH", path, patch, kind="application/merge-patch+json")
+
+    def is_answered(doc: Document | None) -> bool:
+        if doc is None:
+            raise Failure(f"{title} was deleted", reason="NotFound")
+        status = doc.get("status") or {}
+        # A later request may have replaced this one.
+        if status.get("lastHandledSync", "") != doc["metadata"]["annotations"].get(SYNC):
+            return False
+        for condition in status["conditions"]:
+            if condition["status"] != "True" and condition["reason"] != "Pending":
+                raise Failure(f"{title}: {condition['message']}")
+        if applied := all(condition["status"] == "True" for condition in status["conditions"]):
+            output.write(f"{title}: commit {status['commit'][:12]} is applied\n")
+        return applied
+
+    if not wait:
+        output.write(f"{title}: sync requested\n")
+    elif not until(client, kind, "", name, is_answered, Deadline(timeout_s)):
+        failure = timed_out(title)
+        failure.hint = f"find out why: edgek why {title}"
+        raise failure

@@ -1,0 +1,161 @@
+"""Writes a commit's objects, its deletions and its record in one transaction, and finds drift.
+
+A record has the file drop's format, so neither deletes what the other lists. Each apply replaces
+the record with one of another name. If two nodes have both acted as the home node, both records
+therefore survive. Their objects are then taken together, and the newest commit is applied again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from attrs import evolve, frozen
+
+from edgek.admission import gate
+from edgek.admission.batch import Batch
+from edgek.admission.reserved import RECORDS_NAMESPACE
+from edgek.api.codec import unstructure_part
+from edgek.api.kinds.gitsource import GitSource
+from edgek.api.manifest import Manifest
+from edgek.api.meta import ObjectKey
+from edgek.cache.cache import Cache
+from edgek.config import Config
+from edgek.controllers.lifecycle.namespace import content_kinds
+from edgek.controllers.partition import home
+from edgek.controllers.runtime.writes import controller_of
+from edgek.errors import Conflict, EdgekError
+from edgek.filedrop import core, records
+from edgek.filedrop.commits import Committer
+from edgek.filedrop.reading import shown
+from edgek.server.native import preview
+from edgek.settledness import fields
+from edgek.store.api import Apply, Delete, Document, Store, Write
+
+ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.
+
+
+@frozen
+class Commit:
+    id: str
+    digest: str  # of everything that decides what is applied
+    manifests: Mapping[ObjectKey, Manifest]
+    warnings: tuple[str, ...] = ()
+
+
+class Applier:
+    """It is made for one step of one GitSource, and reads the records at its start."""
+
+    def __init__(self, config: Config, store: Store, cache: Cache, source: GitSource) -> None:
+        self._config, self._store, self._cache, self._source = config, store, cache, source
+        self._committer = Committer(config, store, cache)
+        self._records: dict[ObjectKey, Document] = {}
+        self.elsewhere: dict[ObjectKey, str] = {}  # the file or GitSource that lists it too
+        self.applied = core.Applied(str(source.key), "", source.metadata.uid or "")
+        self.commit = ""
+        objects: dict[ObjectKey, str] = {}
+        for doc in store.list("ConfigMap", RECORDS_NAMESPACE).docs:
+            node, one = records.parse(doc) or ("", None)
+            if one is not None and one.directory == self.applied.directory:
+                self._records[ObjectKey("ConfigMap", RECORDS_NAMESPACE, _name(doc))] = doc
+                self.applied, self.commit = one, doc["data"].get("commit", "")
+                for key, uid in one.objects.items():  # A crash may have left out a new uid.
+                    if objects.get(key) != self._uid(key):
+                        objects[key] = uid or self._uid(key) or ADOPTED
+            elif one is not None and not (node and store.is_deleted(ObjectKey("Member", "", node))):
+                self.elsewhere |= dict.fromkeys(one.listed, one.file)
+        digest = self.applied.hash if len(self._records) == 1 else ""
+        self.applied = evolve(self.applied, objects=objects, hash=digest)
+
+    async def apply(self, commit: Commit, only: Collection[ObjectKey] | None = None) -> None:
+        """Applies the commit, or `only` some of its objects again, and deletes what may go now.
+
+        Raises as `Committer.apply` does. Nothing has changed then."""
+        before, wanted = self.applied, commit.manifests
+        own = {k: uid for k, uid in before.objects.items() if uid == self._uid(k)}
+        (action,) = core.plan(
+            {before.file: core.ManifestFile(commit.digest, tuple(wanted))},
+            {before.file: evolve(before, objects=own)}, before.directory, again={before.file},
+            has_data=lambda key: bool(self.awaited(key, wanted)),
+        )  # fmt: skip
+        assert isinstance(action, core.Apply)  # A source has fewer objects than the plan's limit.
+        if only is not None and not only and not action.deletes:
+            return
+        manifests = tuple(m for key, m in wanted.items() if only is None or key in only)
+        admitted = await self._committer.admitted(before.file, manifests, action.deletes)
+        if not may_act(self._source, self._cache, self._config.node_name):
+            raise Conflict(f"apply {before.file}: it has changed, or this node may not decide")
+        new = {m.key for m in manifests if not self._uid(m.key)}
+        objects = {k: "" if k in new else own.get(k, ADOPTED) for k in wanted} | dict(action.held)
+        held = frozenset(key for key, _ in action.held)
+        after = core.Applied(before.file, commit.digest, before.directory, objects, held)
+        key = records.key_of("", f"{before.directory} {commit.digest} {sorted(self._records)}")
+        writes = [*self._committer.deletes(action.deletes), *admitted]
+        writes += [*map(Delete, self._records), self._record(key, after, commit)]
+        await gate.commit(self._store, self._cache, writes)
+        if new:
+            after = evolve(after, objects=objects | {k: self._uid(k) for k in new})
+            await self._store.commit([self._record(key, after, commit)])
+
+    def awaited(self, key: ObjectKey, listed: Collection[ObjectKey]) -> str:
+        """Completes "It is kept until ...", or returns "" if the object may be deleted."""
+        if not self._source.spec.prune:
+            return "spec.prune is true"
+        if key in self.elsewhere:
+            return f"it has also left {self.elsewhere[key]}"
+        if data := self._committer.data_awaits(key):
+            return data
+        if key.kind != "Namespace":
+            return ""
+        stored = (self._store.list(cls.KIND, key.name, limit=1).docs for cls in content_kinds())
+        in_use = any(other.namespace == key.name for other in listed) or any(stored)
+        return "it is empty" if in_use else ""
+
+    def kept(self) -> list[str]:
+        applied = self.applied
+        there = sorted(key for key in applied.held if applied.objects[key] == self._uid(key))
+        reasons = ((key, self.awaited(key, applied.listed)) for key in there)
+        return [f"{key} is kept until {reason}" for key, reason in reasons if reason]
+
+    async def drift(self, manifest: Manifest) -> str:
+        """How the stored object differs from what applying the manifest would make of it, or ""."""
+        old = self._store.get(manifest.key)
+        if old is None or old["metadata"].get("deletionTimestamp"):
+            expires = "ttlSecondsAfterFinished" in manifest.doc.get("spec", {})
+            return "" if expires else "was deleted"
+        try:
+            batch = Batch(self._store, self._config, self._cache, from_file=True)
+            doc = await batch.admit(manifest.doc, old, apply=True, validated=manifest.obj)
+        except EdgekError:
+            return "has a change that an apply cannot undo"
+        new = preview.applied(old, doc)
+        paths = [path for path, _, _ in fields.changed(old, new)]
+        if not paths and new["metadata"].get("annotations") != old["metadata"].get("annotations"):
+            paths = ["metadata.annotations"]  # `changed` passes over those of edgek.
+        return f"differs in {', '.join(paths[:3])}" if paths else ""
+
+    def _record(self, key: ObjectKey, applied: core.Applied, commit: Commit) -> Write:
+        doc = records.document("", applied)
+        owner = unstructure_part(controller_of(self._source))
+        doc["metadata"] |= {"name": key.name, "ownerReferences": [owner]}
+        files = ((k, getattr(m.place.spot, "file", "")) for k, m in commit.manifests.items())
+        lines = "".join(f"\n{k}\t{shown(file)}" for k, file in files)
+        doc["data"] |= {"commit": commit.id, "files": lines}
+        return Apply(key, doc)
+
+    def _uid(self, key: ObjectKey) -> str:
+        doc = self._store.get(key)
+        return str(doc["metadata"]["uid"]) if doc is not None else ""
+
+
+def may_act(source: GitSource, cache: Cache, me: str) -> bool:
+    """Whether the spec is still this one, and `me` is the home node and has caught up."""
+    snapshot, meta = cache.snapshot, source.metadata
+    now = snapshot.find(source.key)
+    if now is None or (now.metadata.uid, now.metadata.generation) != (meta.uid, meta.generation):
+        return False
+    decides = snapshot.owns(now) and home.gate(now, snapshot, me, 0.0).open
+    return decides and not home.may_be_stale(now, snapshot)
+
+
+def _name(doc: Document) -> str:
+    return str(doc["metadata"]["name"])
