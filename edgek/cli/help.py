@@ -24,7 +24,7 @@ GROUPS = {
         remote-access kubernetes-clients roles service-accounts
         dashboard notifications troubleshooting backup host-state moving-to-kubernetes
     """,
-    "Reference": "configuration fields sensors metrics limits compatibility performance",
+    "Reference": "configuration fields compose-keys sensors metrics limits compatibility performance",
     "Development": "architecture adding-a-kind",
 }
 # Topics that are sections of another page.

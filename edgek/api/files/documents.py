@@ -123,7 +123,7 @@ def _documents(
     nodes_max: int = 0,
 ) -> Iterator[tuple[Any, Place]]:
     """Yields the documents that can be read, and appends the problems to `errors`."""
-    text = _decode(data, bytes_max, errors)
+    text = decode(data, bytes_max, errors)
     if text is None:
         return
     try:
@@ -163,7 +163,7 @@ def _yaml(
     return yamltext.read(text, errors, nodes_max, bytes_max)
 
 
-def _decode(data: bytes, bytes_max: int, errors: list[FieldError]) -> str | None:
+def decode(data: bytes, bytes_max: int, errors: list[FieldError]) -> str | None:
     def no(message: str, at: int = 0, hint: str = "") -> None:
         before = data[:at]
         column = at - (before.rfind(b"\n") + 1) + 1

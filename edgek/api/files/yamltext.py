@@ -263,13 +263,18 @@ def plain(text: str) -> Any:
 
 
 def read(
-    text: str, errors: list[FieldError], nodes_max: int = 0, bytes_max: int = TEXT_BYTES_MAX
+    text: str,
+    errors: list[FieldError],
+    nodes_max: int = 0,
+    bytes_max: int = TEXT_BYTES_MAX,
+    tags: dict[Spot, str] | None = None,
 ) -> Iterator[tuple[Any, Place]]:
     """Yields each non-empty document with its positions.
 
     `nodes_max` (0 means NODES_MAX) limits the values of all documents, and `bytes_max` their keys
-    and scalars with aliases expanded. Duplicate keys are appended to `errors`. Raises TextError
-    where reading cannot continue."""
+    and scalars with aliases expanded. Duplicate keys are appended to `errors`. With `tags`,
+    Compose's two tags are allowed and noted there. Raises TextError where reading cannot
+    continue."""
     reader = _Reader(errors, nodes_max=nodes_max or NODES_MAX, bytes_max=bytes_max)
     count = 0
     try:
@@ -284,6 +289,10 @@ def read(
                 if reader.result is not None and reader.result[0] is not None:
                     yield _with_booleans(*reader.result) if reader.has_words else reader.result
             else:
+                if tags is not None and getattr(event, "tag", None) in ("!reset", "!override"):
+                    node: Any = event
+                    tags[_spot(node.start_mark)], node.tag = node.tag, None
+                    node.implicit = (not getattr(node, "style", None), False)
                 reader.take(event)
     except yaml.MarkedYAMLError as error:
         spot = _spot(error.problem_mark or error.context_mark)

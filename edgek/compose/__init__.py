@@ -1,0 +1,1 @@
+"""Reads Compose projects and translates them to objects. Files come only through a `Tree`."""

@@ -1,0 +1,244 @@
+"""Loads a Compose project: merges its files, chooses its services, and reads what they name."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections import ChainMap
+from collections.abc import Collection, Mapping, Sequence
+from graphlib import CycleError, TopologicalSorter
+from typing import Any
+
+from attrs import evolve, frozen
+
+from edgek.api.files import documents, yamltext
+from edgek.api.files.documents import FILE_BYTES_MAX
+from edgek.api.files.places import FileSpot, Place, Spot, TextError
+from edgek.api.machinery.fields import did_you_mean
+from edgek.compose import keys
+from edgek.compose.parsing import Parser, drop_unused
+from edgek.compose.project import Project, Tree
+from edgek.compose.values import Report, Value, merge
+from edgek.compose.variables import read_env, substitute
+from edgek.errors import FieldError
+
+_SECTIONS = ("volumes", "networks", "secrets", "configs")
+_TARGETS = {"secrets": "/run/secrets", "configs": "/", "devices": "", "volumes": ""}
+_REPEATING = ("command", "entrypoint", "gpus", "x-edgek")  # lists that may have an entry twice
+
+
+def load(
+    files: Sequence[str],
+    tree: Tree,
+    variables: Mapping[str, str],
+    *,
+    name: str = "",
+    default_name: str = "",
+    profiles: Collection[str] = (),
+    env_files: Sequence[str] = (),
+) -> Project:
+    """`variables` win over `env_files`, which replace `.env`. Raises Invalid."""
+    folder, report = posixpath.dirname(files[0]), Report()
+    loader = _Loader(tree, folder, ChainMap({}, dict(variables), {}), report)
+    known, root = loader.known, Value({}, FileSpot((1, 1), files[0]))
+    for file in env_files or [loader.path(".env")]:
+        read_env(loader.text(file, required=bool(env_files)), file, known, report)
+    parsed = [each for file in files for each in loader.documents(file)]
+    report.check()
+    written = [doc["name"] for _, doc, _ in parsed if isinstance(doc, dict) and doc.get("name")]
+    name = name or known.get("COMPOSE_PROJECT_NAME", "")
+    name = name or substitute(str(written[-1]) if written else "", known, root, Report())
+    name = name or default_name or posixpath.basename(folder)
+    name = known["COMPOSE_PROJECT_NAME"] = re.sub("[^a-z0-9_-]", "", name.lower()).lstrip("_-")
+    for parser, doc, place in parsed:
+        for whole in parser.long(keys.PROJECT, parser.value(doc, place, place.spot)):
+            for key, each in whole.data.items() if isinstance(whole.data, dict) else ():
+                merge(root.data, key, each)
+    report.check()
+    if not name:
+        report.refuse(root, "the project has no name", "add a line such as `name: shop`")
+    loader.complete(root, {*profiles} or {*re.split("[, ]+", known.get("COMPOSE_PROFILES", ""))})
+    report.check()
+    once = {(w.file, w.line, w.message): w for w in report.warnings}  # An alias repeats its lines.
+    return Project(name, folder, files[0], root.plain(), root.place(), tuple(once.values()))
+
+
+@frozen
+class _Loader:
+    tree: Tree
+    folder: str
+    known: ChainMap[str, str]
+    report: Report
+
+    def path(self, relative: str) -> str:
+        return posixpath.normpath(posixpath.join(self.folder, relative))
+
+    def read(self, file: str, at: Value | None, *, required: bool = True) -> bytes:
+        at = at or Value(None, FileSpot((1, 1), file))
+        try:
+            data = self.tree.read(file) if required or self.tree.names(file) is None else None
+        except OSError as error:
+            self.report.refuse(at, f"read {file}: {error.strerror}")
+            return b""
+        if data is None and required:
+            self.report.refuse(at, f"read {file}: there is no such file", "create it")
+        self.report.spend(at, len(data or b""))
+        return data or b""
+
+    def text(self, file: str, at: Value | None = None, *, required: bool = True) -> str:
+        errors: list[FieldError] = []
+        text = documents.decode(self.read(file, at, required=required), FILE_BYTES_MAX, errors)
+        self.report.errors += [evolve(error, file=file) for error in errors]
+        return text or ""
+
+    def documents(self, file: str) -> list[tuple[Parser, Any, Place]]:
+        errors: list[FieldError] = []
+        tags: dict[Spot, str] = {}
+        try:
+            found = list(yamltext.read(self.text(file), errors, tags=tags))
+        except TextError as error:
+            found, errors = [], [*errors, error.error]
+        self.report.errors += [evolve(error, file=file) for error in errors]
+        return [(Parser(file, tags, self.known, self.report), *each) for each in found]
+
+    def complete(self, root: Value, profiles: set[str]) -> None:
+        """Keeps the active services and what they use, and fills in what they leave out."""
+        defined, services = root.entries("services"), {}
+        for name, service in defined.items():
+            if not isinstance(service.data, dict):
+                continue
+            wanted = {each.data for each in service.items("profiles")}
+            if not wanted or "*" in profiles or wanted & profiles:
+                services[name] = service
+                if service.get("image") in (None, "") and service.get("build") is keys.BUILD:
+                    service.data["build"].data = keys.NO_IMAGE
+        sections = {section: root.entries(section) for section in _SECTIONS}
+        sections["networks"].setdefault("default", root.made({}))
+        root.data |= {key: root.made({}) for key in (*_SECTIONS, "services")}
+        root.data["services"].data = services
+        drop_unused(root, self.report)
+        self.report.check()
+        if not services:
+            hint = "choose a profile with COMPOSE_PROFILES" if defined else "add `services`"
+            self.report.refuse(root, "the project has no active service", hint)
+        for name, service in services.items():
+            self._service(name, service)
+            self._dependencies(service, services, defined)
+            for section, key, at in _references(service):
+                found = sections[section].get(key)
+                if found is None or not isinstance(found.data, dict):
+                    hint = did_you_mean(key, sections[section]) or f"add it to the top `{section}`"
+                    self.report.refuse(at, f"the {section[:-1]} {key[:80]!r} is not defined", hint)
+                elif key not in root.entries(section):
+                    root.data[section].data[key] = self._resource(section, found)
+        try:
+            TopologicalSorter({n: s.entries("depends_on") for n, s in services.items()}).prepare()
+        except CycleError as error:
+            circle = error.args[1][::-1]
+            at = services[circle[0]].entries("depends_on")[circle[1]]
+            self.report.refuse(at, f"a circle: {' -> '.join(circle)}", "remove one dependency")
+
+    def _service(self, name: str, service: Value) -> None:
+        if not re.fullmatch(r"[\w.-]+", name, re.ASCII):
+            self.report.refuse(service, "expected a name of letters, digits, '.', '_' and '-'")
+        if not service.get("image"):
+            self.report.refuse(service, "the service has no image", "name one in `image`")
+        if service.get("network_mode") and service.get("networks"):
+            self.report.refuse(service.data["networks"], "excludes network_mode", "remove one")
+        elif not service.get("network_mode") and not service.get("networks"):
+            service.data["networks"] = service.made({"default": {}})
+        self._environment(service)
+        for mount in service.items("volumes"):
+            if mount.get("type") == "bind":
+                mount.data["source"] = mount.made(self._host_path(mount.get("source", ""), mount))
+        for key, base in _TARGETS.items():
+            for each in service.items(key):
+                target = each.get("target") or each.get("source", "")
+                each.data["target"] = each.made(posixpath.join(base, target))
+        for key, each in service.data.items():
+            if isinstance(each.data, list) and key not in _REPEATING:
+                same = {v.get("target") if key in _TARGETS else _identity(v): v for v in each.data}
+                each.data = list(same.values())
+
+    def _environment(self, service: Value) -> None:
+        given = service.entries("environment")
+        for name, each in given.items():
+            each.data = self.known.get(name) if each.data is None else each.data
+        own = {name: each.data for name, each in given.items() if each.data is not None}
+        known, read = ChainMap(*self.known.maps, own, {}), dict[str, Value]()
+        for each in service.items("env_file"):
+            file = self.path(self._host_path(each.get("path", ""), each))
+            text = self.text(file, each, required=each.get("required", True))
+            read |= read_env(text, file, known, self.report, raw="format" in each.data)
+        if "env_file" in service.data:
+            names = [name for name in read if name not in given]
+            service.data["env_file"] = service.data["env_file"].made(names)
+        if given or read:
+            at = service.data.setdefault("environment", service.made({}))
+            at.data = {name: v for name, v in (read | given).items() if name and v.data is not None}
+
+    def _host_path(self, path: str, at: Value) -> str:
+        if path.startswith("~"):
+            if not self.known.get("HOME") or path.partition("/")[0] != "~":
+                self.report.refuse(at, "the home folder is not known here", "write the whole path")
+            path = self.known.get("HOME", "") + path[1:]
+        if not path or "\0" in path:
+            self.report.refuse(at, "expected a path on the host")
+        path = re.sub("^//", "/", posixpath.normpath(path.replace("\0", "")))
+        return path if path.partition("/")[0] in ("", ".", "..") else f"./{path}"
+
+    def _dependencies(
+        self, service: Value, active: dict[str, Value], defined: dict[str, Value]
+    ) -> None:
+        needed = service.entries("depends_on")
+        implied = [(v.data, v) for v in service.items("links")]
+        for at in (service.data[key] for key in ("network_mode", "pid") if key in service.data):
+            implied += [(at.data[8:], at)] if at.data.startswith("service:") else []
+        for text, at in implied:
+            started = at.made({"condition": "service_started", "required": True})
+            needed.setdefault(text.partition(":")[0], started)
+        for name in [name for name in needed if name not in active]:
+            at = needed.pop(name)
+            if name not in defined:
+                hint = did_you_mean(name, defined) or "add it to `services`"
+                self.report.refuse(at, f"the service {name[:80]!r} is not defined", hint)
+            elif at.get("required"):
+                hint = "choose its profile too, or set `required: false`"
+                self.report.refuse(at, f"the service {name[:80]!r} is not active", hint)
+        if needed:
+            service.data.setdefault("depends_on", service.made({})).data = needed
+
+    def _resource(self, section: str, found: Value) -> Value:
+        drop_unused(found, self.report)
+        if isinstance(name := found.get("external"), str):
+            found.data |= found.data["external"].made({"external": True, "name": name}).data
+        if section in ("volumes", "networks") or found.get("external"):
+            return found
+        data, given = b"", [key for key in ("file", "environment", "content") if key in found.data]
+        at = found.data[given[0]] if given else found
+        if len(given) != 1:
+            self.report.refuse(at, "expected exactly one of file, environment and content")
+        elif given == ["file"]:
+            data = self.read(self.path(self._host_path(at.data, at)), at)
+        elif (text := at.data if given == ["content"] else self.known.get(at.data)) is None:
+            self.report.refuse(at, f"the variable {at.data[:80]} is not set", "set it in .env")
+        else:
+            data = text.encode(errors="surrogateescape")
+        found.data["data"] = at.made(data)
+        return found
+
+
+def _identity(value: Value) -> Any:
+    """Of two entries of a list that have the same identity, the later one counts."""
+    if not isinstance(value.data, dict):
+        return value.data
+    return value.get("host_ip") or "0.0.0.0", *map(value.get, ("published", "target", "protocol"))
+
+
+def _references(service: Value) -> list[tuple[str, str, Value]]:
+    found = [("networks", name, at) for name, at in service.entries("networks").items()]
+    for section in ("volumes", "secrets", "configs"):
+        for each in service.items(section):
+            if section != "volumes" or (each.get("type") == "volume" and each.get("source")):
+                found.append((section, each.get("source"), each))
+    return found

@@ -1,0 +1,45 @@
+"""A loaded Compose project, and the files that it is read from."""
+
+from __future__ import annotations
+
+import posixpath
+from typing import Any, Protocol
+
+from attrs import field, frozen
+
+from edgek.api.files.places import Place
+from edgek.errors import FieldError
+
+
+class Tree(Protocol):
+    """Files by the paths that errors show. A path that may not be read raises OSError."""
+
+    def read(self, path: str) -> bytes | None:
+        """Returns None if there is no such file."""
+
+    def names(self, path: str) -> list[str] | None:
+        """Returns the entries of a folder, or None if it is not one."""
+
+    def executable(self, path: str) -> bool: ...
+
+
+@frozen
+class Project:
+    """`doc` has the active services in Compose's long forms, with the keys and types of `keys.py`.
+
+    Variables are substituted. A service's `env_file` lists the names in its `environment` that came
+    from files, and a secret or config that is not external has its bytes in `data`."""
+
+    name: str
+    folder: str
+    file: str
+    doc: dict[str, Any] = field(repr=False)
+    place: Place
+    warnings: tuple[FieldError, ...] = ()
+
+    def error(self, path: str, message: str, hint: str = "") -> FieldError:
+        spot = self.place.find(path)
+        return FieldError(path, message, hint, getattr(spot, "file", self.file), *spot)
+
+    def path(self, relative: str) -> str:
+        return posixpath.normpath(posixpath.join(self.folder, relative))

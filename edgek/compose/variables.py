@@ -1,0 +1,90 @@
+"""Substitutes variables and reads env files, as Docker Compose does.
+
+A message names a variable and never shows a value, which may be a password.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import ChainMap
+from collections.abc import Mapping
+
+from edgek.api.files.places import DEPTH_MAX, FileSpot
+from edgek.compose.values import Report, Value
+
+_USE = re.compile(r"\$(?:(\$)|([A-Za-z_]\w*)|\{(?:([A-Za-z_]\w*)(?:\}|(:?[-+?])))?)", re.ASCII)
+_BRACE = re.compile("[{}]")
+_ENTRY = re.compile(
+    r"""\#[^\n]* | (?:export[^\S\n]+)? (?P<name>[\w.\[\]-]+) [^\S\n]* (?:$ | [=:] [^\S\n]*
+    (?: '(?P<single>(?:\\.|[^\\'])*)' | "(?P<double>(?:\\.|[^\\"])*)"
+      | (?P<bare>$|[^\s'"][^\n]*) )) | (?P<wrong>\S[^\n]*)""",
+    re.VERBOSE | re.DOTALL | re.MULTILINE,
+)
+_RAW_ENTRY = re.compile(r"#.*|(?P<name>[^\s=]+)(?:=(?P<raw>.*)|$)|(?P<wrong>\S.*)", re.MULTILINE)
+_ESCAPES = dict(zip('abfnrtv"\\$', [*'\a\b\f\n\r\t\v"\\', "$$"], strict=True))
+
+
+def substitute(
+    text: str, known: Mapping[str, str], at: Value, report: Report, depth: int = 0
+) -> str:
+    out, done = [], 0
+    while use := _USE.search(text, done):
+        dollar, name, operator = use[1], use[2] or use[3], use[4] or ""
+        end = _closing(text, use.end()) if operator else use.end()
+        if not (dollar or name) or end < 0 or depth > DEPTH_MAX:
+            hint = "write ${NAME} or ${NAME:-default}, and $$ for a dollar sign"
+            report.refuse(at, "expected a variable after ${", hint)
+            return text
+        value = dollar or known.get(name)
+        is_set = bool(value) if ":" in operator else value is not None
+        if operator and is_set == ("+" in operator):
+            value = substitute(text[use.end() : end - 1], known, at, report, depth + 1)
+            if "?" in operator:
+                hint = value[:200] or "set it in .env"
+                report.refuse(at, f"the variable {name} needs a value", hint)
+        elif not operator and not is_set:
+            report.warn(at, f"the variable {name} is not set, so it is empty", "set it in .env")
+        report.spend(at, len(value or ""))
+        out += [text[done : use.start()], value or ""]
+        done = end
+    return "".join(out) + text[done:]
+
+
+def _closing(text: str, start: int) -> int:
+    """Returns the end of the matching brace, or else of the last one, or else -1."""
+    depth, end = 1, -1
+    for brace in _BRACE.finditer(text, start):
+        depth, end = (depth + 1, end) if brace[0] == "{" else (depth - 1, brace.end())
+        if not depth:
+            break
+    return end
+
+
+def read_env(
+    text: str, file: str, known: ChainMap[str, str], report: Report, *, raw: bool = False
+) -> dict[str, Value]:
+    """Returns the entries, and also puts each into the last map of `known` for those after it."""
+    text, found, line, done = text.replace("\r\n", "\n"), {}, 1, 0
+    for entry in (_RAW_ENTRY if raw else _ENTRY).finditer(text):
+        line, done = line + text.count("\n", done, entry.start()), entry.start()
+        at = Value(None, FileSpot((line, 1), file))
+        report.spend(at, 0)
+        match entry.lastgroup:
+            case "wrong":
+                report.refuse(
+                    at, "expected NAME=value", "close each quote; a comment begins with #"
+                )
+            case "name":
+                at.data = known.get(entry["name"])
+            case "raw":
+                at.data = entry["raw"]
+            case "single":
+                at.data = re.sub(r"\\(.)", lambda m: "'" if m[1] == "'" else m[0], entry["single"])
+            case "double":
+                unescaped = re.sub(r"\\(.)", lambda m: _ESCAPES.get(m[1], m[0]), entry["double"])
+                at.data = substitute(unescaped, known, at, report)
+            case "bare":
+                at.data = substitute(entry["bare"].partition(" #")[0].rstrip(), known, at, report)
+        if at.data is not None:
+            found[entry["name"]], known.maps[-1][entry["name"]] = at, at.data
+    return found
