@@ -5,13 +5,13 @@ from collections.abc import Collection
 
 # Each in Docker's order of preference.
 _FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
-_OVERRIDES = [f"{p}compose.override.{end}" for p in ("", "docker-") for end in ("yml", "yaml")]
+OVERRIDES = [f"{p}compose.override.{end}" for p in ("", "docker-") for end in ("yml", "yaml")]
 
 
 def files_in(names: Collection[str]) -> list[str]:
     """Returns a folder's Compose file and then its override file, as far as they exist."""
     first = [name for name in _FILES if name in names][:1]
-    return first and first + [name for name in _OVERRIDES if name in names][:1]
+    return first and first + [name for name in OVERRIDES if name in names][:1]
 
 
 def is_compose_name(name: str) -> bool:

@@ -47,6 +47,7 @@ WITH_SYSTEMD = (
 HAPROXY = Package("haproxy", "haproxy", ("haproxy",))  # Only Ingresses need it.
 AGE = Package("age", "age", ("age",))  # Only backups need it.
 RSYNC = Package("rsync", "rsync", ("rsync",))  # Only copies of volumes need it.
+KUSTOMIZE = Package("kustomize", "kustomize", ("kustomize", "kubectl"))
 BUSYBOX = Package("busybox-static", "busybox", ("busybox",))  # Only the sample needs it.
 
 

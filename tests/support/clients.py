@@ -16,6 +16,12 @@ def needs(program):
     return pytest.mark.skipif(shutil.which(program, path=_PATH) is None, reason=reason)
 
 
+@pytest.fixture
+def on_path(monkeypatch):
+    """Lets the product find the same programs."""
+    monkeypatch.setenv("PATH", _PATH)
+
+
 # The system's kubectl is often of another version.
 KUBECTLS = [
     pytest.param(path, marks=needs("kubectl"))

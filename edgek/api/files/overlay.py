@@ -28,7 +28,7 @@ from attrs import frozen
 
 from edgek.api import codec
 from edgek.api.files.documents import Written, read_one
-from edgek.api.files.places import FileSpot, Place, Spot
+from edgek.api.files.places import Place, Spot, in_file
 from edgek.api.machinery import booleans, fields
 from edgek.api.registry import KINDS, Kind
 from edgek.api.schema.facts import held
@@ -68,15 +68,6 @@ def parse(data: bytes, file: str) -> tuple[Overlay, Place]:
     except Invalid as invalid:
         errors = tuple(_at(place.find(e.path), e.path, e.message, e.hint) for e in invalid.errors)
         raise Invalid(f"read {file}", errors) from invalid
-
-
-def in_file(place: Place, file: str) -> Place:
-    """The same tree, whose spots know their file."""
-    keys: dict[str, tuple[Spot, Place]] = {
-        k: (FileSpot(spot, file), in_file(v, file)) for k, (spot, v) in place.keys.items()
-    }
-    items = [in_file(item, file) for item in place.items]
-    return type(place)(FileSpot(place.spot, file), keys, items)
 
 
 def apply(overlay: Overlay, place: Place, base: Iterable[Written]) -> list[Written]:

@@ -94,6 +94,18 @@ class FileSpot(tuple[int, int]):
         made.file = file
         return made
 
+    def __getnewargs__(self) -> tuple[Spot, str]:
+        return (self[0], self[1]), self.file
+
+
+def in_file(place: Place, file: str) -> Place:
+    """The same tree, whose spots know their file."""
+    keys: dict[str, tuple[Spot, Place]] = {
+        k: (FileSpot(spot, file), in_file(v, file)) for k, (spot, v) in place.keys.items()
+    }
+    items = [in_file(item, file) for item in place.items]
+    return type(place)(FileSpot(place.spot, file), keys, items)
+
 
 class WordPlace(Place):
     """The place of one of the BOOLEAN_WORDS, written in YAML without quotes."""

@@ -12,7 +12,7 @@ import json
 import os
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -29,12 +29,12 @@ if TYPE_CHECKING:
     from edgek.cli.manifests.applications import Rendered
     from edgek.errors import FieldError
 
-SUFFIXES = (".yaml", ".yml", ".json")
 OVERLAY = "overlay.yaml"  # as edgek.api.files.overlay.FILE
 # Of all files of one command, with aliases and overlays expanded. The agent has a lower limit of
 # its own; this one keeps the command from building a request that would exhaust its memory.
 COMMAND_BYTES_MAX = 64 << 20
 DEPTH_MAX = 8  # of overlays whose base is an overlay
+_SERVICES = re.compile(rb"(?:services|include)[\"']?\s*:")  # which every Compose file has
 _OF_THE_SYSTEM = ("uid", "resourceVersion")  # of the cluster that an export came from
 
 
@@ -52,8 +52,8 @@ def is_application(file: str) -> bool:
 
 
 def expand(files: Sequence[str]) -> list[str]:
-    """Directories become the manifests in them, sorted; one that holds an overlay stays. Raises
-    Failure."""
+    """Directories become the manifests in them, sorted; one that is an overlay, a kustomization
+    or a Compose project stays. Raises Failure."""
     if not files:
         raise Failure(
             "specify which files", "give -f FILE, -f DIRECTORY, or -f - for standard input"
@@ -63,65 +63,63 @@ def expand(files: Sequence[str]) -> list[str]:
         path = Path(file)
         if file == "-" or not path.is_dir() or (path / OVERLAY).exists():
             out.append(file)
-        elif not _of_command().get("edgek.recursive"):
-            out += inside(path)
-        elif found := list(_tree(path)):
-            out += found
         else:
-            raise Failure(f"no manifests in or below {path}", f"looked for {', '.join(SUFFIXES)}")
+            out += inside(path, recursive=bool(_of_command().get("edgek.recursive")))
     return out
 
 
-def _tree(folder: Path) -> Iterator[str]:
-    """The manifests of a folder and of all below it. Raises Failure."""
-    if (folder / "Chart.yaml").exists():
-        _warn_once(f"{folder} is ignored: it is a Helm chart, so install it with helm")
-        return
-    if (folder / OVERLAY).exists():  # It repeats its base's objects, and may run Python.
-        hint = f"name the overlays that you want, as in -k {folder}, and other folders with -f"
-        raise Failure(f"-R does not choose between the overlay {folder} and its base", hint)
-    visible = (f for f in inside(folder, required=False) if not Path(f).name.startswith("."))
-    yield from filter(_is_manifest, visible)
-    for path in sorted(p for p in folder.iterdir() if p.is_dir() and not p.name.startswith(".")):
-        if path.is_symlink():
-            _warn_once(f"{path} is ignored: it is a link to a folder, so name it with -f")
-        else:
-            yield from _tree(path)
+def inside(folder: Path, *, recursive: bool = False) -> list[str]:
+    """The manifests and projects of a folder. Raises Failure when there are none."""
+    from edgek.errors import Invalid
+    from edgek.sources import find
+    from edgek.sources.tree import Tree
 
-
-def _is_manifest(file: str) -> bool:
-    """A repository also has values, playbooks and dashboards. What cannot be parsed is an error."""
-    from edgek.api.files.documents import plain, tolerate_duplicates
-
-    errors: list[FieldError] = []
-    keys = (
-        key for doc, _ in plain(read(file), file, errors) if isinstance(doc, dict) for key in doc
-    )
-    if any(key in ("apiVersion", "kind") for key in keys):
-        return True
-    tolerate_duplicates(errors, [], file)
-    if not errors:
-        _warn_once(f"{file} is ignored: it has no apiVersion and no kind")
-    return bool(errors)
-
-
-def inside(folder: Path, *, required: bool = True) -> list[str]:
-    """The manifests of a folder. Raises Failure when some are required and there are none."""
-    files = sorted(p for p in folder.iterdir() if p.is_file())
-    found = [p for p in files if p.suffix.lower() in SUFFIXES]
-    for path in files:
-        if path.suffix.lower() == ".txt" and Path(path.stem).suffix.lower() in SUFFIXES:
-            _warn_once(f"{path} is ignored: rename it to {path.stem} if it is a manifest")
-    if any(p.stem == "kustomization" for p in found):
-        hint = f"kubectl kustomize {folder} | edgek apply -f -   (or write an {OVERLAY})"
-        raise Failure(f"{folder} is a folder for kustomize", hint)
-    if found or not required:
-        return list(map(str, found))
-    if program := next((p for p in files if is_application(p.name)), None):
+    warnings: list[FieldError] = []
+    try:
+        found = find.units(str(folder), Tree(), warnings, recursive=recursive)
+    except Invalid as invalid:
+        raise Failure(
+            "\n".join(map(str, invalid.errors)) or invalid.message, invalid.hint
+        ) from None
+    except OSError as error:
+        raise Failure(f"read {error.filename}: {error.strerror}") from error
+    warn(warnings)
+    if found:
+        return found
+    hint = f"looked for {', '.join(find.SUFFIXES)}"
+    if recursive:
+        raise Failure(f"no manifests in or below {folder}", hint)
+    if program := next((p for p in sorted(folder.iterdir()) if is_application(str(p))), None):
         hint = f"a Python file is run only when it is named, as in -f {program}"
         raise Failure(f"no manifests in {folder}", hint)
-    hint = f"looked for {', '.join(SUFFIXES)}; -R also reads subfolders"
-    raise Failure(f"no manifests in {folder}", hint)
+    raise Failure(f"no manifests in {folder}", f"{hint}; -R also reads subfolders")
+
+
+def _is_built(file: str) -> bool:
+    """Whether a result of `expand` is a kustomization or a Compose project."""
+    if file == "-" or is_application(file):
+        return False
+    if os.path.isdir(file):
+        return not os.path.exists(os.path.join(file, OVERLAY))
+    if os.path.basename(file).lower().startswith("kustomization"):
+        from edgek.sources.tree import KUSTOMIZATIONS
+
+        return os.path.basename(file) in KUSTOMIZATIONS
+    # A pipe can be read only once.
+    if not os.path.isfile(file) or not _SERVICES.search(data := read(file)):
+        return False
+    from edgek.sources import objects
+
+    return objects.is_compose(file, data)
+
+
+def _built(file: str, warnings: list[FieldError] | None) -> list[Written]:
+    """The objects of a kustomization or a Compose project. Raises Invalid."""
+    from edgek.sources import objects
+    from edgek.sources.tree import Tree
+
+    options = objects.Options(variables=os.environ, host_paths=True)
+    return objects.read(file, Tree(), [] if warnings is None else warnings, options)
 
 
 @cache
@@ -153,7 +151,9 @@ def stated(files: Sequence[str], namespace: str) -> list[Loaded]:
     try:
         for file in expand(files):
             _of_command().pop("edgek.last_run", None)
-            if file != "-" and Path(file).is_dir():
+            if _is_built(file):
+                parsed, name = _built(file, warnings), file
+            elif file != "-" and Path(file).is_dir():
                 parsed, name = _read_folder(Path(file), warnings), f"{file}/{OVERLAY}"
             elif is_application(file):
                 parsed, name = _run(file).objects, file
@@ -228,7 +228,10 @@ def load_one(
         return _load_application(file, namespace, named=named)
     from edgek.api import manifest
 
-    if file != "-" and Path(file).is_dir():
+    if _is_built(file):
+        name = file
+        found = manifest.load_written(_built(file, warnings), name, namespace=namespace)
+    elif file != "-" and Path(file).is_dir():
         name = f"{file}/{OVERLAY}"
         found = manifest.load_written(_read_folder(Path(file), warnings), name, namespace=namespace)
     else:
@@ -323,11 +326,13 @@ def _base(
 
 
 def _read_placed(file: str, warnings: list[FieldError] | None) -> list[Written]:
-    from edgek.api.files import overlay
     from edgek.api.files.documents import Written, read_all
+    from edgek.api.files.places import in_file
 
+    if _is_built(file):
+        return _built(file, warnings)
     found = read_all(read(file), file, warnings=warnings)
-    return [Written(it.value, overlay.in_file(it.place, file)) for it in found]
+    return [Written(it.value, in_file(it.place, file)) for it in found]
 
 
 # --- applications -----------------------------------------------------------------------------

@@ -57,7 +57,6 @@ def test_an_overlay_that_is_named_is_read_as_without_the_option(tmp_path, capsys
         ({"a/x.yaml": "a: [\n"}, "a/x.yaml:2"),
         ({"a/x.yaml": "apiVersion: v1\nknid: Pod\n"}, "expected the name of a kind"),
         ({"a/x.yaml": "a: 1\n---\n" + config_map("x")}, "expected the name of a kind"),
-        ({"a/kustomization.yaml": "resources: []"}, "is a folder for kustomize"),
         ({"a/overlay.yaml": "base: app.py"}, "name the overlays that you want"),
     ],
 )

@@ -165,9 +165,3 @@ def test_overlays_that_are_none(write, text, words):
     with pytest.raises(Failure) as caught:
         manifests.load([write(web=BASE, prod=text)], "default")
     assert words in str(caught.value)
-
-
-def test_a_folder_for_kustomize_is_named(tmp_path):
-    (tmp_path / "kustomization.yaml").write_text("resources: [x.yaml]")
-    with pytest.raises(Failure, match="kubectl kustomize"):
-        manifests.load([str(tmp_path)], "default")

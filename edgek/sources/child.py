@@ -1,0 +1,73 @@
+"""The process that reads one source for the agent. `process.py` is the other side."""
+
+from __future__ import annotations
+
+import json
+import os
+import pickle
+import resource
+import sys
+
+from edgek.api.files.documents import Written
+from edgek.api.machinery.limits import text_bytes
+from edgek.api.manifest import Manifest, load_written
+from edgek.errors import FieldError, Invalid
+from edgek.sources import find, objects
+from edgek.sources.tree import Tree, refusal
+
+# For this process, and again for kustomize. Both share the memory limit of the agent's service.
+MEMORY_BYTES_MAX = 256 << 20
+
+
+def main() -> None:
+    root, path, options, namespace, bytes_max, recursive, seconds = json.load(sys.stdin)
+    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+    resource.setrlimit(resource.RLIMIT_CPU, (seconds, seconds))  # in case the agent dies
+    tree, warnings = Tree(root), list[FieldError]()
+    manifests: list[Manifest] = []
+    errors: tuple[FieldError, ...] = ()
+    try:
+        os.chdir(root)
+        tree.check(path)
+        found = _read(
+            path, tree, warnings, objects.Options(**options), bytes_max, recursive=recursive
+        )
+        manifests = load_written(found, path, namespace=namespace)
+    except Invalid as error:
+        errors = error.errors or (FieldError("", error.message, error.hint),)
+    except OSError as error:
+        errors = refusal(error.filename or path, str(error.strerror)).errors
+    pickle.dump((tuple(manifests), errors, tuple(warnings), tree.inputs), sys.stdout.buffer)
+
+
+def _read(
+    path: str,
+    tree: Tree,
+    warnings: list[FieldError],
+    options: objects.Options,
+    bytes_max: int,
+    *,
+    recursive: bool,
+) -> list[Written]:
+    if path.lower().endswith(".py") and not os.path.isdir(path):
+        raise refusal(path, "the agent never runs Python", "use the output of `edgek render`")
+    whole = recursive and os.path.isdir(path)
+    found: list[Written] = []
+    errors: list[FieldError] = []
+    for unit in find.units(path, tree, warnings, recursive=True) if whole else [path]:
+        at_root = unit == "." or ("/" not in unit and os.path.isfile(unit))
+        own = options if at_root else options._replace(default_name="")
+        try:
+            more = objects.read(unit, tree, warnings, own)
+        except Invalid as error:
+            errors += error.errors
+            continue
+        found += more
+        bytes_max -= sum(text_bytes(it.value) for it in more)
+        if bytes_max < 0:
+            raise refusal(path, "its objects are too large", "split it, or raise body_bytes_max")
+    if errors:
+        raise Invalid(f"read {path}", tuple(errors))
+    if not found:
+        raise refusal(path, "it has no objects, which counts as a mistake and deletes nothing")
+    return found

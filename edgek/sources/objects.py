@@ -1,0 +1,68 @@
+"""Reads one manifest file, kustomization or Compose project. Bad input raises only Invalid."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from edgek.api.files.documents import Written, plain, read_all
+from edgek.api.files.places import in_file
+from edgek.compose import names
+from edgek.errors import FieldError
+from edgek.sources import find
+from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in, refusal
+
+
+class Options(NamedTuple):
+    """How a Compose project is read. The defaults are the agent's."""
+
+    name: str = ""
+    default_name: str = ""  # instead of the name of its folder
+    variables: Mapping[str, str] = {}
+    profiles: Sequence[str] = ()
+    env_files: Sequence[str] = ()
+    host_paths: bool = False  # Relative bind mounts are paths of `node`.
+    node: str = ""
+
+
+def read(path: str, tree: Tree, warnings: list[FieldError], options: Options) -> list[Written]:
+    """Reads a result of `find.units`, or a file that the user named."""
+    if os.path.basename(path) in KUSTOMIZATIONS:
+        path = os.path.dirname(path) or "." if os.path.lexists(path) else path
+    if kustomization_in(path):
+        from edgek.sources import kustomize
+
+        return kustomize.build(path, tree, warnings)
+    if os.path.isdir(path):
+        files = find.compose_files_in(path)
+        for override in names.OVERRIDES:
+            tree.note(os.path.join(path, override))
+        return compose(files, tree, warnings, options)
+    data = tree.needed(path)
+    if is_compose(path, data):
+        return compose([path], tree, warnings, options)
+    found = read_all(data, path, warnings=warnings)
+    return [it._replace(place=in_file(it.place, path)) for it in found]
+
+
+def is_compose(file: str, data: bytes) -> bool:
+    named = names.is_compose_name(os.path.basename(file))
+    first = next((doc for doc, _ in plain(data, file, [])), None)
+    if isinstance(first, dict):
+        return names.is_compose(first) or (named and not first.keys() & {"kind", "apiVersion"})
+    return named and first is None and b"services" in data  # It has tags, or an error.
+
+
+def compose(
+    files: Sequence[str], tree: Tree, warnings: list[FieldError], options: Options
+) -> list[Written]:
+    from edgek.compose.loading import load
+
+    folder = os.path.abspath(os.path.dirname(files[0]))
+    project = load(
+        files, tree, options.variables, name=options.name, profiles=options.profiles,
+        default_name=options.default_name or os.path.basename(folder), env_files=options.env_files,
+    )  # fmt: skip
+    warnings += project.warnings
+    raise refusal(files[0], "Compose projects cannot be applied")

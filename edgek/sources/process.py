@@ -1,0 +1,92 @@
+"""Reads a source in a child process, so that a large or slow one cannot harm the agent."""
+
+from __future__ import annotations
+
+import json
+import os
+import pickle
+import posixpath
+import signal
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import trio
+
+from edgek.api.manifest import Manifest
+from edgek.errors import FieldError
+
+TIME_LIMIT_S = 120
+_START = "import sys; sys.path[:] = sys.argv[1:]; from edgek.sources.child import main; main()"
+_TURN = trio.lowlevel.RunVar[trio.Lock]("sources")
+
+
+class Built(NamedTuple):
+    """With `errors`, there are no `manifests`. Files are named relative to the root."""
+
+    manifests: tuple[Manifest, ...] = ()
+    errors: tuple[FieldError, ...] = ()
+    warnings: tuple[FieldError, ...] = ()
+    inputs: Mapping[str, tuple[int, ...]] = {}  # as `Tree.inputs`
+
+
+def file_of(manifest: Manifest) -> str:
+    return getattr(manifest.place.spot, "file", "")
+
+
+async def build(
+    root: Path,
+    path: str = ".",
+    *,
+    name: str,
+    namespace: str = "default",
+    bytes_max: int,
+    recursive: bool = True,
+    variables: Mapping[str, str] | None = None,
+    node: str = "",
+) -> Built:
+    """Reads a file or a tree, and nothing outside `root`. An empty result is an error.
+
+    `name` is the default name of a Compose project in `root` itself. Without `recursive`, a folder
+    must be a kustomization or a Compose project, and only that is read."""
+    path = posixpath.normpath(path)
+    options = {"default_name": name, "variables": dict(variables or {}), "node": node}
+    question = [
+        os.path.join(os.getcwd(), root),
+        path,
+        options,
+        namespace,
+        bytes_max,
+        recursive,
+        TIME_LIMIT_S,
+    ]
+    paths = [entry for entry in sys.path if entry not in ("", os.getcwd())]
+    turn = _TURN.get(trio.Lock())
+    _TURN.set(turn)
+    cause = f"it takes more than {TIME_LIMIT_S} s"
+    async with turn:
+        with trio.move_on_after(TIME_LIMIT_S):
+            try:
+                done = await trio.run_process(
+                    [sys.executable, "-P", "-c", _START, *paths, __file__.rsplit("/", 3)[0]],
+                    stdin=json.dumps(question).encode(), capture_stdout=True, capture_stderr=True,
+                    env={"PATH": os.environ.get("PATH", os.defpath), "PYTHONUTF8": "1"}, cwd="/",
+                    check=False, start_new_session=True, deliver_cancel=_kill,
+                )  # fmt: skip
+            except OSError as error:
+                cause = f"start a process: {error.strerror}"
+            else:
+                if done.returncode == 0:
+                    return Built(*await trio.to_thread.run_sync(pickle.loads, done.stdout))
+                # Only the exception's name: its text may quote a Secret.
+                last = done.stderr.strip().rpartition(b"\n")[2].partition(b":")[0].decode("latin1")
+                cause = f"its process ended with {last or f'code {done.returncode}'}"
+                cause = "it needs too much memory" if last == "MemoryError" else cause
+    return Built(errors=(FieldError("", f"{path}: cannot be read: {cause}"),))
+
+
+async def _kill(child: trio.Process) -> None:
+    with suppress(ProcessLookupError):
+        os.killpg(child.pid, signal.SIGKILL)  # with kustomize
