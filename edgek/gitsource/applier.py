@@ -29,7 +29,7 @@ from edgek.filedrop.commits import Committer
 from edgek.filedrop.reading import shown
 from edgek.server.native import preview
 from edgek.settledness import fields
-from edgek.store.api import Apply, Delete, Document, Store, Write
+from edgek.store.api import Apply, Delete, Store, Write
 
 ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.
 
@@ -48,33 +48,36 @@ class Applier:
     def __init__(self, config: Config, store: Store, cache: Cache, source: GitSource) -> None:
         self._config, self._store, self._cache, self._source = config, store, cache, source
         self._committer = Committer(config, store, cache)
-        self._records: dict[ObjectKey, Document] = {}
         self.elsewhere: dict[ObjectKey, str] = {}  # the file or GitSource that lists it too
-        self.applied = core.Applied(str(source.key), "", source.metadata.uid or "")
-        self.commit = ""
-        objects: dict[ObjectKey, str] = {}
+        self.applied, self.commit = core.Applied(str(source.key), "", source.metadata.uid or ""), ""
+        self._records: dict[ObjectKey, core.Applied] = {}
         for doc in store.list("ConfigMap", RECORDS_NAMESPACE).docs:
             node, one = records.parse(doc) or ("", None)
             if one is not None and one.directory == self.applied.directory:
-                self._records[ObjectKey("ConfigMap", RECORDS_NAMESPACE, _name(doc))] = doc
-                self.applied, self.commit = one, doc["data"].get("commit", "")
-                for key, uid in one.objects.items():  # A crash may have left out a new uid.
-                    if objects.get(key) != self._uid(key):
-                        objects[key] = uid or self._uid(key) or ADOPTED
+                key = ObjectKey("ConfigMap", RECORDS_NAMESPACE, doc["metadata"]["name"])
+                self._records[key], self.applied, self.commit = one, one, doc["data"]["commit"]
             elif one is not None and not (node and store.is_deleted(ObjectKey("Member", "", node))):
                 self.elsewhere |= dict.fromkeys(one.listed, one.file)
-        digest = self.applied.hash if len(self._records) == 1 else ""
-        self.applied = evolve(self.applied, objects=objects, hash=digest)
+        # A crash may have left out a uid, and an object that two nodes created may have a new one.
+        forked = len(self._records) > 1
+        created = {
+            key: now
+            for one in self._records.values()
+            for key, uid in one.objects.items()
+            if (now := self._uid(key)) and (uid in ("", now) or (forked and uid != ADOPTED))
+        }
+        self.listed, digest = self.applied.listed, "" if forked else self.applied.hash
+        # Its objects are those that this GitSource created and that still exist.
+        self.applied = evolve(self.applied, objects=created, hash=digest)
 
     async def apply(self, commit: Commit, only: Collection[ObjectKey] | None = None) -> None:
         """Applies the commit, or `only` some of its objects again, and deletes what may go now.
 
         Raises as `Committer.apply` does. Nothing has changed then."""
         before, wanted = self.applied, commit.manifests
-        own = {k: uid for k, uid in before.objects.items() if uid == self._uid(k)}
         (action,) = core.plan(
             {before.file: core.ManifestFile(commit.digest, tuple(wanted))},
-            {before.file: evolve(before, objects=own)}, before.directory, again={before.file},
+            {before.file: before}, before.directory, again={before.file},
             has_data=lambda key: bool(self.awaited(key, wanted)),
         )  # fmt: skip
         assert isinstance(action, core.Apply)  # A source has fewer objects than the plan's limit.
@@ -82,13 +85,14 @@ class Applier:
             return
         manifests = tuple(m for key, m in wanted.items() if only is None or key in only)
         admitted = await self._committer.admitted(before.file, manifests, action.deletes)
-        if not may_act(self._source, self._cache, self._config.node_name):
+        if not may_act(self._source, self._cache, me := self._config.node_name):
             raise Conflict(f"apply {before.file}: it has changed, or this node may not decide")
         new = {m.key for m in manifests if not self._uid(m.key)}
-        objects = {k: "" if k in new else own.get(k, ADOPTED) for k in wanted} | dict(action.held)
+        objects = {k: "" if k in new else before.objects.get(k, ADOPTED) for k in wanted}
+        objects |= action.held
         held = frozenset(key for key, _ in action.held)
         after = core.Applied(before.file, commit.digest, before.directory, objects, held)
-        key = records.key_of("", f"{before.directory} {commit.digest} {sorted(self._records)}")
+        key = records.key_of(me, f"{before.directory} {commit.digest} {sorted(self._records)}")
         writes = [*self._committer.deletes(action.deletes), *admitted]
         writes += [*map(Delete, self._records), self._record(key, after, commit)]
         await gate.commit(self._store, self._cache, writes)
@@ -111,9 +115,8 @@ class Applier:
         return "it is empty" if in_use else ""
 
     def kept(self) -> list[str]:
-        applied = self.applied
-        there = sorted(key for key in applied.held if applied.objects[key] == self._uid(key))
-        reasons = ((key, self.awaited(key, applied.listed)) for key in there)
+        there = sorted(self.applied.held & self.applied.objects.keys())
+        reasons = ((key, self.awaited(key, self.listed)) for key in there)
         return [f"{key} is kept until {reason}" for key, reason in reasons if reason]
 
     async def drift(self, manifest: Manifest) -> str:
@@ -155,7 +158,3 @@ def may_act(source: GitSource, cache: Cache, me: str) -> bool:
         return False
     decides = snapshot.owns(now) and home.gate(now, snapshot, me, 0.0).open
     return decides and not home.may_be_stale(now, snapshot)
-
-
-def _name(doc: Document) -> str:
-    return str(doc["metadata"]["name"])

@@ -143,7 +143,7 @@ class _Follower:
         applier = self._applier(source)
         drift = [f"{key} {how}" for key, how in sorted(self._drift.items())]
         status = GitSourceStatus(
-            commit=applier.commit or None, objects=len(applier.applied.listed),
+            commit=applier.commit or None, objects=len(applier.listed),
             drift=_listed(drift), kept=_listed(applier.kept()), conditions=self._conditions,
             warnings=self._good.warnings if self._good else source.status.warnings,
             observed_generation=source.metadata.generation, last_handled_sync=request,

@@ -1,0 +1,135 @@
+"""A GitSource in simulated clusters: the real loop on every host, and a fake server."""
+
+from random import Random
+
+import pytest
+
+from edgek.api.core import ConfigMap
+from edgek.api.kinds.gitsource import GitSource
+from edgek.api.meta import ObjectKey
+from edgek.behaviours.registry import settled
+from edgek.controllers.partition.home import home_of
+from edgek.gitsource.task import Sources
+from edgek.store.api import Apply, Delete
+from tests.simulation.cluster_agent import Alarm
+from tests.simulation.cluster_operators import _admit
+from tests.simulation.cluster_stateful_trials import isolate
+from tests.simulation.cluster_volumes import Store
+from tests.simulation.cluster_world import ClusterWorld
+from tests.simulation.seeds import seeds
+from tests.simulation.storage.tasks import Patched, Tasks
+from tests.support.gitkit import FakeGit, gitsource, maps
+
+KEY = ObjectKey("GitSource", "", "site")
+
+
+class Site(ClusterWorld):
+    """Each commit has the ConfigMap `every`, and one of its own."""
+
+    def __init__(self, seed):
+        self.git, self.number = FakeGit(), 0
+        super().__init__(seed, 3)
+        self.net.weather, self.git.delay_s = self.fair, lambda: self.rng.uniform(0, 0.5)
+        self.push()
+        agent = self.rng.choice(self.agents)
+        doc = _admit(agent, gitsource(interval="2s"), None, apply=True)
+        agent.commit(Apply(KEY, doc), who="person")
+        assert self._within(30, self.is_applied)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self._end_agents()
+
+    def start(self, machine):
+        super().start(machine)
+        agent, rng = machine.agent, Random(self.rng.random())
+        alarm = Alarm(agent, lambda: agent.waking.run())
+        agent.waking = Tasks(lambda: agent.now, alarm, rng, Patched(()))
+        sources = Sources(agent.config, Store(agent), agent.cache, self.git, agent.wall)
+        agent.waking.start(sources.run)
+
+    def stop(self, machine, *, power):
+        agent = machine.agent
+        super().stop(machine, power=power)
+        if agent is not None:
+            agent.waking.kill()
+
+    def push(self):
+        self.number += 1
+        self.commit = self.git.push(maps("every", f"only-{self.number}", value=self.number))
+
+    def home(self):
+        view = self.agents[0].snapshot
+        return self.machines[home_of(view.find(KEY), view)]
+
+    def values(self, agent):
+        return {m.key.name: m.data["value"] for m in agent.snapshot.list(ConfigMap, "default")}
+
+    def is_applied(self, agents=None):
+        wanted = dict.fromkeys(("every", f"only-{self.number}"), str(self.number))
+        return all(
+            self.values(agent) == wanted
+            and (source := agent.snapshot.get(GitSource, "", KEY.name)).status.commit == self.commit
+            and settled(source, agent.snapshot, agent.wall()).state == "Settled"
+            for agent in agents or self.agents
+        )
+
+    def recover(self):
+        self.heal_links()
+        for machine in self.staying:
+            if machine.agent is None:
+                self.start(machine)
+        self.agree()
+        self.net.run(15)
+        assert self._within(90, self.is_applied), [self.values(agent) for agent in self.agents]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("accident", ["dies", "is cut off", "applies a commit unseen"])
+def test_another_host_goes_on_and_the_old_one_brings_nothing_back(accident):
+    for seed in seeds(2):
+        with Site(seed) as site:
+            home = site.home()
+            others = [agent for agent in site.agents if agent is not home.agent]
+            site.net.run(site.rng.uniform(0, 2))
+            site.push()
+            if accident == "applies a commit unseen":
+                site.git.delay_s = lambda: 0
+                site.net.run(5, until=lambda: "only-2" in site.values(home.agent))  # noqa: B023
+            if accident == "is cut off":
+                isolate(site, home.agent)
+                site.net.run(site.rng.uniform(0, 4))
+            else:
+                site.stop(home, power=True)
+            site.push()
+            assert site._within(90, lambda: site.is_applied(others)), seed  # noqa: B023
+            site.push()
+            site.net.run(10)
+            site.recover()
+            site._check_quiet()
+
+
+@pytest.mark.slow
+def test_pushes_during_crashes_and_partitions_end_at_the_newest_commit():
+    for seed in seeds(3):
+        with Site(seed) as site:
+            for _ in range(12):
+                machine = site.rng.choice((site.home(), *site.staying))
+                if machine.agent is None:
+                    site.start(machine)
+                elif len(site.agents) > 1 and site.rng.random() < 0.4:
+                    site.stop(machine, power=site.rng.random() < 0.5)
+                else:
+                    site.heal_links()
+                    isolate(site, machine.agent)
+                for _ in range(3):
+                    site.push()
+                    site.net.run(site.rng.uniform(0, 8))
+            site.recover()
+            site.agents[0].commit(Delete(KEY), who="person")
+            site.net.run(20)
+            for agent in site.agents:
+                assert len(site.values(agent)) == 2, seed
+                assert agent.snapshot.list(ConfigMap, "kube-system") == (), seed
