@@ -121,6 +121,8 @@ def _manifest(
             meta.pop(name, None)
         if kind.namespaced and meta.get("namespace") is None:
             meta["namespace"] = namespace
+        elif not kind.namespaced:
+            meta.pop("namespace", None)  # as Kubernetes does
     obj, errors = examine(value)
     if named and obj is not None and obj.metadata.generate_name and not obj.metadata.name:
         message = "a manifest needs a fixed name, so that applying it again finds the same object"

@@ -211,6 +211,8 @@ def _portable(doc: Any, namespace: str) -> Any:
     kind = kinds.named(doc.get("kind"))
     if kind is not None and kind.namespaced and meta.get("namespace") is None:
         meta["namespace"] = namespace
+    elif kind is not None and not kind.namespaced:
+        meta.pop("namespace", None)
     return {**doc, "metadata": meta}
 
 

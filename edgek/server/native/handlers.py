@@ -151,6 +151,8 @@ def _key_of(doc: Any) -> ObjectKey:
     name, namespace = meta.get("name"), ""
     if kind.namespaced:
         namespace = meta["namespace"] = meta.get("namespace") or "default"
+    else:
+        meta.pop("namespace", None)  # as Kubernetes does
     if not isinstance(name, str) or not isinstance(namespace, str) or not name:
         raise _wrong("metadata.name", "expected a name, and strings as name and namespace")
     return ObjectKey(kind.name, namespace, name)

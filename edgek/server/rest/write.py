@@ -287,6 +287,8 @@ def grace_of(doc: Document, asked_s: int | None) -> int:
 def own_metadata(doc: dict[str, Any], kind: Kind, namespace: str) -> dict[str, Any]:
     """The body's metadata with the path's namespace. Raises BadRequest if it names another."""
     meta: dict[str, Any] = doc["metadata"]
+    if not kind.namespaced:
+        meta.pop("namespace", None)  # as Kubernetes does
     in_body = meta.get("namespace") or ""
     if in_body and in_body != namespace:
         raise BadRequest(

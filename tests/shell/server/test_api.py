@@ -357,6 +357,17 @@ async def test_delete_collection_takes_the_selected():
         assert [d["metadata"]["name"] for d in left] == ["m0", "m2"]
 
 
+async def test_the_namespace_of_an_object_that_has_none_is_dropped():
+    async with serving() as world:
+        client = await world.client()
+        doc = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a", "namespace": "b"}}
+        answer = await client.ask("POST", "/api/v1/namespaces", doc)
+        assert (answer.status, answer.json()["metadata"].get("namespace")) == (201, None)
+        assert (
+            await client.ask("POST", "/apis/edgek.dev/v1/apply", {"items": [doc]})
+        ).status == 200
+
+
 async def test_a_terminating_namespace_takes_nothing_new():
     async with serving() as world:
         client = await world.client()

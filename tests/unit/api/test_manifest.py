@@ -332,3 +332,9 @@ def test_the_api_imports_nothing_that_does_io_and_yaml_only_for_yaml():
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"
+
+
+def test_the_namespace_of_an_object_that_has_none_is_dropped():
+    (made,) = load(b"apiVersion: v1\nkind: Node\nmetadata: {name: a, namespace: shop}\n", "f")
+    assert made.key == ObjectKey("Node", "", "a")
+    assert "namespace" not in made.doc["metadata"]
