@@ -90,6 +90,7 @@ def decide(
     refused = {name: (why,) for name, why in _excluded(rooms, volumes, wanted).items()} | refused
     fit = [r for r in rooms if r.name not in refused]
     ranked = scores(pod, fit, topology, volumes.scores([r.name for r in fit]))
+    ranked = tuple(sorted(ranked, key=lambda score: score.node not in volumes.preferred))
     if wanted:
         unmet = {r.name: sum(not need.met(r.node) for need in wanted) for r in fit}
         ranked = tuple(sorted(ranked, key=lambda score: unmet[score.node]))

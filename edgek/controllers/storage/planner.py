@@ -26,6 +26,7 @@ from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
 from edgek.api.volume import HostPathVolumeSource
+from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.policy import ends_by_itself
@@ -77,6 +78,7 @@ class VolumeFit:
     blocked: str = ""  # why no node will do, whatever the nodes are like
     refused: Mapping[str, str] = field(factory=dict)  # node -> reason
     choices: Mapping[str, tuple[Choice, ...]] = field(factory=dict)  # node -> volumes to bind
+    preferred: frozenset[str] = frozenset()  # nodes with volumes that the new ones are used with
 
     def scores(self, nodes: Sequence[str]) -> dict[str, int]:
         """Score the nodes from 0 to 100 by the room that is left. An existing volume is best."""
@@ -126,7 +128,23 @@ class VolumePlanner:
                     refused[room.name] = chosen
                 else:
                     choices[room.name] = chosen
-        return VolumeFit("", refused, choices)
+        near = self._nodes_of_group(pod) if choices else ()
+        return VolumeFit("", refused, choices, frozenset(near))
+
+    def _nodes_of_group(self, pod: Pod) -> Iterator[str]:
+        """Yield the nodes of the claims that workloads link to the pod's, directly or not.
+
+        If A mounts one claim, B another and C both, C runs only if A and B chose the same node."""
+        namespace, group, size = pod.key.namespace, set(pod.claim_names()), 0
+        workloads = (w for cls in WORKLOADS.values() for w in self._snapshot.list(cls, namespace))
+        volumes = (w.template().spec.volumes for w in workloads if w.desired())
+        uses = [{c.claim_name for v in vs if (c := v.persistent_volume_claim)} for vs in volumes]
+        while size < (size := len(group)):
+            group = group.union(*(names for names in uses if names & group))
+        for name in group:
+            claim = self._snapshot.get(PersistentVolumeClaim, namespace, name)
+            if claim is not None and (volume := self._volume(claim)) is not None:
+                yield volume.node()
 
     def choose(
         self, unbound: Sequence[PersistentVolumeClaim], node: Node

@@ -277,3 +277,15 @@ def test_a_dry_run_foresees_that_a_rolling_update_waits_for_its_own_claim(bench)
     outcomes = registry.simulate_scheduling([structure_lenient(doc)], bench.snapshot, bench.now)
     (outcome,) = filter(None, outcomes)
     assert "is ReadWriteOncePod" in outcome.stalls
+
+
+def test_claims_that_a_workload_links_get_one_node():
+    bench = three_nodes()
+    bench.apply(*(claim_yaml(name) for name in "abcd"))
+    bench.apply(workload_yaml("ab", "ab", nodeSelector={"not": "yet"}))
+    bench.apply(workload_yaml("bc", "bc", nodeSelector={"not": "yet"}))
+    for name in "acd":
+        bench.apply(pod_yaml(name, [name]))
+        bench.settle()
+    a, c, d = (pod(bench, name).spec.node_name for name in "acd")
+    assert a == c != d
