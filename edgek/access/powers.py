@@ -21,11 +21,12 @@ from edgek.api.kinds.issuer import ClusterIssuer, Issuer
 from edgek.api.kinds.notifier import Notifier
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.kinds.service import held_addresses, requested_addresses, sharing_key
+from edgek.api.kinds.service import NETWORKS, held_addresses, requested_addresses, sharing_key
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
+from edgek.api.podspec import sysctls
 from edgek.api.podspec.validation_security import BASELINE_CAPABILITIES, capability
 from edgek.api.registry import KINDS
 from edgek.api.selectors import matches
@@ -64,6 +65,8 @@ def of_object(obj: Object, rights: Rights) -> Powers:
         if obj.spec.external_ips:
             yield "spec.externalIPs", "it takes over the traffic to any address"
         yield from _of_sharing(obj, snapshot)
+        if obj.metadata.annotations.get(NETWORKS):
+            yield f"metadata.annotations[{NETWORKS}]", "it answers for names in other namespaces"
         if obj.key == ObjectKey(Service.KIND, "default", "kubernetes"):
             yield "metadata.name", "pods reach the API through this Service"
         for user, labels, pods in _pods_in(namespace, snapshot) if obj.spec.selector else ():
@@ -136,6 +139,8 @@ def _of_pod(spec: PodSpec, namespace: str, rights: Rights) -> Powers:
         yield "runtimeClassName", "another runtime may give access to the host's devices"
     if (spec.priority_class_name or "").startswith("system-"):
         yield "priorityClassName", "it lets the pod displace every other pod"
+    if names := sysctls.unsafe(spec.security_context):
+        yield "securityContext.sysctls", f"Kubernetes counts {names} as unsafe"
     if spec.security_context is not None:
         yield from _of_seccomp(spec.security_context.seccomp_profile)
     for field, containers in (

@@ -12,6 +12,7 @@ from edgek.admission.request import Denied, Request
 from edgek.api.container import Container, PodSecurityContext, SeccompProfile, SecurityContext
 from edgek.api.meta import ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec
+from edgek.api.podspec import sysctls
 from edgek.api.podspec.validation_security import BASELINE_CAPABILITIES, capability
 from edgek.errors import FieldError
 
@@ -155,11 +156,13 @@ _BASELINE: _Checks = (
     ("privileged", _privileged),
     ("non-default capabilities", _baseline_capabilities),
     ("seccompProfile", _seccomp_unconfined),
+    ("forbidden sysctls", lambda spec: sysctls.unsafe(spec.security_context)),
 )
 _RESTRICTED: _Checks = (
     ("host namespaces", _host_namespaces),
     ("hostPort", _host_ports),
     ("privileged", _privileged),
+    ("forbidden sysctls", lambda spec: sysctls.unsafe(spec.security_context)),
     ("allowPrivilegeEscalation != false", _escalation),
     ("unrestricted capabilities", _restricted_capabilities),
     ("restricted volume types", _volume_types),

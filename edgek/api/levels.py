@@ -15,6 +15,8 @@ import orjson
 
 from edgek.api.cluster import Member
 from edgek.api.kinds.ingress_annotations import RESTRICTING
+from edgek.api.kinds.service import ALIASES, NETWORKS, SOURCE_RANGES
+from edgek.api.podspec import options, sysctls
 from edgek.api.registry import KINDS
 
 LEVEL = 3  # of this agent
@@ -34,6 +36,7 @@ POD_FIELDS: Mapping[str, int] = {
     "serviceAccountName": 2,
     "automountServiceAccountToken": 2,
     "hostPID": 3,
+    **{f'securityContext.sysctls.*.name="{name}"': 3 for name in sysctls.UNSAFE},
     **{
         f'{group}.*.volumeMounts.*.mountPropagation="HostToContainer"': 3
         for group in ("containers", "initContainers", "ephemeralContainers")
@@ -52,7 +55,8 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
     "Autoscaler": {"autoscaling.keda.sh/paused": 3},
     "HorizontalPodAutoscaler": {"autoscaling.keda.sh/paused": 3},
     "Ingress": dict.fromkeys(RESTRICTING, 3),
-    "Service": {"service.beta.kubernetes.io/load-balancer-source-ranges": 3},
+    "Pod": dict.fromkeys(options.FORMS, 3),
+    "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3),
 }
 _TEMPLATES = ("spec.template", "spec.jobTemplate.spec.template")
 

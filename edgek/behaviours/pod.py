@@ -12,7 +12,7 @@ from edgek.api.container import Container
 from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, host_command
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT
+from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT, VOLUMES_KEPT
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.meta import Condition, ObjectKey, get_condition
 from edgek.api.networkpolicy import NetworkPolicy
@@ -433,14 +433,18 @@ def _why(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
         yield from _container(container, now)
         if container.name in specs:
             yield from _advice(pod, specs[container.name], container)
-    limits = get_condition(pod.status.conditions, LIMITS_ENFORCED)
-    if limits is not None and limits.message:
-        yield limits.message
+    yield from (*_messages((pod,), LIMITS_ENFORCED), *_messages((pod,), VOLUMES_KEPT))
     ready = podstate.ready_condition(pod)
     if ready is not None and ready.status != "True" and (ready.reason or ready.message):
         yield f"not ready: {ready.reason or ''} {ready.message or ''}".rstrip()
     if ready is None or ready.status != "True":
         yield f"to see its events: edgek events --for pod/{pod.key.name}{namespace_flag(pod.key)}"
+
+
+def _messages(pods: Iterable[Pod], type_: str) -> Iterable[str]:
+    """Return the distinct messages of one condition of the pods."""
+    found = (get_condition(pod.status.conditions, type_) for pod in pods)
+    return dict.fromkeys(c.message for c in found if c is not None and c.message)
 
 
 def _partition_state(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
@@ -593,6 +597,7 @@ def _container(container: ContainerStatus, now: float) -> Iterator[str]:
 
 def waited_for(pods: tuple[Pod, ...], snapshot: Snapshot, now: float) -> Iterator[str]:
     """List the pods that are not settled, with the reason for each."""
+    yield from _messages(pods, VOLUMES_KEPT)
     answers = [(pod, settled(pod, snapshot, now)) for pod in pods]
     waiting = [(pod, answer) for pod, answer in answers if answer.state != SETTLED]
     for pod, answer in waiting[:PODS_SHOWN_MAX]:

@@ -180,7 +180,7 @@ class Answers:
 def _source(lname: bytes, found: Found) -> ObjectKey | None:
     """The Service that alone decides this answer (NOBODY if none ever will); None: more than one
     object does."""
-    if found.exists or found.apex.endswith(_REVERSE):
+    if found.exists or found.passing or found.apex.endswith(_REVERSE):
         return found.source if len(found.rdata) <= 1 else None
     match m.split(lname)[: -len(m.split(found.apex))]:
         case [*_, name, namespace, b"svc"]:

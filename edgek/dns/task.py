@@ -20,6 +20,7 @@ from attrs import frozen
 
 from edgek.api.apps import EndpointSlice
 from edgek.api.core import Node, Service
+from edgek.api.kinds.service import ALIASES, NETWORKS
 from edgek.api.machinery.dualstack import pair
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.cache import Cache
@@ -319,6 +320,8 @@ def _renew(answers: Answers, obj: Object, prev: Object | None) -> None:
     """At every change of an object, at once: the next answer has it."""
     if isinstance(obj, Service):
         answers.renew(obj.key)
+        if not {ALIASES, NETWORKS}.isdisjoint(obj.metadata.annotations):
+            answers.forget()  # Names that did not exist may now be its.
     elif isinstance(obj, EndpointSlice):
         for slice_ in (obj, prev) if prev is not None else (obj,):
             name = slice_.metadata.labels.get(SERVICE_NAME_LABEL)

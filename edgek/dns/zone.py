@@ -5,6 +5,7 @@
     <service>.<ns>.svc                       SRV for every port of a headless Service, as in CoreDNS
     <hostname | a-b-c-d>.<service>.<ns>.svc  A, AAAA of one endpoint of a headless Service
     <a-b-c-d>.<ns>.pod                       A, AAAA of a pod in that namespace
+    <alias>.<ns>.svc                         like the Service with that alias or network
     dns-version                              TXT
     in-addr.arpa, ip6.arpa                   PTR, only for the cluster's address ranges
 
@@ -18,16 +19,17 @@ from collections.abc import Callable, Iterable, Iterator
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
 from typing import Protocol, TypeVar
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from edgek.access.accounts import api_service
 from edgek.api.apps import Endpoint, EndpointSlice
 from edgek.api.core import Namespace, Service
-from edgek.api.kinds.service import ip_families
+from edgek.api.kinds.service import NETWORKS, ip_families
 from edgek.api.machinery.dualstack import IPV4, IPV6, ipv4_of, ipv6_of, pair
 from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import listed
 from edgek.dns import message as m
 from edgek.errors import Invalid
 
@@ -56,7 +58,7 @@ class View(Protocol):
         self, cls: type[T], namespace: str | None = None, selector: LabelSelector | None = None
     ) -> tuple[T, ...]: ...
     def indexed(self, cls: type[T], index: str, value: str) -> tuple[T, ...]:
-        """Pods and Services by "address"."""
+        """Pods and Services by "address", and Services by "name"."""
         ...
 
 
@@ -74,6 +76,7 @@ class Found:
     additional: tuple[tuple[bytes, bytes], ...] = ()
     source: ObjectKey | None = None
     alias: bytes = b""
+    passing: bool = False  # A Service of another namespace may get the name, so keep no answer.
 
 
 class Zone:
@@ -146,9 +149,27 @@ class Zone:
                 service = self._view.get(Service, namespace, name)
                 if service is None and (namespace, name) == self._api.key[1:]:
                     service = self._api
-                return self._nothing() if service is None else self._service(service, below, qtype)
+                if service is None or below:
+                    for other in self._named(".".join((*below, name)), namespace):
+                        return evolve(self._service(other, [], qtype), source=None)
+                if service is not None:
+                    return self._service(service, below, qtype)
+                joined = self._view.indexed(Service, "name", namespace)
+                return Found(self._domain, False, passing=bool(joined))
             case _:
                 return self._nothing()
+
+    def _named(self, name: str, namespace: str) -> Iterator[Service]:
+        """The Services with this alias, then those with this name on the namespace's networks."""
+        view = self._view
+        yield from view.indexed(Service, "name", f"{namespace}/{name}")
+        for member in view.indexed(Service, "name", namespace):
+            for network in listed(member.metadata.annotations, NETWORKS):
+                yield from view.indexed(Service, "name", f"{network}:{name}")
+                if network.endswith("_default"):  # In Compose, it has a whole project.
+                    project = network.removesuffix("_default").replace("_", "-")
+                    yield from filter(None, (view.get(Service, project, name),))
+                    yield from view.indexed(Service, "name", f"{project}/{name}")
 
     def _service(self, service: Service, below: list[str], qtype: int) -> Found:
         if service.spec.type == "ExternalName":

@@ -7,13 +7,14 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek.api.advice import command
+from edgek.api.advice import command, namespace_flag
 from edgek.api.container import Probe
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.state import AWAITS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage.matching import why_unmatched
@@ -161,7 +162,8 @@ def of_failure(pod: Pod, snapshot: Snapshot) -> str:
 
 
 def of_unready(pod: Pod, snapshot: Snapshot) -> str:
-    unready = {c.name: c for c in pod.status.container_statuses if c.state.running and not c.ready}
+    statuses = pod.status.container_statuses
+    unready = {c.name: c for c in statuses if c.state.running and not c.ready}
     for spec in pod.spec.containers:
         if spec.name in unready:
             starts = spec.startup_probe if not unready[spec.name].started else None
@@ -171,6 +173,8 @@ def of_unready(pod: Pod, snapshot: Snapshot) -> str:
                     f"it is ready when {probe_condition(probe)}; read `{logs}`, or correct the "
                     f"probe: {change(pod, snapshot)}"
                 )
+    if any(c.state.waiting and c.state.waiting.reason == AWAITS for c in statuses):
+        return f"find what keeps the other container: edgek get pods{namespace_flag(pod.key)}"
     return f"see what it waits for: {command('why', pod.key)}"
 
 

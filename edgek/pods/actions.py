@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import trio
 from attrs import evolve, frozen
@@ -23,7 +23,9 @@ from edgek.api.core import Secret, Service
 from edgek.api.grant import HOST_NETWORK, PRIVILEGED
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
+from edgek.api.podspec import options
 from edgek.api.podspec.devices import classes
+from edgek.api.podspec.spec import HostAlias
 from edgek.api.podspec.state import is_evicted
 from edgek.errors import (
     ConfigError,
@@ -171,6 +173,9 @@ class ActionRunner:
         objects = Sources(state.objects.configmap, state.objects.secret, deps.allocatable)
         asked = state.volumes_version
         pod, objects = self._with_account(objects)
+        if names := sum(options.entries(pod.metadata.annotations, options.HOST_NAMES), ()):
+            aliases = (*pod.spec.host_aliases, HostAlias(ip=deps.host_ip(), hostnames=names))
+            pod = evolve(pod, spec=evolve(pod.spec, host_aliases=aliases))
         if pod.spec.sees_host:
             from edgek.pods import monitoring
 
@@ -383,6 +388,8 @@ class ActionRunner:
             state.refresh_volumes()  # a disk has gone since the last start
             return
         self._require_grants()
+        more = self._options(spec, image)
+        image = evolve(image, user=more.get("user", image.user))
         user, ids = user_of(state.pod, spec, image), ids_of(pause_pid(deps.config))
         verify_ids(state.pod, user, ids)
         env = self._environment(spec)
@@ -393,7 +400,8 @@ class ActionRunner:
             name = payload.container_name(state.pod, spec.name, action.attempt)
             await deps.runtime.remove_container(name)
         id = await deps.runtime.create_container(
-            payload.container_payload(
+            more
+            | payload.container_payload(
                 state.pod, spec, action.kind, action.attempt, action.crashes, inputs
             )
         )
@@ -470,6 +478,20 @@ class ActionRunner:
             closed = closed_devices(state.pod, spec, user, ids, inputs.devices, deps.devices)
             state.closed_devices[spec.name] = await self._write(lambda: ", and ".join(closed))
 
+    def _options(self, spec: Container, image: Image) -> dict[str, Any]:
+        """Return the fields of the creation request that the pod's annotations ask for."""
+        pod = self._state.pod
+        is_compose = options.COMPOSE_SERVICE in pod.metadata.labels
+        if not is_compose and options.FORMS.keys().isdisjoint(pod.metadata.annotations):
+            return {}
+        from edgek.pods.options import container
+
+        more, lost = container.image_volumes(spec, image) if is_compose else ({}, "")
+        if lost and spec.name not in self._state.unkept:
+            self._context.event("Warning", "ImageVolumeNotKept", lost)
+        self._state.unkept[spec.name] = lost
+        return more | container.settings(pod, spec.name, self._deps, self._context.event)
+
     async def _visible_gpus(self, spec: Container, visible: str) -> Sequence[str]:
         """Return the GPUs that a container without a limit on them gets by its runtime class."""
         name, deps = self._state.pod.spec.runtime_class_name, self._deps
@@ -531,6 +553,8 @@ class ActionRunner:
             return
         if any(m.part is not None or m.host_path for m in prepared.mounts.get(c.name, ())):
             image = await self._deps.runtime.image(c.image_id) if self._folders() else None
+            named = options.user_named(self._state.pod.metadata.annotations, c.name)
+            image = image and evolve(image, user=named or image.user)
             user = user_of(self._state.pod, spec, image) if image else None
             await self._bind_mounts(spec, prepared, self._environment(spec), user)
 
@@ -544,6 +568,13 @@ class ActionRunner:
                 return
             await self._write(partial(state.files.forget_cut_off, c))
             await self._bind_again(c)
+        elif options.FILL_VOLUMES in state.pod.metadata.annotations:
+            from edgek.pods.options.container import fill_volumes
+
+            if state.prepared is None or (spec := state.spec(c.name)) is None:
+                return  # the volumes changed since planning; the next plan will retry
+            mounts = state.prepared.mounts.get(c.name, ())
+            await fill_volumes(state.pod, spec, c.id, mounts, self._deps)
         if state.fenced and not self._may_start():
             return  # the lease was lost since planning; the next plan waits for it
         try:

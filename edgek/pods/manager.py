@@ -25,6 +25,7 @@ from edgek.api.ingress import Ingress, IngressClass
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.image import Image
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.service import Service
@@ -230,7 +231,7 @@ class _PodManager:
     async def run(self) -> None:
         kinds: tuple[type, ...] = (
             Pod, ConfigMap, Secret, Node, WorkloadPolicy, PersistentVolume, PersistentVolumeClaim,
-            ServiceAccount, *ROUTING,
+            ServiceAccount, Job, *ROUTING,
         )  # fmt: skip
         cache = self._deps.cache
         with cache.changes(kinds) as changes, cache.attending(self.wake_all):
@@ -343,13 +344,14 @@ class _PodManager:
     # --- changes -----------------------------------------------------------------------------
 
     def _changed(self, key: ObjectKey) -> None:
-        if key.kind == Pod.KIND:
+        if key.kind in (Pod.KIND, Job.KIND):
             pod = self._deps.snapshot.find(key)
             if isinstance(pod, Pod) and pod.spec.node_name == self._deps.config.node_name:
                 self._ensure(pod)
             for worker in self._pods.workers.values():
                 # This includes an earlier pod of the same name. Any pod may free a LAN address.
-                if worker.state.key == key or worker.lan is not None:
+                awaits = worker.state.key.namespace == key.namespace and worker.awaits_others
+                if worker.state.key == key or worker.lan is not None or awaits:
                     worker.wake()
         elif key.kind == Node.KIND:
             if key.name == self._deps.config.node_name:

@@ -30,7 +30,7 @@ from attrs import evolve, frozen
 
 from edgek.api.container import Container
 from edgek.api.pod import Pod
-from edgek.api.podspec.state import is_evicted
+from edgek.api.podspec.state import AWAITS, is_evicted
 from edgek.controllers.partition.policy import CUT_OFF
 from edgek.pods.plan_builder import PlanBuilder
 from edgek.pods.termination import UNWANTED, end, grace_s
@@ -291,6 +291,8 @@ def _start(draft: PlanBuilder, newest: ObservedContainer, observed: ObservedPod)
         draft.waiting[newest.name] = WaitingReason(UNLEASED, inputs.unleased)
     elif inputs.no_lan:
         draft.waiting[newest.name] = WaitingReason("WaitingForLanAddress", inputs.no_lan)
+    elif newest.name in inputs.unmet and not newest.attempt and not newest.started_at:
+        draft.waiting[newest.name] = WaitingReason(AWAITS, inputs.unmet[newest.name])
     else:
         draft.do(action)
 

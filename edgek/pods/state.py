@@ -60,6 +60,7 @@ class PodState:
     stopping: dict[str, Stopping] = field(factory=dict)  # by container id, until it has exited
     # Why each container that this agent has created cannot open a device, or "".
     closed_devices: dict[str, str] = field(factory=dict)
+    unkept: dict[str, str] = field(factory=dict)  # likewise, which VOLUMEs it loses at a restart
     fenced: bool = False  # it may run only under the fencing lease of `identity`
     identity: str = ""
     leased: bool = False  # it runs or will run under that lease, and is killed if it is lost

@@ -26,11 +26,12 @@ import trio
 from attrs import evolve
 
 from edgek.api.core import Node, Service
-from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT, PORTS_OPEN
+from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT, PORTS_OPEN, VOLUMES_KEPT
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_condition
 from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
+from edgek.api.podspec.options import DEPENDS_ON
 from edgek.controllers.partition.policy import (
     CUT_OFF,
     cut_off_message,
@@ -349,10 +350,27 @@ class PodWorker:
             held_reason="VolumeSwitch" if obstacle.stop and not (self._closing or held) else "",
             unheard=unheard_message(state.pod, self._deps.snapshot) or obstacle.unheard,
             unleased=lease.why_waiting(state, self._deps.leases),
+            unmet=self._unmet(),
             hold_at=now + hold_s if hold_s else None,
             gone=state.gone,
             deleting_since=self._deleting_since,
         )
+
+    @property
+    def awaits_others(self) -> bool:
+        """Whether the pod has dependencies, and a container that has never started."""
+        state = self.state
+        firsts = (state.observed.newest(c.name) for c in state.pod.spec.containers)
+        return DEPENDS_ON in state.pod.metadata.annotations and not all(
+            c and (c.attempt or c.started_at) for c in firsts
+        )
+
+    def _unmet(self) -> dict[str, str]:
+        if not self.awaits_others:
+            return {}
+        from edgek.pods.options import gate
+
+        return gate.unmet(self.state.pod, self._deps.snapshot)
 
     def _with_lan(self, inputs: PlanInputs) -> PlanInputs:
         pod = self.state.pod
@@ -511,6 +529,9 @@ class PodWorker:
         now = _with_condition(self._with_limits(now), PORTS_OPEN, ports)
         now = _with_condition(now, DEVICES_ATTACHED, self.devices.condition())
         now = _with_condition(now, DEVICES_CURRENT, self.devices.late)
+        if lost := "; ".join(filter(None, state.unkept.values())):
+            unkept = Condition(type=VOLUMES_KEPT, status="False", reason="NotMounted", message=lost)
+            now = _with_condition(now, VOLUMES_KEPT, unkept)
         self._publisher.publish(_with_condition(now, LAN_ADDRESS, lan))
 
     def _with_limits(self, now: PodStatus) -> PodStatus:

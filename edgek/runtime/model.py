@@ -101,6 +101,7 @@ class Image:
     user: str = ""  # "", "1000", "web:web"
     architecture: str = ""  # "": not stated
     gpus: str = ""  # its variable NVIDIA_VISIBLE_DEVICES
+    volumes: tuple[str, ...] = ()  # the paths of its VOLUMEs
 
 
 @frozen(kw_only=True)
@@ -170,6 +171,7 @@ class PlanInputs:
     unheard: str = ""  # why nothing may start yet: another node may be running it
     unleased: str = ""  # why nothing may start yet: its lease is not held
     no_lan: str = ""  # why nothing may start yet: it lacks its LAN address
+    unmet: Mapping[str, str] = field(factory=dict)  # what a container's first start waits for
     hold_at: float | None = None  # monotonic moment from which it will be held
     gone: bool = False  # remove everything without a grace period
     deleting_since: float | None = None  # monotonic moment the deletion was first seen

@@ -157,6 +157,13 @@ class FakeRuntime:
         await self._called("layer", id)
         return Path("/layers", id) if id in self.containers else None
 
+    async def mount(self, id: str) -> Path:
+        await self._called("mount", id)
+        return Path("/roots", id)
+
+    async def unmount(self, id: str) -> None:
+        await self._called("unmount", id)
+
     async def uid_of(self, id: str, user: str) -> int | None:
         await self._called("uid_of", id)
         return self.users.get(user)

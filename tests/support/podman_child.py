@@ -8,6 +8,7 @@ answer, status change and health change to stdout:
     {"do": "delete", "name": ..., "grace": n} -> {"done": "delete"}
     {"do": "edit", "name": ..., "spec": {...}} -> {"done": "edit"}       fields of a pod's spec
     {"do": "put", "doc": {...}}               -> {"done": "put"}         any object
+    {"do": "claim", "name": ...}              -> {"done": "claim", "path": ...}  a bound claim
     {"do": "report"}                          -> {"done": "report", ...} see Pods.report
     {"do": "usage"}                           -> {"done": "usage", "node": ..., "pods": ...}
     {"do": "events"}                          -> {"done": "events", "events": ["reason message"]}
@@ -30,6 +31,7 @@ from typing import Any
 import trio
 from attrs import asdict
 
+from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cache.cache import Cache
@@ -143,6 +145,8 @@ async def act(command: dict[str, Any], store: Store, pods: Pods) -> None:
     elif verb == "put":
         await store.commit([Apply(_key(command["doc"]), command["doc"])])
         say(done=verb)
+    elif verb == "claim":
+        say(done=verb, path=await bound_claim(store, command["name"]))
     elif verb == "edit":
         key = ObjectKey("Pod", "default", command["name"])
         old = store.get(key)
@@ -181,6 +185,30 @@ async def act(command: dict[str, Any], store: Store, pods: Pods) -> None:
                     ]
         names = [task.state.key.name for task in pods.workers.values()]
         say(done=verb, running=running, names=names, **pods.report())
+
+
+async def bound_claim(store: Store, name: str) -> str:
+    """Do the scheduler's part for a new claim. Return the path of its volume."""
+    path, size = f"{sys.argv[1]}/volumes/pvc-{name}", {"storage": "1Mi"}
+    spec = {"accessModes": ["ReadWriteOnce"]}
+    claim = {
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": name, "namespace": "default"},
+        "spec": spec | {"resources": {"requests": size}},
+    }  # fmt: skip
+    marks = {pv.NODE: NODE, pv.PROVISIONED_BY: "edgek.dev/local", pv.EPOCH: "1"}
+    volume = {
+        "apiVersion": "v1", "kind": "PersistentVolume",
+        "metadata": {"name": f"pvc-{name}", "annotations": marks},
+        "spec": spec | {"capacity": size, "hostPath": {"path": path}},
+    }  # fmt: skip
+    named = Allocate(_key(claim), {"spec.volumeName": f"pvc-{name}"})
+    written = await store.commit([Create(_key(claim), claim), named])
+    ref = claim["metadata"] | {"uid": written[-1].doc["metadata"]["uid"]}
+    await store.commit(
+        [Create(_key(volume), volume), Allocate(_key(volume), {"spec.claimRef": ref})]
+    )
+    return path
 
 
 def _key(doc: dict[str, Any]) -> ObjectKey:

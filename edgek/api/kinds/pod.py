@@ -13,7 +13,7 @@ from edgek.api.machinery.indexes import all_labels
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, Object, always, merged, wire
-from edgek.api.podspec import defaults
+from edgek.api.podspec import defaults, options
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.podspec.validation import pod_spec
 from edgek.api.volume import Volume
@@ -25,6 +25,7 @@ DEVICES_CURRENT = "edgek.dev/DevicesCurrent"  # Likewise: its /dev lacks a grant
 LIMITS_ENFORCED = "edgek.dev/LimitsEnforced"
 # A condition that a ready pod has only while a port that its Services need is closed.
 PORTS_OPEN = "edgek.dev/PortsOpen"
+VOLUMES_KEPT = "edgek.dev/ImageVolumesKept"  # Only False: nothing is mounted at an image's VOLUME.
 
 
 @frozen(kw_only=True)
@@ -156,6 +157,7 @@ def _requests_from_limits(c: Container) -> Container:
 
 def _validate(found: Findings, pod: Pod) -> None:
     pod_spec(found, "spec", pod.spec)
+    options.validate(found, "metadata.annotations", pod.metadata.annotations, pod.spec)
 
 
 def _validate_update(found: Findings, old: Pod, new: Pod) -> None:

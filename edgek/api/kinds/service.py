@@ -30,6 +30,7 @@ from edgek.api.machinery.rules import (
     subdomain_problem,
 )
 from edgek.api.meta import Condition, IntOrString, Object, StrMap, merged, wire
+from edgek.api.podspec.options import DNS_NAME, listed
 from edgek.api.podspec.validation import PROTOCOLS_REFUSED
 
 HEADLESS = "None"
@@ -53,6 +54,8 @@ STATED_NODE_PORTS = "edgek.dev/stated-node-ports"
 SOURCE_RANGES = "service.beta.kubernetes.io/load-balancer-source-ranges"
 # An annotation that lets a Service give up its address for the one that it asks for.
 MOVE_ADDRESS = "edgek.dev/move-address"
+ALIASES = "edgek.dev/aliases"  # An annotation with more names in the Service's namespace.
+NETWORKS = "edgek.dev/networks"  # Namespaces resolve each other's Services that share one.
 SHARING_KEYS = ("metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip")
 POOL_KEYS = ("metallb.io/address-pool", "metallb.universe.tf/address-pool")
 _ADDRESSES = re.compile(r"(metallb\.(io|universe\.tf)|kube-vip\.io)/loadbalancerips", re.IGNORECASE)
@@ -292,6 +295,11 @@ def _validate(found: Findings, s: Service) -> None:
     _outside(found, spec)
     _addresses(found, spec)
     _unique_ports(found, spec.ports)
+    for key in (ALIASES, NETWORKS):
+        for name in listed(s.metadata.annotations, key):
+            if not re.fullmatch(DNS_NAME, name, re.IGNORECASE | re.ASCII):
+                expected = "expected names of letters, digits, '_', '-' and '.'"
+                found.bad(f"metadata.annotations[{key}]", f"{expected}, got {show(name)}")
     for n, port in enumerate(spec.ports):
         _service_port(found, f"spec.ports[{n}]", port, spec.type, many=len(spec.ports) > 1)
 
@@ -494,6 +502,16 @@ def _node_ports(service: Service) -> Iterator[str]:
     return (f"{p.protocol or 'TCP'}/{p.node_port}" for p in service.spec.ports if p.node_port)
 
 
+def _names(service: Service) -> Iterator[str]:
+    """Yields "NAMESPACE/ALIAS", "NETWORK:NAME" and, for a member of a network, its namespace."""
+    meta = service.metadata
+    aliases = [name.lower() for name in listed(meta.annotations, ALIASES)]
+    yield from (f"{meta.namespace}/{name}" for name in aliases)
+    if networks := listed(meta.annotations, NETWORKS):
+        yield meta.namespace or ""
+        yield from (f"{network}:{name}" for network in networks for name in (meta.name, *aliases))
+
+
 KIND = Kind(
     Service,
     "services",
@@ -517,6 +535,7 @@ KIND = Kind(
     indexes={
         "selector": selector_pair,
         "address": _cluster_address,
+        "name": _names,
         "nodePort": _node_ports,
         "external": held_addresses,
         "requested": requested_addresses,

@@ -12,7 +12,8 @@ from edgek.api.meta import Condition, get_condition
 FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running"
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
-_STARTING = (None, "ContainerCreating", "PodInitializing")  # waiting reasons that are no error
+AWAITS = "WaitingForDependency"  # waiting reason: another container must come first
+_STARTING = (None, "ContainerCreating", "PodInitializing", AWAITS)  # reasons that are no error
 
 
 def is_terminal(pod: Pod) -> bool:

@@ -1,6 +1,6 @@
 """The kernel settings that a pod may choose, and their rules.
 
-These are Kubernetes' safe sysctls: each belongs to a namespace of the pod and affects no other pod.
+Each belongs to a namespace of the pod. SAFE has Kubernetes' safe ones, which affect no other pod.
 Source: k8s.io/kubernetes/pkg/kubelet/sysctl/safe_sysctls.go; the kernel's ip-sysctl.rst.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from edgek.api.container import Sysctl
+from edgek.api.container import PodSecurityContext, Sysctl
 from edgek.api.machinery.fields import did_you_mean
 from edgek.api.machinery.rules import Findings, show
 
@@ -37,6 +37,23 @@ SAFE: Mapping[str, tuple[str, str]] = {
     "net.ipv4.tcp_syncookies": _ONE,
     "net.ipv4.tcp_wmem": _THREE,
 }
+# What VPNs and busy servers need. Only an administrator may set them.
+UNSAFE = (
+    "net.core.somaxconn",
+    "net.ipv4.conf.all.forwarding",
+    "net.ipv4.conf.all.src_valid_mark",
+    "net.ipv4.ip_forward",
+    "net.ipv6.conf.all.disable_ipv6",
+    "net.ipv6.conf.all.forwarding",
+    "net.ipv6.conf.default.disable_ipv6",
+    "net.ipv6.conf.default.forwarding",
+)
+ALLOWED = {**SAFE, **dict.fromkeys(UNSAFE, _ONE)}
+
+
+def unsafe(context: PodSecurityContext | None) -> str:
+    """Name the unsafe sysctls of a pod, or return ""."""
+    return ", ".join(s.name for s in context.sysctls if dotted(s.name) in UNSAFE) if context else ""
 
 
 def dotted(name: str) -> str:
@@ -47,11 +64,11 @@ def dotted(name: str) -> str:
 def validate(found: Findings, at: str, sysctls: Sequence[Sysctl], *, host_network: bool) -> None:
     for n, sysctl in enumerate(sysctls):
         here, name = f"{at}[{n}]", dotted(sysctl.name)
-        if name not in SAFE:
+        if name not in ALLOWED:
             found.bad(
                 f"{here}.name",
-                f"{show(sysctl.name)} is not one of Kubernetes' safe sysctls",
-                did_you_mean(name, SAFE) or f"remove it; a pod may set {', '.join(SAFE)}",
+                f"{show(sysctl.name)} is not one of the sysctls that a pod may set",
+                did_you_mean(name, ALLOWED) or f"remove it; a pod may set {', '.join(ALLOWED)}",
                 "FieldValueNotSupported",
             )
         elif host_network and name.startswith("net."):
@@ -60,6 +77,6 @@ def validate(found: Findings, at: str, sysctls: Sequence[Sysctl], *, host_networ
                 f"{name} cannot be set in a pod with hostNetwork",
                 "set it on the host, in /etc/sysctl.d",
             )
-        elif not re.fullmatch(SAFE[name][0], sysctl.value.strip(), re.ASCII):
-            found.bad(f"{here}.value", f"expected {SAFE[name][1]}, got {show(sysctl.value)}")
+        elif not re.fullmatch(ALLOWED[name][0], sysctl.value.strip(), re.ASCII):
+            found.bad(f"{here}.value", f"expected {ALLOWED[name][1]}, got {show(sysctl.value)}")
     found.unique([(f"{at}[{n}].name", dotted(s.name)) for n, s in enumerate(sysctls)], "sysctl")

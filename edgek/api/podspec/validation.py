@@ -37,6 +37,7 @@ from edgek.api.machinery.rules import (
     subdomain_problem,
 )
 from edgek.api.meta import IntOrString
+from edgek.api.podspec import options
 from edgek.api.podspec.spec import PodSpec, PodTemplateSpec, Toleration
 from edgek.api.podspec.validation_affinity import affinity, spread_constraints
 from edgek.api.podspec.validation_fields import own_field, resource_field
@@ -116,6 +117,8 @@ def pod_template(
     """A template of a controller whose pods must have one of these restart policies."""
     labels(found, f"{path}.metadata.labels", template.metadata.labels)
     annotation_map(found, f"{path}.metadata.annotations", template.metadata.annotations)
+    marks = template.metadata.annotations
+    options.validate(found, f"{path}.metadata.annotations", marks, template.spec)
     if template.spec.restart_policy in ("Always", "OnFailure", "Never"):
         found.one_of(f"{path}.spec.restartPolicy", template.spec.restart_policy, restart)
     if template.spec.ephemeral_containers:

@@ -193,6 +193,13 @@ class Client:
             f"inspect {id[:12]}", lambda api: responses.layer(api.get(path, ok=(_GONE,)))
         )
 
+    async def mount(self, id: str) -> Path:
+        path = f"/containers/{id}/mount"
+        return Path(await self._change(f"mount {id[:12]}", lambda api: api.post_text(path)))
+
+    async def unmount(self, id: str) -> None:
+        await self._change(f"unmount {id[:12]}", lambda api: api.post(f"/containers/{id}/unmount"))
+
     async def uid_of(self, id: str, user: str) -> int | None:
         path = f"/containers/{id}/archive?path=/etc/passwd"
         return await self._call(
@@ -580,6 +587,9 @@ class _Api:
         """Return the body, or nothing if Podman refuses."""
         status, body = self._exchange(self._session.get, path)
         return body if status < 400 else b""
+
+    def post_text(self, path: str) -> str:
+        return _accepted(*self._exchange(self._session.post, path)).decode().strip()
 
     def delete(self, path: str, *, ok: tuple[int, ...] = ()) -> Any:
         return self._json(self._session.delete, path, ok)

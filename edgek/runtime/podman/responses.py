@@ -106,7 +106,8 @@ def image(found: Any) -> Image | None:
     size, architecture = int(found.get("Size") or 0), str(found.get("Architecture") or "")
     env = dict(str(line).partition("=")[::2] for line in config.get("Env") or ())
     gpus = env.get("NVIDIA_VISIBLE_DEVICES", "")
-    return Image(str(found["Id"]), stop_signal(stop), size, user, architecture, gpus)
+    volumes = tuple(config.get("Volumes") or ())
+    return Image(str(found["Id"]), stop_signal(stop), size, user, architecture, gpus, volumes)
 
 
 def contents(found: Any) -> Contents | None:

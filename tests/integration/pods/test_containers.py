@@ -13,7 +13,8 @@ import pytest
 import trio
 
 from edgek.api.pod import DEVICES_ACCESSIBLE
-from edgek.api.podspec.sysctls import SAFE
+from edgek.api.podspec import options
+from edgek.api.podspec.sysctls import ALLOWED
 from tests.support.podman_agent import Agent, running_agent
 from tests.support.podman_host import IMAGE, PodmanHost
 from tests.support.podman_rig import pod_document
@@ -282,8 +283,8 @@ async def test_any_user_may_listen_on_port_80_and_open_a_ping_socket(host):
         await end(agent, "low")
 
 
-async def test_every_safe_sysctl_is_applied(host):
-    values = dict.fromkeys(SAFE, "1") | {
+async def test_every_allowed_sysctl_is_applied(host):
+    values = dict.fromkeys(ALLOWED, "1") | {
         "net.ipv4.ip_local_port_range": "20000 30000",
         "net.ipv4.ip_local_reserved_ports": "20080,21000-21010",
         "net.ipv4.ip_unprivileged_port_start": "1024",
@@ -312,3 +313,44 @@ async def test_an_id_beyond_the_subordinate_ones_is_named(host, field):
         message = agent.container("high")["state"]["waiting"]["message"]
         assert f"ids 0 to 65536. Set securityContext.{field} to" in message
         await end(agent, "high")
+
+
+async def test_the_options_from_docker(host):
+    """One pod with an init, a named user, ulimits, /dev/shm, a filled claim and two VOLUMEs."""
+    image = "localhost/edgek-test-volumes:1"
+    setup = "cd /www; echo page > index; busybox chown 1000:7 index; busybox ln -s index l"
+    host.podman("run", "--name", "base", "--network", "none", "--cgroups", "disabled", IMAGE,
+                "/bin/sh", "-c", setup)  # fmt: skip
+    host.podman("commit", "--change", "VOLUME=/www/sub", "--change", "VOLUME=/lost", "base", image)
+    host.podman("rm", "base")
+    line = (
+        "id -un; cat /proc/1/comm /www/l; ulimit -Sn; ulimit -Hn; busybox stat -c %u:%g /www/index;"
+        "busybox df -k /dev/shm | busybox awk 'END {print $2}';"
+        "busybox mkdir -p /www/sub; echo kept > /www/sub/file"
+    )
+    mounts = [{"name": "v", "mountPath": "/www"}, {"name": "shm", "mountPath": "/dev/shm"}]
+    volumes = [
+        {"name": "v", "persistentVolumeClaim": {"claimName": "site"}},
+        {"name": "shm", "emptyDir": {"medium": "Memory", "sizeLimit": "200Mi"}},
+    ]
+    container = shell(line, image=image, name="docker", volumeMounts=mounts)
+    doc = pod_document("docker", container=container, volumes=volumes)
+    doc["metadata"]["labels"] = {options.COMPOSE_SERVICE: "docker"}
+    doc["metadata"]["annotations"] = {
+        options.INIT: "docker",
+        options.USERS: "docker=web",
+        options.ULIMITS: "docker:nofile=100:200,docker:memlock=-1:-1",
+        options.FILL_VOLUMES: "v",
+    }
+    async with running_agent(host) as agent:
+        place = Path((await agent.tell(do="claim", name="site"))["path"])
+        await run_to_end(agent, doc)
+        assert agent.phase("docker") == "Succeeded", agent.status["docker"]
+        await until_said(host, "204800", "docker")
+        assert said(host, "docker").split() == [
+            "web", "podman-init", "page", "100", "200", "1000:7", "204800",
+        ]  # fmt: skip
+        assert (place / "sub/file").read_text() == "kept\n"
+        messages = {c["type"]: c.get("message") for c in agent.status["docker"]["conditions"]}
+        assert "writes to '/lost'," in messages["edgek.dev/ImageVolumesKept"]
+        await end(agent, "docker")

@@ -611,6 +611,20 @@ async def test_some_kinds_and_fields_are_reserved_whatever_a_role_says():
             assert await it.code("op", "PATCH", "/api/v1/namespaces/shop", patch) == code
 
 
+async def test_only_an_administrator_joins_a_network_or_sets_an_unsafe_sysctl():
+    def named(key):
+        return doc("Service", "x", "shop", {"annotations": {key: "a"}}, spec={"clusterIP": "None"})
+
+    forwards = pod()
+    forwards["spec"]["securityContext"] = {
+        "sysctls": [{"name": "net.ipv4.ip_forward", "value": "1"}]
+    }
+    async with cluster() as it:
+        await it.refuses("ed", named("edgek.dev/networks"), "other namespaces")
+        await it.refuses("ed", forwards, "as unsafe")
+        assert (await it.create("ed", named("edgek.dev/aliases"))).status == 201
+
+
 async def test_only_an_administrator_shares_the_address_of_another_namespace():
     def balancer(name, namespace, port, ip):
         spec = {"type": "LoadBalancer", "loadBalancerIP": ip, "ports": [{"port": port}]}

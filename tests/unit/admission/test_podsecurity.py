@@ -102,3 +102,12 @@ def test_capabilities_are_judged_whatever_their_spelling():
         assert "must not include" in found(BASELINE, {"capabilities": {"add": [name]}})
     lower = {"capabilities": {"drop": ["all"], "add": ["CAP_NET_BIND_SERVICE"]}}
     assert found(RESTRICTED, GOOD | lower) == ""
+
+
+@pytest.mark.parametrize("labels", [BASELINE, RESTRICTED])
+def test_an_unsafe_sysctl_is_forbidden(labels):
+    def with_sysctl(name):
+        return found(labels, GOOD, securityContext={"sysctls": [{"name": name, "value": "1"}]})
+
+    assert "forbidden sysctls (net/ipv4/ip_forward)" in with_sysctl("net/ipv4/ip_forward")
+    assert with_sysctl("net.ipv4.tcp_syncookies") == ""

@@ -335,7 +335,8 @@ def test_safe_sysctls_are_accepted():
 @pytest.mark.parametrize(
     ("pairs", "spec", "path", "part"),
     [
-        ([("net.core.somaxconn", "1")], {}, "[0].name", "'net.core.somaxconn' is not one of"),
+        ([("vm.swappiness", "1")], {}, "[0].name", "'vm.swappiness' is not one of"),
+        ([("net.ipv4.ip_forward", "1")], {"hostNetwork": True}, "[0].name", "with hostNetwork"),
         ([("net.ipv4.tcp_rmem", "1")], {"hostNetwork": True}, "[0].name", "with hostNetwork"),
         ([("net.ipv4.ping_group_range", "1")], {}, "[0].value", "two numbers"),
         ([("net.ipv4.tcp_syncookies", "on")], {}, "[0].value", "a number"),

@@ -1,0 +1,63 @@
+"""The annotations of a pod for what Docker offers and Kubernetes has no field for.
+
+Each value is a list with commas. `pods/options` carries them out.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from edgek.api.machinery.fields import did_you_mean
+from edgek.api.machinery.rules import Findings, show
+from edgek.api.meta import StrMap
+from edgek.api.podspec.spec import PodSpec
+
+DEPENDS_ON = "edgek.dev/depends-on"
+FILL_VOLUMES = "edgek.dev/fill-volumes"
+HOST_NAMES = "edgek.dev/host-names"
+INIT = "edgek.dev/init"
+ULIMITS = "edgek.dev/ulimits"
+USERS = "edgek.dev/users"
+COMPOSE_SERVICE = "edgek.dev/compose-service"  # a label; such a pod expects VOLUMEs to be kept
+
+DNS_NAME = r"[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*"
+_NAME, _AMOUNT = r"([a-z0-9-]+)", r"(-1|\d{1,18})"
+_ID = r"(?:0|[1-9]\d{0,9}|[A-Za-z_][\w.-]*)"
+_LIMIT = (
+    "(as|core|cpu|data|fsize|memlock|msgqueue|nice|nofile|nproc|rss|rtprio|rttime|sigpending|stack)"
+)
+# The pattern of an entry, an example, and what its first group names in the pod.
+FORMS: Mapping[str, tuple[str, str, str]] = {
+    DEPENDS_ON: (f"{_NAME}:{_NAME}=(started|healthy|completed)", "web:db=healthy", "container"),
+    FILL_VOLUMES: (_NAME, "data", "volume"),
+    HOST_NAMES: (f"({DNS_NAME})", "host.docker.internal", ""),
+    INIT: (_NAME, "web", "container"),
+    ULIMITS: (f"{_NAME}:{_LIMIT}={_AMOUNT}:{_AMOUNT}", "web:nofile=1024:4096", "container"),
+    USERS: (f"{_NAME}=({_ID}(?::{_ID})?)", "web=www-data:www-data", "container"),
+}
+
+
+def listed(annotations: StrMap, key: str) -> list[str]:
+    return [entry.strip() for entry in annotations[key].split(",")] if annotations.get(key) else []
+
+
+def entries(annotations: StrMap, key: str) -> list[tuple[str, ...]]:
+    """Return the parts of each valid entry. An older agent may have stored invalid ones."""
+    found = (re.fullmatch(FORMS[key][0], entry, re.ASCII) for entry in listed(annotations, key))
+    return [match.groups() for match in found if match]
+
+
+def user_named(annotations: StrMap, container: str) -> str:
+    return next((user for of, user in entries(annotations, USERS) if of == container), "")
+
+
+def validate(found: Findings, path: str, annotations: StrMap, spec: PodSpec) -> None:
+    for key, (pattern, example, what) in FORMS.items():
+        for entry in listed(annotations, key):
+            names = [it.name for it in (spec.volumes if what == "volume" else spec.every_container)]
+            if not (match := re.fullmatch(pattern, entry, re.ASCII)):
+                found.bad(f"{path}[{key}]", f"expected entries like {example}, got {show(entry)}")
+            elif what and match[1] not in names:
+                message = f"the pod has no {what} named {show(match[1])}"
+                found.bad(f"{path}[{key}]", message, did_you_mean(match[1], names))

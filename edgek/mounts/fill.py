@@ -1,0 +1,78 @@
+"""A program that copies an image's files into an empty volume, as Docker does.
+
+`rootwork` runs it like `as_root.py`, with one request. Another container may change the volume at
+any moment, so the volume becomes this process's root directory, and no link leads out of it. The
+copy is made in a staging directory, and the next run completes or repeats an interrupted one.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import fcntl
+import json
+import os
+import shutil
+import stat
+import sys
+from collections.abc import Collection
+
+PARTIAL, COMPLETE = ".edgek-filling", ".edgek-filled"
+
+
+def is_due(names: Collection[str]) -> bool:
+    """Whether a volume with these entries has yet to be filled."""
+    return COMPLETE in names or set(names) <= {PARTIAL}
+
+
+def fill(root: str, path: str, volume: str) -> None:
+    """`root` is the file system of a container that has not run yet."""
+    syncfs = ctypes.CDLL(None, use_errno=True).syncfs
+    target = os.open(volume, os.O_DIRECTORY | os.O_NOFOLLOW)
+    fcntl.flock(target, fcntl.LOCK_EX)  # Pods that share the volume may start together.
+    sys.meta_path.clear()  # From here on, an import would run the image's or the volume's code.
+    os.chroot(root)
+    source = os.open(path, os.O_DIRECTORY) if os.path.isdir(path) else None
+    os.fchdir(target)
+    os.chroot(".")
+    if os.path.lexists(PARTIAL):
+        shutil.rmtree(PARTIAL)
+    if source is not None and os.listdir(source) and not os.listdir("/"):
+        os.fchdir(source)  # Relative paths are now the image's, and absolute ones the volume's.
+        os.mkdir(f"/{PARTIAL}", 0o700)
+        for name in os.listdir("."):
+            _copy(name, f"/{PARTIAL}/{name}")
+        if syncfs(target):
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        os.chdir("/")
+        os.rename(PARTIAL, COMPLETE)
+    if os.path.lexists(COMPLETE):
+        for name in set(os.listdir(COMPLETE)) - set(os.listdir("/")):
+            os.rename(f"{COMPLETE}/{name}", name)
+        shutil.rmtree(COMPLETE)
+
+
+def _copy(source: str, target: str) -> None:
+    found = os.lstat(source)
+    if stat.S_ISDIR(found.st_mode):
+        os.mkdir(target, 0o700)
+        for name in os.listdir(source):
+            _copy(f"{source}/{name}", f"{target}/{name}")
+    elif stat.S_ISREG(found.st_mode):
+        with open(source, "rb") as old, open(target, "xb") as new:
+            shutil.copyfileobj(old, new)
+    elif stat.S_ISLNK(found.st_mode):
+        os.symlink(os.readlink(source), target)
+    else:
+        return
+    os.lchown(target, found.st_uid, found.st_gid)
+    if not stat.S_ISLNK(found.st_mode):
+        os.chmod(target, stat.S_IMODE(found.st_mode))
+    os.utime(target, ns=(found.st_atime_ns, found.st_mtime_ns), follow_symlinks=False)
+
+
+if __name__ == "__main__":
+    try:
+        fill(**json.load(sys.stdin)[0])
+        json.dump([{"ok": None}], sys.stdout)
+    except OSError as error:
+        json.dump([{"errno": error.errno, "error": str(error)}], sys.stdout)

@@ -1,0 +1,81 @@
+"""A pod's options, over a fake runtime: dependencies, names of the host and an image's VOLUMEs."""
+
+from pathlib import Path
+
+from edgek.api.meta import ObjectKey
+from edgek.behaviours.registry import explain
+from edgek.runtime.model import Image
+from edgek.store.api import Create, PutStatus
+from tests.support.podman_rig import IMAGE, pod_document, running_rig
+
+
+def marked(doc, **marks):
+    doc["metadata"]["annotations"] = {
+        f"edgek.dev/{key.replace('_', '-')}": value for key, value in marks.items()
+    }
+    return doc
+
+
+def waits(rig):
+    states = (c.state.waiting for c in rig.status("web").container_statuses)
+    return next((s.message for s in states if s and s.reason == "WaitingForDependency"), "")
+
+
+async def test_a_first_start_waits_for_each_dependency(tmp_path, autojump_clock):
+    db, job = ObjectKey("Pod", "default", "db"), ObjectKey("Job", "default", "migrate")
+
+    def db_runs(ready):
+        status = {"name": "db", "ready": ready, "state": {"running": {}}}
+        rig.store.commit_now([PutStatus(db, {"containerStatuses": [status]})])
+
+    async with running_rig(tmp_path) as rig:
+        gates = "main:db=started,main:db=healthy,main:migrate=completed"
+        rig.create(marked(pod_document("web"), depends_on=gates))
+        await rig.until(lambda: waits(rig).endswith("db to start"))
+        rig.store.commit_now([Create(db, pod_document("db", container={"name": "db"}))])
+        db_runs(False)
+        await rig.until(lambda: waits(rig).endswith("db to become ready"))
+        template = {"spec": pod_document("x", container={"name": "migrate"})["spec"]}
+        doc = {"apiVersion": "batch/v1", "kind": "Job", "spec": {"template": template}}
+        meta = {"name": "migrate", "namespace": "default"}
+        rig.store.commit_now([Create(job, doc | {"metadata": meta})])
+        db_runs(True)
+        await rig.until(lambda: "migrate to complete" in waits(rig))
+        done = {"conditions": [{"type": "Complete", "status": "True"}]}
+        rig.store.commit_now([PutStatus(job, done)])
+        await rig.until_phase("web", "Running")
+
+        db_runs(False)  # A restart does not wait.
+        rig.runtime.finish(rig.runtime.find("main").id, 1)
+        main = lambda: rig.status("web").container_statuses[0]  # noqa: E731
+        await rig.until(lambda: main().restart_count == 1 and main().state.running is not None)
+
+
+async def test_a_container_waits_for_one_of_its_own_pod(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        doc = marked(pod_document("web"), depends_on="main:vpn=healthy", host_names="host.lan")
+        doc["spec"]["containers"].append({"name": "vpn", "image": IMAGE})
+        rig.create(doc)
+        ready = lambda: [c.ready for c in rig.status("web").container_statuses]  # noqa: E731
+        await rig.until(lambda: ready() == [True, True])
+        main, vpn = (rig.runtime.find(name).id for name in ("main", "vpn"))
+        assert rig.runtime.calls.index(f"start {vpn}") < rig.runtime.calls.index(f"start {main}")
+        mounts = {m["destination"]: m["source"] for m in rig.runtime.payloads[main]["mounts"]}
+        assert "192.0.2.1\thost.lan" in Path(mounts["/etc/hosts"]).read_text()  # noqa: ASYNC240
+
+
+async def test_why_names_the_volumes_of_an_image_that_are_not_kept(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        rig.runtime.local[IMAGE] = Image("sha256:db", volumes=("/kept/", "/kept/below", "/lost"))
+        mounts = {"volumeMounts": [{"name": "v", "mountPath": "/kept"}]}
+        for name, labels in (("plain", {}), ("web", {"edgek.dev/compose-service": "web"})):
+            doc = pod_document(name, container=mounts, volumes=[{"name": "v", "emptyDir": {}}])
+            doc["metadata"]["labels"] = labels
+            rig.create(doc)
+            await rig.until_phase(name, "Running")
+        await rig.until(lambda: bool(rig.events("ImageVolumeNotKept")))
+        (message,) = rig.events("ImageVolumeNotKept")
+        assert "writes to '/lost', a VOLUME" in message
+        assert message in explain(rig.pod("web"), rig.cache.snapshot, 0.0)
+        modes = [p.get("image_volume_mode") for p in rig.runtime.payloads.values() if "pod" in p]
+        assert modes == [None, "ignore"]
