@@ -17,7 +17,11 @@ RANGE_MAX = 1000  # ports; each becomes an entry of the pod
 _NUMBER = r"([0-9]{1,18}(?:\.[0-9]{0,18})?|\.[0-9]{1,18})"
 _SECONDS = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _PERIOD = f"{_NUMBER}({'|'.join(_SECONDS)})"
-_PIECE = re.compile(r"""([ \t\r\n]+)|\\(.)|'([^']*)'|"((?:\\.|[^\\"])*)"|([^\\'";&|<>])|.""", re.S)
+_PIECE = re.compile(  # a gap, an escape, two kinds of quotes, plain text, or an error
+    r"""([ \t\r\n]+|[;&]\s*\Z) | \\(.) | '([^']*)' | "((?:\\.|[^\\"])*)"
+    | (\$\([^()]*\)|`[^`]*`|[^\\'";&|<>]) | .""",
+    re.VERBOSE | re.DOTALL,
+)
 _PROPAGATIONS = ("shared", "slave", "private", "rshared", "rslave", "rprivate")
 
 

@@ -39,7 +39,8 @@ def load(
 ) -> Project:
     """`variables` win over `env_files`, which replace `.env`. Raises Invalid."""
     folder, report = posixpath.dirname(files[0]), Report()
-    loader = _Loader(tree, folder, ChainMap({}, dict(variables), {}), report)
+    # Without a shell's PWD, the common ${PWD}/data would mount the host's /data.
+    loader = _Loader(tree, folder, ChainMap({}, dict(variables), {"PWD": "."}), report)
     known, root = loader.known, Value({}, FileSpot((1, 1), files[0]))
     for file in env_files or [loader.path(".env")]:
         read_env(loader.text(file, required=bool(env_files)), file, known, report)

@@ -69,12 +69,14 @@ FORMS = {
     "expose: [80, 53/udp]": ["80", "53/udp"],
     "volumes: [/d/]": [{"type": "volume", "target": "/d"}],
     "volumes: [./a/../b/:/d:ro]": [{**BIND, "source": "./b", "read_only": True}],
+    "volumes: ['${PWD}/a:/d']": [{**BIND, "source": "./a"}],
     "volumes: [/a:/d, ~/b:/d]": [{**BIND, "source": "/home/me/b"}],
     "volumes: [{type: bind, source: a, target: /d}]": [
         {"type": "bind", "source": "./a", "target": "/d"}
     ],
     "devices: [/dev/a:r]": [{"source": "/dev/a", "target": "/dev/a", "permissions": "r"}],
     """command: a -v -v "b \\"c" 'd\\' '' e\\ f#""": ["a", "-v", "-v", 'b "c', "d\\", "", "e f#"],
+    "command: a --b=$$(c d) &": ["a", "--b=$(c d)"],
     "entrypoint: ''": [],
     "environment: [A=b=c, EMPTY=, HOME, UNSET]": {"A": "b=c", "EMPTY": "", "HOME": "/home/me"},
     "environment: {A: true, B: no, C: 022, D: 1.5}": {
