@@ -16,8 +16,8 @@ GROUPS = {
     "Start": "install clusters",
     "Concepts": "concepts settledness failures security",
     "Guides": """
-        workloads statefulsets daemonsets jobs containers images manifests python-apps autoscaling
-        git quotas
+        workloads statefulsets daemonsets jobs containers images manifests compose
+        python-apps autoscaling git quotas
         grants folders devices gpus shares monitoring
         volumes volume-files snapshots replicas moving-volumes recovery
         networking ingress gateway annotations logins certificates acme firewalls lan

@@ -1,0 +1,199 @@
+"""Translates what a Compose service says about its process: command, variables, rights, limits."""
+
+from __future__ import annotations
+
+import math
+import re
+
+from edgek.api.podspec import options
+from edgek.api.podspec.validation_security import capability
+from edgek.compose.draft import Doc, Draft, Node, Unit
+
+_SECRET_NAME = re.compile(r"(?i)PASS|PWD|_PW\b|SECRET|TOKEN|KEY|CREDENTIAL|PRIVATE|SALT|AUTH|HASH")
+_SECRET_VALUE = re.compile(r"(?i)://[^/@:]{0,200}:[^/@]{1,200}@|(password|pwd|token|secret)=")
+_PULL = {"always": "Always", "never": "Never"}
+_NEVER = 1_000_000  # Failures of a startup probe before a restart, which Compose never makes.
+# The limit in `deploy.resources.limits`, its older key, and the older key of its reservation.
+_AMOUNTS = {
+    "cpu": ("cpus", "cpus", ""),
+    "memory": ("memory", "mem_limit", "mem_reservation"),
+    "pids": ("pids", "pids_limit", ""),
+}
+
+
+def describe(draft: Draft, unit: Unit) -> None:
+    service, container = unit.node, unit.container
+    draft.put(container, "image", service["image"])
+    # The default for `latest` is Always, with which any restart could upgrade a database.
+    container["imagePullPolicy"] = _PULL.get(service["pull_policy"].value, "IfNotPresent")
+    entrypoint, command = service["entrypoint"], service["command"]
+    if entrypoint.value == []:
+        if not command:
+            draft.refuse(entrypoint, "an empty entrypoint needs a command", "add `command`")
+        entrypoint, command = command, entrypoint
+    for field, words in (("command", entrypoint), ("args", command)):
+        draft.put(container, field, words, [literal(word) for word in words.value or ()])
+    for field, key in (("workingDir", "working_dir"), ("stdin", "stdin_open"), ("tty", "tty")):
+        draft.put(container, field, service[key])
+    if signal := service["stop_signal"]:
+        name = "SIG" + signal.value.upper().removeprefix("SIG")
+        draft.put(container, "lifecycle", signal, {"stopSignal": name})
+    grace = service["stop_grace_period"].value
+    grace = max(unit.pod.get("terminationGracePeriodSeconds", 0), 10 if grace is None else grace)
+    unit.pod["terminationGracePeriodSeconds"] = math.ceil(grace)
+    for step in (_environment, _health, _user, _rights, _resources, _gpus):
+        step(draft, unit)
+
+
+def literal(text: str) -> str:
+    """Protect text from Kubernetes, which expands `$(NAME)` and turns `$$` into `$`."""
+    return re.sub(r"\$(?=[$(])", "$$", text)
+
+
+def _environment(draft: Draft, unit: Unit) -> None:
+    variables, name, hidden = unit.node["environment"], f"{unit.name}-env", {}
+    of_files = set(unit.node["env_file"].value or ())
+    for key, at in variables.items():
+        entry: Doc = {"name": key, "value": literal(at.value)}
+        if at and (key in of_files or _SECRET_NAME.search(key) or _SECRET_VALUE.search(at.value)):
+            hidden[key] = at.value
+            entry = {"name": key, "valueFrom": {"secretKeyRef": {"name": name, "key": key}}}
+        draft.append(unit.container, "env", at, entry)
+    if hidden:
+        unit.contents.append(
+            draft.add("v1", "Secret", name, variables, unit.name, stringData=hidden)
+        )
+        for key in hidden:
+            draft.mark(hidden, key, variables[key])
+
+
+def check_of(service: Node) -> list[str]:
+    """Return the command of the service's health check, if it has one."""
+    form, *words = service["healthcheck"]["test"].value or ["NONE"]
+    if form == "NONE" or service["healthcheck"]["disable"]:
+        return []
+    return words if form == "CMD" else ["/bin/sh", "-c", " ".join(words)]
+
+
+def _health(draft: Draft, unit: Unit) -> None:
+    check = unit.node["healthcheck"]
+    if not (command := [literal(word) for word in check_of(unit.node)]):
+        return
+    probe: Doc = {
+        "exec": {"command": command},
+        "periodSeconds": math.ceil(check["interval"].value or 30),
+        "timeoutSeconds": math.ceil(check["timeout"].value or 30),
+        "failureThreshold": check["retries"].value or 3,
+    }
+    draft.put(unit.container, "readinessProbe", check, probe)
+    early = math.ceil(check["start_interval"].value or 5)
+    if check["start_period"] and early < probe["periodSeconds"]:
+        faster = {"exec": {"command": [*command]}, "periodSeconds": early}
+        draft.put(
+            unit.container, "startupProbe", check, probe | faster | {"failureThreshold": _NEVER}
+        )
+
+
+def _user(draft: Draft, unit: Unit) -> None:
+    user = unit.node["user"]
+    ids = [part for part in (user.value or "").split(":") if part]
+    if user.value and user.value.startswith(":"):
+        ids.insert(0, "0")
+    if len(ids) > 2 or not all(map(_is_number, ids)):
+        unit.annotate(options.USERS, f"{unit.name}={':'.join(ids)}")
+    else:
+        context = dict(zip(("runAsUser", "runAsGroup"), map(int, ids), strict=False))
+        draft.put(unit.container, "securityContext", user, context)
+    for group in unit.node["group_add"].each():
+        if _is_number(group.value):
+            groups = unit.pod.setdefault("securityContext", {}).setdefault("supplementalGroups", [])
+            groups.append(int(group.value))
+        else:
+            hint = "write its number; a granted device needs no group"
+            draft.warn(group, "a group's name has no effect", hint)
+
+
+def _is_number(text: str) -> bool:
+    return re.fullmatch(r"[0-9]{1,10}", text) is not None
+
+
+def _rights(draft: Draft, unit: Unit) -> None:
+    service = unit.node
+    context, capabilities = unit.container.get("securityContext", {}), Doc()
+    for key in ("add", "drop"):
+        names = service[f"cap_{key}"]
+        draft.put(capabilities, key, names, [capability(name) for name in names.value or ()])
+    draft.put(context, "capabilities", service, capabilities)
+    draft.put(context, "privileged", service["privileged"])
+    draft.put(context, "readOnlyRootFilesystem", service["read_only"])
+    for option in service["security_opt"].each():
+        match re.split("[:=]", option.value, maxsplit=1):
+            case ["no-new-privileges", "false"] | ["apparmor", "unconfined"]:
+                pass
+            case ["no-new-privileges", *_]:
+                if service["privileged"] or "SYS_ADMIN" in capabilities.get("add", ()):
+                    draft.warn(option, "it has no effect beside `privileged` or SYS_ADMIN")
+                else:
+                    context["allowPrivilegeEscalation"] = False
+            case ["seccomp", "unconfined"]:
+                context["seccompProfile"] = {"type": "Unconfined"}
+            case ["seccomp", _]:
+                hint = "run `edgek convert` and set a seccompProfile; see `edgek help containers`"
+                draft.refuse(option, "a seccomp profile must be installed on the hosts", hint)
+            case _:
+                draft.warn(option, "it has no effect in a rootless container")
+    draft.put(unit.container, "securityContext", service, context)
+    if service["pid"].value == "host":
+        draft.put(unit.pod, "hostPID", service["pid"], True)
+    elif service["pid"]:
+        draft.refuse(service["pid"], "only the host's processes can be shared", "remove it")
+    if service["init"]:
+        unit.annotate(options.INIT, unit.name)
+    for name, limit in service["ulimits"].items():
+        unit.annotate(
+            options.ULIMITS, f"{unit.name}:{name}={limit['soft'].value}:{limit['hard'].value}"
+        )
+    for name, at in service["sysctls"].items():
+        entry = {"name": name, "value": at.value}
+        draft.append(unit.pod.setdefault("securityContext", {}), "sysctls", at, entry)
+
+
+def _resources(draft: Draft, unit: Unit) -> None:
+    """A limit reserves nothing in Compose, but in Kubernetes it is the default of the request."""
+    stated = unit.node["deploy"]["resources"]
+    for name, (key, old_limit, old_request) in _AMOUNTS.items():
+        limit = stated["limits"][key] or unit.node[old_limit]
+        request = stated["reservations"][key] or unit.node[old_request]
+        for field, at in (("limits", limit), ("requests", request)):
+            if at and at.value > 0:
+                amounts = unit.container.setdefault("resources", {})
+                draft.put(amounts.setdefault(field, {}), name, at, quantity(at.value, name))
+                amounts.setdefault("requests", {}).setdefault(name, "0")
+
+
+def quantity(amount: float, of: str = "memory") -> str:
+    if of == "cpu":
+        return f"{max(round(amount * 1000), 1)}m"
+    units = (("Gi", 1 << 30), ("Mi", 1 << 20), ("", 1))
+    return next(f"{int(amount) // size}{unit}" for unit, size in units if int(amount) % size == 0)
+
+
+def _gpus(draft: Draft, unit: Unit) -> None:
+    """As in Docker, the GPUs are shared with other containers, so no limit asks for them."""
+    service = unit.node
+    asked = service["gpus"] or service["deploy"]["resources"]["reservations"]["devices"]
+    if asked or service["runtime"].value not in (None, "runc", "crun"):
+        name = "nvidia" if asked else None
+        draft.put(unit.pod, "runtimeClassName", asked or service["runtime"], name)
+    visible: list[str] = []
+    for device in asked.each() if isinstance(asked.value, list) else ():
+        if device["driver"].value not in (None, "nvidia"):
+            draft.refuse(
+                device, "only the driver nvidia is known", "list the device under `devices`"
+            )
+        count, ids = str(device["count"].value), device["device_ids"].value
+        first = range(min(int(count), 64)) if _is_number(count) else ()
+        visible += map(str, ids if isinstance(ids, list) else first)
+    if asked and service["environment"]["NVIDIA_VISIBLE_DEVICES"].value is None:
+        entry = {"name": "NVIDIA_VISIBLE_DEVICES", "value": ",".join(visible) or "all"}
+        draft.append(unit.container, "env", asked, entry)

@@ -1,0 +1,219 @@
+"""Translates the mounts of a Compose service: volumes, bind mounts, secrets, configs, devices."""
+
+from __future__ import annotations
+
+import base64
+import posixpath
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+from edgek.api.machinery.data import DATA_BYTES_MAX
+from edgek.api.podspec import options
+from edgek.compose.containers import quantity
+from edgek.compose.draft import Doc, Draft, Node, Unit, dns_name
+
+CLAIM_SIZE = "1Gi"
+FILES_MAX = 500  # Entries of a folder that becomes a ConfigMap.
+_SOCKET = re.compile(r"(docker|podman|containerd)\.sock$")
+_ON_EVERY_HOST = re.compile(
+    r"/(dev|proc|sys|lib/modules|usr/share/zoneinfo|etc/(localtime|timezone))(/|$)"
+)
+_SECRET_FILE = re.compile(r"(?i)\.(env|key|pem|p12|pfx)$|secret|passw|token|credential|id_(rsa|e)")
+_NOT_CONTENT = (".git", ".gitkeep", ".gitignore", ".keep")
+
+
+def mount(draft: Draft, unit: Unit) -> None:
+    service = unit.node
+    for at in service["volumes"].each():
+        found = {"bind": _bind, "volume": _volume, "tmpfs": _tmpfs}[at["type"].value]
+        name, source, part = found(draft, unit, at)
+        name = _mount(draft, unit, at, name, source, at["target"].value, part)
+        if claim := source.get("persistentVolumeClaim"):
+            unit.claims.append(claim["claimName"])
+            if at["type"].value == "volume" and not part and not at["volume"]["nocopy"]:
+                unit.annotate(options.FILL_VOLUMES, name)
+        elif "hostPath" in source and not _ON_EVERY_HOST.match(source["hostPath"]["path"]):
+            unit.host_data = at
+    for at in service["tmpfs"].each():
+        target, _, flags = at.value.partition(":")
+        _mount(draft, unit, at, dns_name(f"{unit.name}{target}"), _memory(flags), target)
+    if size := service["shm_size"]:
+        _mount(draft, unit, size, f"{unit.name}-shm", _memory(f"size={size.value}"), "/dev/shm")
+    for at in service["devices"].each():
+        path, target = at["source"].value, at["target"].value or at["source"].value
+        if "w" not in at["permissions"].value:
+            draft.warn(at, "the permissions have no effect: the container can write to the device")
+        if not path.startswith("/"):
+            draft.refuse(at, "expected the path of a device", "ask for an NVIDIA GPU with `gpus`")
+        elif all(m["mountPath"] != target for m in unit.container.get("volumeMounts", ())):
+            _mount(draft, unit, at, dns_name(path), {"hostPath": {"path": path}}, target)
+    for section in ("secrets", "configs"):
+        for at in service[section].each():
+            _content(draft, unit, at, section)
+
+
+def _mount(
+    draft: Draft, unit: Unit, at: Node, name: str, source: Doc, target: str, part: str = ""
+) -> str:
+    """Return the name that the volume has in the pod."""
+    taken = {v["name"]: v for v in unit.pod.get("volumes", ())}
+    if taken.get(name, {"name": name, **source}) != {"name": name, **source}:
+        name = f"{name[:56].rstrip('-')}-{len(taken)}"
+    draft.append(unit.pod, "volumes", at, {"name": name, **source})
+    entry = {"name": name, "mountPath": posixpath.join("/", target)}
+    draft.put(entry, "subPath", at, part)
+    draft.put(entry, "readOnly", at["read_only"])
+    draft.append(unit.container, "volumeMounts", at, entry)
+    return name
+
+
+def _memory(flags: str) -> Doc:
+    source: Doc = {"medium": "Memory", "mode": 0o1777}
+    if size := re.search(r"(?i)\bsize=(\d{1,18})([kmg]?)b?(,|$)", flags):
+        source["sizeLimit"] = quantity(int(size[1]) << 10 * "_kmg".find(size[2].lower()))
+    if mode := re.search(r"\bmode=0*([0-7]{3,4})(,|$)", flags):
+        # Only root could use a directory that was meant for another owner.
+        source["mode"] = 0o1777 if "uid=" in flags else int(mode[1], 8)
+    return {"emptyDir": source}
+
+
+def _tmpfs(_draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
+    flags = f"size={at['tmpfs']['size'].value},mode={at['tmpfs']['mode'].value or 0o1777:o}"
+    return dns_name(unit.name + at["target"].value), _memory(flags), ""
+
+
+def _claim(draft: Draft, origin: str, at: Node, size: str = CLAIM_SIZE) -> tuple[str, Doc]:
+    name = dns_name(origin)
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}}
+    draft.claims[name] = draft.once("v1", "PersistentVolumeClaim", name, at, origin, spec=spec)
+    return name, {"persistentVolumeClaim": {"claimName": name}}
+
+
+def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
+    key, part = at["source"].value, at["volume"]["subpath"].value or ""
+    if not key:
+        if unit.workload["spec"].get("replicas", 1) > 1:
+            draft.refuse(at, "the replicas would share it", "name the volume, or use `tmpfs`")
+        return *_claim(draft, unit.key + at["target"].value, at), part
+    volume = draft.root["volumes"][key]
+    key, given = volume["name"].value or key, volume["driver_opts"].value or {}
+    name, flags, device = dns_name(key), given.get("o", ""), given.get("device", "")
+    if volume["external"]:
+        hint = f"create it in the namespace {draft.namespace}, or remove `external`"
+        draft.warn(volume["external"], f"the service waits for a claim named {name}", hint)
+        return name, {"persistentVolumeClaim": {"claimName": name}}, part
+    if volume["driver"].value not in (None, "local"):
+        draft.refuse(volume["driver"], "there are no volume drivers", "remove it to get a claim")
+    elif "bind" in flags:
+        return *_host_path(draft, volume["driver_opts"], device), part
+    elif given.get("type", "").startswith("nfs"):
+        server, _, path = device.rpartition(":")
+        server = found[1] if (found := re.search(r"\baddr=([^,]+)", flags)) else server
+        only = {"readOnly": True} if "ro" in flags.split(",") else {}
+        return name, {"nfs": {"server": server, "path": path, **only}}, part
+    elif given.keys() - {"size"}:
+        hint = "mount it on the host and bind that path; for SMB, see `edgek help shares`"
+        draft.refuse(volume["driver_opts"], "a rootless agent cannot mount this", hint)
+    size = re.sub(r"(?i)([kmgt])i?b?$", lambda m: f"{m[1].upper()}i", given.get("size", CLAIM_SIZE))
+    return *_claim(draft, key, volume, size), part
+
+
+def _host_path(draft: Draft, at: Node, path: str) -> tuple[str, Doc]:
+    if not path.startswith("/") and draft.site.host_dir is None:
+        draft.refuse(at, "the project has no lasting folder here", "write an absolute path")
+    whole = posixpath.normpath(posixpath.join(draft.site.host_dir or "/", path))
+    return dns_name(path if path.strip("./") else "host"), {"hostPath": {"path": whole}}
+
+
+def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
+    path = posixpath.normpath(at["source"].value)
+    if _SOCKET.search(path):
+        hint = (
+            "remove a service that manages containers: edgek has a proxy (`edgek help ingress`), "
+            "logs and a dashboard. If the socket is optional, remove this mount"
+        )
+        draft.refuse(at, "there is no Docker socket", hint)
+    if at["bind"]["propagation"].value not in (None, "private", "rprivate"):
+        draft.warn(at, "mounts do not propagate", "see `edgek help monitoring`")
+    relative, claimed = not path.startswith("/"), (unit.key, at["target"].value) in draft.claimed
+    if not claimed and not (relative and draft.site.host_dir is None):
+        return *_host_path(draft, at, path), ""
+    try:
+        if not claimed and (files := dict(_files(draft, path))):
+            return _of_tree(draft, unit, at, path, files)
+    except OSError as error:
+        hint = "mount data from a named volume, or from an absolute path"
+        draft.refuse(at, f"read {path}: {error.strerror or error}", hint)
+    # All paths below one folder share its claim, so that adding a mount never hides data.
+    top, part = re.findall(r"(?s)^((?:\.\./)*[^/]+|/.*)/?(.*)", path)[0]
+    return *_claim(draft, f"bind/{top}", at), part
+
+
+def _files(draft: Draft, top: str) -> Iterator[tuple[str, tuple[bytes, bool]]]:
+    """Yield the path, content and executable bit of each file below `top`. Raises OSError."""
+    tree, parts, size = draft.site.tree, [""], 0
+    for part in parts:
+        path = posixpath.normpath(posixpath.join(draft.folder, top, part))
+        if (names := tree.names(path)) is not None:
+            parts += [posixpath.join(part, name) for name in names if name not in _NOT_CONTENT]
+        elif (data := tree.read(path)) is not None:
+            size += len(data)
+            yield part, (data, tree.executable(path))
+        if size > DATA_BYTES_MAX or len(parts) > FILES_MAX:
+            raise OSError(f"a ConfigMap holds up to 1 MiB in {FILES_MAX} files")
+
+
+def _of_tree(
+    draft: Draft, unit: Unit, at: Node, path: str, files: dict[str, tuple[bytes, bool]]
+) -> tuple[str, Doc, str]:
+    single = "" in files
+    if not single and not at["read_only"]:
+        hint = "add `:ro`, or use a named volume if the service writes here"
+        draft.warn(at, f"{path} has files, so it is mounted read-only", hint)
+    data, items = {}, []
+    for n, (part, (content, executable)) in enumerate(files.items()):
+        part = part or posixpath.basename(path)
+        key = _key(part) if _key(part) == part else f"{_key(part)}.{n}"
+        data[key] = content
+        items.append({"key": key, "path": part, **({"mode": 0o755} if executable else {})})
+    kind = "Secret" if any(map(_SECRET_FILE.search, (path, *files))) else "ConfigMap"
+    name, source = _holder(draft, unit, at, kind, f"files/{path}", data, items)
+    return name, source, posixpath.basename(path) if single else ""
+
+
+def _content(draft: Draft, unit: Unit, at: Node, section: str) -> None:
+    entry = draft.root[section][at["source"].value]
+    kind = "Secret" if section == "secrets" else "ConfigMap"
+    name = entry["name"].value or at["source"].value
+    item: Doc = {"key": _key(name), "path": _key(name)}
+    if at["uid"] or at["gid"]:
+        draft.warn(at, "uid and gid have no effect: every user of the container can read the file")
+    if at["mode"]:  # The file is root's, and its reader may be any user.
+        item["mode"] = at["mode"].value & 0o777 | 0o444
+    data = {} if entry["external"] else {item["key"]: entry["data"].value}
+    name, source = _holder(draft, unit, entry, kind, name, data, [item])
+    _mount(draft, unit, at, name, source, at["target"].value, item["path"])
+
+
+def _key(name: str) -> str:
+    return re.sub(r"[^\w.-]|^\.(?=\.|$)", "_", name[-200:], flags=re.ASCII)
+
+
+def _holder(
+    draft: Draft, unit: Unit, at: Node, kind: str, origin: str, data: dict[str, bytes], items: Any
+) -> tuple[str, Doc]:
+    """Add a Secret or ConfigMap, which is external if it has no data, and return its volume."""
+    name, fields = dns_name(origin), Doc()
+    text, binary = ("stringData", "data") if kind == "Secret" else ("data", "binaryData")
+    for key, content in data.items():
+        field, value = binary, base64.b64encode(content).decode()
+        with suppress(UnicodeDecodeError):
+            field, value = text, content.decode()
+        fields.setdefault(field, {})[key] = value
+    if data:
+        unit.contents.append(draft.once("v1", kind, name, at, origin, **fields))
+    if kind == "Secret":
+        return name, {"secret": {"secretName": name, "items": items}}
+    return name, {"configMap": {"name": name, "items": items}}

@@ -1,0 +1,155 @@
+"""Translates a Compose project into objects that keep its meaning. Pure.
+
+The same project always gives the same objects, and each field has the place in the Compose file
+that it came from. The objects are not validated here.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from typing import Any
+
+from edgek.api.files.documents import Written, invalid
+from edgek.api.podspec import options
+from edgek.compose import containers, networks, storage
+from edgek.compose.draft import SERVICE, Doc, Draft, Node, Site, Unit, dns_name
+from edgek.compose.project import Project
+from edgek.errors import FieldError
+
+CONFIG_HASH = "edgek.dev/config-hash"  # Of a pod's Secrets and files, so that a change restarts it.
+_FIRST = ("Namespace", "PersistentVolumeClaim", "Secret", "ConfigMap", "NetworkPolicy")
+_COMPLETED = "service_completed_successfully"
+_CONDITIONS = {"service_started": "started", "service_healthy": "healthy", _COMPLETED: "completed"}
+
+
+def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[Written]:
+    """Raises Invalid with everything that cannot be translated."""
+    root = Node(project.doc, project.place)
+    draft = Draft(dns_name(project.name), project.folder, site, root, warnings)
+    del draft.add("v1", "Namespace", draft.namespace, root)["metadata"]["namespace"]
+    for key, _ in root["services"].items():
+        _unit(draft, key)
+    for unit in draft.units.values():
+        for step in (containers.describe, storage.mount, networks.connect, _gate):
+            step(draft, unit)
+    _place(draft)
+    for unit in draft.units.values():
+        if unit.owner == unit.key:
+            _finish(draft, unit)
+    if draft.errors:
+        raise invalid(draft.errors, project.file)
+    order = {kind: n for n, kind in enumerate(_FIRST)}
+    found = sorted(draft.objects.values(), key=lambda it: order.get(it[0]["kind"], len(order)))
+    return [Written(doc, draft.place(doc, at.place.spot)) for doc, at in found]
+
+
+def _unit(draft: Draft, key: str) -> Unit:
+    """Start a service's workload, or add its container to the pod whose network it shares."""
+    if key in draft.units:
+        return draft.units[key]
+    services = draft.root["services"]
+    service, name = services[key], dns_name(key)
+    how, _, other = (service["network_mode"].value or "").partition(":")
+    named = {at["container_name"].value: k for k, at in services.items() if not at["network_mode"]}
+    other = other if how == "service" else named.get(other, "")
+    is_job = any(
+        at["depends_on"][key]["condition"].value == _COMPLETED for _, at in services.items()
+    )
+    container = {"name": name}
+    if services[other]:
+        host = _unit(draft, other)
+        if is_job or host.workload["kind"] == "Job":
+            message = "a service that runs to completion cannot share a network with another"
+            draft.refuse(service["network_mode"], message, "use `networks`")
+        unit = Unit(
+            key, name, service, host.owner, container, host.pod, host.workload, host.selector
+        )
+    else:
+        workload = _workload(draft, service, name, is_job=is_job)
+        pod = workload["spec"]["template"]["spec"]
+        unit = Unit(key, name, service, key, container, pod, workload, {SERVICE: name})
+    draft.append(unit.pod, "containers", service, container)
+    draft.units[key] = unit
+    return unit
+
+
+def _workload(draft: Draft, service: Node, name: str, *, is_job: bool) -> Doc:
+    restart, replicas, spec = service["restart"], _replicas(service), Doc()
+    pod: Doc = {"containers": []}
+    if is_job:
+        retries = (restart.value or "no") != "no"
+        pod["restartPolicy"] = "OnFailure" if retries else "Never"
+        spec |= {} if retries else {"backoffLimit": 0}
+        spec |= {} if replicas == 1 else {"completions": replicas, "parallelism": replicas}
+    else:
+        if restart.value == "no":
+            hint = f"to run it once, let another service wait for it with {_COMPLETED}"
+            draft.warn(restart, "a service that ends is started again", hint)
+        spec |= {} if replicas == 1 else {"replicas": replicas}
+        spec["selector"] = {"matchLabels": {SERVICE: name}}
+    spec["template"] = {"metadata": {"labels": {SERVICE: name}}, "spec": pod}
+    kind = ("batch/v1", "Job") if is_job else ("apps/v1", "Deployment")
+    return draft.add(*kind, name, service, name, spec=spec)
+
+
+def _replicas(service: Node) -> int:
+    stated = (service["deploy"]["replicas"].value, service["scale"].value)
+    return next((number for number in stated if number is not None), 1)
+
+
+def _gate(draft: Draft, unit: Unit) -> None:
+    for key, at in unit.node["depends_on"].items():
+        if (peer := draft.units.get(key)) is None or not _replicas(peer.node):
+            continue
+        condition = _CONDITIONS[at["condition"].value]
+        if peer.workload["kind"] == "Job":  # Its pod may be gone before this one is created.
+            condition = "completed"
+        elif condition == "healthy" and not containers.check_of(peer.node):
+            message = f"{key} counts as healthy once it runs: an image's own check is not used"
+            draft.warn(at, message, f"give {key} a `healthcheck` with a `test`")
+        unit.annotate(options.DEPENDS_ON, f"{unit.name}:{peer.name}={condition}")
+
+
+def _place(draft: Draft) -> None:
+    """Pin the pods that have data on the host, and all that share a claim with them."""
+    node, units = draft.site.node, draft.units.values()
+    pinned = [unit for unit in units if unit.host_data is not None]
+    for unit in pinned:
+        if node:
+            unit.pod["nodeName"] = node
+            linked = (u for u in units if u.owner == unit.owner or {*u.claims} & {*unit.claims})
+            pinned += [other for other in linked if other not in pinned]
+        elif unit.host_data is not None:
+            hint = "among several hosts, choose one with `x-edgek` or use a named volume"
+            draft.warn(
+                unit.host_data, "the service may run on any host, with that host's path", hint
+            )
+    for unit in units:
+        if node and "ports" in unit.container and "nodeName" not in unit.pod:
+            term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+            rules = [{"weight": 100, "preference": term}]
+            preferred = {"preferredDuringSchedulingIgnoredDuringExecution": rules}
+            unit.pod["affinity"] = {"nodeAffinity": preferred}
+
+
+def _finish(draft: Draft, unit: Unit) -> None:
+    members = [other for other in draft.units.values() if other.owner == unit.key]
+    spec, pod = unit.workload["spec"], unit.pod
+    if contents := [doc for member in members for doc in member.contents]:
+        unit.annotate(CONFIG_HASH, _digest(contents))
+    lasting = {"persistentVolumeClaim", "hostPath", "nfs"}
+    if unit.workload["kind"] == "Job":  # A Job cannot be changed, so another one takes its place.
+        unit.workload["metadata"]["name"] = f"{unit.name}-{_digest(spec)}"
+    elif (
+        pod.get("hostNetwork")
+        or any("ports" in member.container for member in members)
+        or any(lasting & volume.keys() for volume in pod.get("volumes", ()))
+    ):
+        unit.workload["spec"] = {"strategy": {"type": "Recreate"}, **spec}
+
+
+def _digest(value: Any) -> str:
+    """Those who may read pods see it, so it is short and slow to guess passwords with."""
+    text = json.dumps(value, sort_keys=True).encode()
+    return hashlib.pbkdf2_hmac("sha256", text, b"edgek", 10_000, 4).hex()

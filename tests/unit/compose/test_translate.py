@@ -1,0 +1,311 @@
+"""Compose files go through the loader and the translation, and every result must be valid."""
+
+import base64
+import posixpath
+import random
+import textwrap
+
+import pytest
+
+from edgek.api import manifest
+from edgek.compose.containers import literal
+from edgek.compose.draft import PROJECT, SERVICE, Site, dns_name
+from edgek.compose.loading import load
+from edgek.compose.translate import CONFIG_HASH, translate
+from edgek.errors import Invalid
+from edgek.mounts.expansion import expand
+
+
+class Files(dict):
+    def read(self, path):
+        if path.startswith(".."):
+            raise OSError(13, "it is outside the tree")
+        return self.get(path)
+
+    def names(self, path):
+        prefix = posixpath.join(path, "")
+        below = {name[len(prefix) :].split("/")[0] for name in self if name.startswith(prefix)}
+        return sorted(below) or None
+
+    def executable(self, path):
+        return path.endswith(".sh")
+
+
+class Result:
+    def __init__(self, text, files=(), host_dir="/srv/app", node="pi"):
+        tree = Files({"app/compose.yaml": textwrap.dedent(text).encode()})
+        tree.update({f"app/{name}": data for name, data in dict(files).items()})
+        self.warnings = []
+        project = load(["app/compose.yaml"], tree, {}, default_name="My_App")
+        written = translate(project, Site(tree, host_dir, node), self.warnings)
+        self.docs = {f"{w.value['kind']}/{w.value['metadata']['name']}": w.value for w in written}
+        manifest.load_written(written, "app/compose.yaml")
+
+    def spec(self, name):
+        return self.docs[name]["spec"]
+
+    def pod(self, name="web"):
+        return self.spec(f"Deployment/{name}")["template"]["spec"]
+
+    def notes(self, name="web"):
+        return self.spec(f"Deployment/{name}")["template"]["metadata"].get("annotations", {})
+
+    def container(self, name="web"):
+        return self.pod(name)["containers"][0]
+
+    def mounts(self, name="web"):
+        sources = {
+            v["name"]: {k: v[k] for k in v if k != "name"} for v in self.pod(name)["volumes"]
+        }
+        mounts = self.container(name)["volumeMounts"]
+        return {m["mountPath"]: (sources[m["name"]], m.get("subPath")) for m in mounts}
+
+    def named(self, kind):
+        return [name.partition("/")[2] for name in self.docs if name.startswith(f"{kind}/")]
+
+
+def web(keys, rest="", **site):
+    """The service `web`, whose `keys` stand on line 3."""
+    return Result(f"services:\n  web: {{image: nginx,\n    {keys}}}\n{rest}", **site)
+
+
+def claim(name):
+    return {"persistentVolumeClaim": {"claimName": name}}
+
+
+def test_a_plain_service_may_run_anywhere_and_is_open_only_to_its_network():
+    result = web("volumes: ['/etc/localtime:/etc/localtime:ro']")
+    assert list(result.docs) == [
+        "Namespace/my-app", "NetworkPolicy/network-default", "Deployment/web", "Service/web",
+    ]  # fmt: skip
+    assert {doc["metadata"]["labels"][PROJECT] for doc in result.docs.values()} == {"my-app"}
+    assert not {"nodeName", "affinity"} & result.pod().keys()
+    assert result.container()["imagePullPolicy"] == "IfNotPresent"
+    member = {"matchLabels": {"network.edgek.dev/my-app-default": "true"}}
+    policy = result.spec("NetworkPolicy/network-default")
+    assert policy["podSelector"] == member
+    assert policy["ingress"] == [{"from": [{"namespaceSelector": {}, "podSelector": member}]}]
+    assert not result.warnings
+
+
+@pytest.mark.parametrize(
+    ("keys", "field", "value"),
+    [
+        ("command: echo $$(date) $$$$", "args", ["echo", "$$(date)", "$$$"]),
+        ("entrypoint: [], command: [sleep]", "command", ["sleep"]),
+        ("user: '0:44'", "securityContext", {"runAsUser": 0, "runAsGroup": 44}),
+        ("cap_add: [cap_net_admin]", "securityContext", {"capabilities": {"add": ["NET_ADMIN"]}}),
+        ("security_opt: ['no-new-privileges:true']", "securityContext",
+         {"allowPrivilegeEscalation": False}),
+        ("stop_signal: quit", "lifecycle", {"stopSignal": "SIGQUIT"}),
+        ("mem_limit: 512m, cpus: 0.5", "resources",
+         {"limits": {"cpu": "500m", "memory": "512Mi"}, "requests": {"cpu": "0", "memory": "0"}}),
+        ("deploy: {resources: {limits: {memory: 1g}, reservations: {memory: 64m}}}", "resources",
+         {"limits": {"memory": "1Gi"}, "requests": {"memory": "64Mi"}}),
+        ("healthcheck: {test: echo $$(id), interval: 1500ms}", "readinessProbe",
+         {"exec": {"command": ["/bin/sh", "-c", "echo $$(id)"]}, "periodSeconds": 2,
+          "timeoutSeconds": 30, "failureThreshold": 3}),
+        ("healthcheck: {test: [CMD, x]}", "livenessProbe", None),
+        ("healthcheck: {test: [CMD, x], disable: true}", "readinessProbe", None),
+        ("gpus: all", "env", [{"name": "NVIDIA_VISIBLE_DEVICES", "value": "all"}]),
+        ("ports: ['53:53', '53:53/udp', '192.0.2.7:81:80']", "ports",
+         [{"containerPort": 53, "hostPort": 53},
+          {"containerPort": 53, "hostPort": 53, "protocol": "UDP"},
+          {"containerPort": 80, "hostPort": 81, "hostIP": "192.0.2.7"}]),
+    ],
+)  # fmt: skip
+def test_fields_of_the_container(keys, field, value):
+    assert web(keys).container().get(field) == value
+
+
+def test_what_kubernetes_has_no_field_for_is_an_annotation():
+    result = web(
+        "init: true, user: www-data, ulimits: {nofile: 9}, extra_hosts: ['h:host-gateway']"
+    )
+    assert result.notes() == {
+        "edgek.dev/init": "web",
+        "edgek.dev/users": "web=www-data",
+        "edgek.dev/ulimits": "web:nofile=9:9",
+        "edgek.dev/host-names": "h",
+    }
+
+
+def test_text_reaches_the_container_unchanged():
+    rng = random.Random(1)
+    for _ in range(2000):
+        text = "".join(rng.choices("$$()A ", k=rng.randrange(9)))
+        assert expand(literal(text), {"A": "wrong", "": "wrong"}) == text
+
+
+def test_the_names_that_find_data_stay_as_they_are():
+    names = ["My_DB", "2fa", "db/var/lib/mysql/", "bind/.", "ü", "a" * 60]
+    assert list(map(dns_name, names)) == [
+        "my-db", "x2fa", "db-var-lib-mysql", "bind", "x", "a" * 43 + "-11ee3912",
+    ]  # fmt: skip
+
+
+def test_passwords_stand_only_in_a_secret_and_their_change_restarts_the_pod():
+    def made(word):
+        keys = f"env_file: e, environment: {{DB_PASS: {word}, DB: 'pg://u:{word}@db', TZ: UTC}}"
+        return web(keys, files={"e": f"ANY='{word}$(x)'".encode()})
+
+    result = made("hunter2")
+    hidden = {"DB_PASS": "hunter2", "DB": "pg://u:hunter2@db", "ANY": "hunter2$(x)"}
+    assert result.docs.pop("Secret/web-env")["stringData"] == hidden
+    assert "hunter2" not in repr(result.docs)
+    assert {"name": "TZ", "value": "UTC"} in result.container()["env"]
+    assert result.notes()[CONFIG_HASH] == made("hunter2").notes()[CONFIG_HASH]
+    assert result.notes()[CONFIG_HASH] != made("other").notes()[CONFIG_HASH]
+
+
+def test_a_published_port_is_open_no_wider_than_the_file_says():
+    result = web("ports: ['8080:80', '0.0.0.0:8443:443', '9000']")
+    assert result.spec("NetworkPolicy/web-ports")["ingress"] == [
+        {"ports": [{"port": 80}]},
+        {"from": [{"ipBlock": {"cidr": "0.0.0.0/0"}}], "ports": [{"port": 443}]},
+    ]
+    assert [port["hostPort"] for port in result.container()["ports"]] == [8080, 8443]
+    assert [w.path for w in result.warnings] == ["services.web.ports[2]"]
+    assert result.spec("Deployment/web")["strategy"] == {"type": "Recreate"}
+    assert "nodeName" not in result.pod()
+    assert "'pi'" in repr(result.pod()["affinity"])
+
+
+def test_an_internal_network_publishes_nothing_and_leads_nowhere_else():
+    result = web("networks: [back], ports: ['80:80']", "networks: {back: {internal: true}}")
+    assert "ports" not in result.container()
+    peers, dns = result.spec("NetworkPolicy/web-internal")["egress"]
+    assert peers["to"] == result.spec("NetworkPolicy/network-back")["ingress"][0]["from"]
+    assert {port["port"] for port in dns["ports"]} == {53}
+
+
+def test_every_name_of_a_service_resolves():
+    result = Result("""
+        services:
+          my_db: {image: a, container_name: PG, networks: {proxy: {aliases: [db.local]}}}
+          web: {image: b, links: ["my_db:sql"]}
+        networks: {proxy: {external: true}}
+    """)
+    assert result.docs["Service/my-db"]["metadata"]["annotations"] == {
+        "edgek.dev/aliases": "db.local,my_db,pg,sql",
+        "edgek.dev/networks": "proxy",
+    }
+    assert result.spec("Service/my-db")["publishNotReadyAddresses"]
+
+
+def test_a_service_that_is_awaited_is_a_job_whose_name_follows_its_definition():
+    def made(tag):
+        waits = "depends_on: {setup: {condition: service_completed_successfully}}"
+        return web(waits, f"  setup: {{image: 'a:{tag}'}}")
+
+    result = made(1)
+    assert result.notes()["edgek.dev/depends-on"] == "web:setup=completed"
+    assert result.named("Deployment") == ["web"]
+    assert result.named("Job") == made(1).named("Job") != made(2).named("Job")
+
+
+def test_services_that_share_a_network_stack_share_a_pod():
+    result = web("network_mode: 'service:vpn'", "  vpn: {image: a, ports: ['80:80']}")
+    assert [c["name"] for c in result.pod("vpn")["containers"]] == ["vpn", "web"]
+    assert result.named("Deployment") == ["vpn"]
+    assert result.spec("Service/web")["selector"] == {SERVICE: "vpn"}
+    assert result.notes("vpn")["edgek.dev/depends-on"] == "web:vpn=started"
+
+
+def test_a_host_path_pins_its_service_and_those_that_share_claims_with_it():
+    result = Result("""
+        services:
+          far: {image: a, volumes: ["two:/two"]}
+          near: {image: a, volumes: ["data:/one", "two:/two"]}
+          web: {image: a, volumes: ["./data:/host", "data:/one", /cache]}
+          free: {image: a, volumes: ["own:/own"]}
+        volumes: {data: {driver_opts: {size: 20G}}, two: {}, own: {}}
+    """)
+    pins = {name: result.pod(name).get("nodeName") for name in result.named("Deployment")}
+    assert pins == {"far": "pi", "near": "pi", "web": "pi", "free": None}
+    assert result.mounts() == {
+        "/host": ({"hostPath": {"path": "/srv/app/data"}}, None),
+        "/one": (claim("data"), None),
+        "/cache": (claim("web-cache"), None),
+    }
+    filled = [v["name"] for v in result.pod()["volumes"] if "persistentVolumeClaim" in v]
+    assert result.notes()["edgek.dev/fill-volumes"] == ",".join(filled)
+    assert result.spec("PersistentVolumeClaim/data")["resources"]["requests"] == {"storage": "20Gi"}
+
+
+def test_relative_paths_of_a_checkout_are_config_maps_and_claims():
+    files = {"a.conf": b"x", "site/bin/run.sh": b"y", "site/logo": b"\xff", "data/.gitkeep": b""}
+    keys = "volumes: [./a.conf:/a, './site:/site:ro', ./data/db:/db, ./data:/all, ./tls.key:/k]"
+    result = web(keys, files=files | {"tls.key": b"k"}, host_dir=None)
+    mounts = result.mounts()
+    assert mounts["/a"][1] == "a.conf"
+    assert result.docs["ConfigMap/files-a-conf"]["data"] == {"a.conf": "x"}
+    assert mounts["/site"][0]["configMap"]["items"][-1]["mode"] == 0o755
+    assert base64.b64decode(result.docs["ConfigMap/files-site"]["binaryData"]["logo"]) == b"\xff"
+    assert (mounts["/db"], mounts["/all"]) == (
+        (claim("bind-data"), "db"),
+        (claim("bind-data"), None),
+    )
+    assert result.named("Secret") == ["files-tls-key"]
+    assert "nodeName" not in result.pod()
+    assert not result.warnings
+
+
+def test_other_mounts():
+    result = web(
+        "shm_size: 1g, tmpfs: ['/run:size=64m,mode=755'], volumes: ['nas:/nas'], secrets: [db_pw]",
+        "volumes: {nas: {driver_opts: {type: nfs, o: 'addr=nas.lan,ro', device: ':/films'}}}\n"
+        "secrets: {db_pw: {file: pw}}",
+        files={"pw": b"x"},
+    )
+    secret = {"secretName": "db-pw", "items": [{"key": "db_pw", "path": "db_pw"}]}
+    assert result.mounts() == {
+        "/nas": ({"nfs": {"server": "nas.lan", "path": "/films", "readOnly": True}}, None),
+        "/run": ({"emptyDir": {"medium": "Memory", "mode": 0o755, "sizeLimit": "64Mi"}}, None),
+        "/dev/shm": ({"emptyDir": {"medium": "Memory", "mode": 0o1777, "sizeLimit": "1Gi"}}, None),
+        "/run/secrets/db_pw": ({"secret": secret}, "db_pw"),
+    }
+
+
+@pytest.mark.parametrize(
+    ("keys", "rest", "line", "words"),
+    [
+        ("ports: ['127.0.0.1:81:80']", "", 3, "port-forward -n my-app deploy/web 81:80"),
+        ("ports: ['[::1]:81:80']", "", 3, "port-forward"),
+        ("volumes: ['/var/run/docker.sock:/s:ro']", "", 3, "no Docker socket"),
+        ("network_mode: 'container:other'", "", 3, "cannot join"),
+        ("volumes: [a_b:/a, a-b:/b]", "volumes: {a_b: {}, a-b: {}}", 4, "would both be"),
+        ("init: true", "  Web: {image: a}", 4, "would both be"),
+        ("volumes: [a:/a]", "volumes: {a: {driver_opts: {type: cifs}}}", 4, "edgek help shares"),
+        ("networks: [a]", "networks: {a: {driver: macvlan}}", 4, "edgek help lan"),
+        ("networks: {default: {ipv4_address: 10.0.0.2}}", "  b: {image: a, dns: 10.0.0.2}",
+         3, "the name web"),
+        ("volumes: [../../x:/x]", "", 3, "outside the tree"),
+        ("volumes: [./big:/x]", "", 3, "up to 1 MiB"),
+        ("volumes: [/data], scale: 2", "", 3, "replicas would share"),
+        ("cap_add: [FLY]", "", 3, "FLY"),  # These two are found in the objects.
+        ("sysctls: {vm.swappiness: 1}", "", 3, "vm.swappiness"),
+    ],
+)  # fmt: skip
+def test_a_refusal_has_its_line_and_what_to_do(keys, rest, line, words):
+    with pytest.raises(Invalid) as raised:
+        web(keys, rest, files={"big": bytes(2 << 20)}, host_dir=None)
+    error = raised.value.errors[0]
+    assert (error.file, error.line) == ("app/compose.yaml", line)
+    assert words in str(error)
+
+
+@pytest.mark.parametrize(
+    ("keys", "words"),
+    [
+        ("restart: 'no'", "started again"),
+        ("networks: {default: {ipv4_address: 10.0.0.2}}", "no effect"),
+        ("volumes: [/srv/x:/x]", "any host"),
+        ("volumes: [./conf:/x]", "mounted read-only"),
+        ("dns: 192.0.2.1", "only if the cluster's"),
+        ("depends_on: {db: {condition: service_healthy}}", "once it runs"),
+    ],
+)
+def test_a_difference_from_docker_is_a_warning(keys, words):
+    result = web(keys, "  db: {image: a}", files={"conf/a": b""}, host_dir=None, node="")
+    assert [(w.line, words in w.message) for w in result.warnings] == [(3, True)]
