@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from edgek.install.system import has_systemd
 
-_PROGRAM_DIRECTORIES = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+PROGRAM_DIRECTORIES = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 @dataclass(frozen=True)
@@ -48,6 +48,9 @@ HAPROXY = Package("haproxy", "haproxy", ("haproxy",))  # Only Ingresses need it.
 AGE = Package("age", "age", ("age",))  # Only backups need it.
 RSYNC = Package("rsync", "rsync", ("rsync",))  # Only copies of volumes need it.
 KUSTOMIZE = Package("kustomize", "kustomize", ("kustomize", "kubectl"))
+GIT = Package("git", "git-core", ("git",))  # Only GitSources need these three.
+SSH = Package("openssh-client", "openssh-clients", ("ssh",))
+GPG = Package("gpg", "gnupg2", ("gpg",))
 BUSYBOX = Package("busybox-static", "busybox", ("busybox",))  # Only the sample needs it.
 
 
@@ -62,7 +65,7 @@ def locate(package: Package) -> str | None:
     for name in package.provides:
         if os.path.isabs(name) and os.path.exists(name):
             return name
-        if path := shutil.which(name, path=_PROGRAM_DIRECTORIES):
+        if path := shutil.which(name, path=PROGRAM_DIRECTORIES):
             return path
     return None
 

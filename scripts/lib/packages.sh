@@ -1,7 +1,7 @@
 # Sourced: Debian packages, installed only when missing.
 
 PACKAGES_RUN="python3-venv podman catatonit crun uidmap fuse-overlayfs golang-github-containers-common busybox-static iproute2 util-linux procps rsync age"
-PACKAGES_TEST="nftables iptables conntrack curl dnsutils git debootstrap skopeo xfsprogs openssl patchelf runc pebble dnsmasq-base"
+PACKAGES_TEST="nftables iptables conntrack curl dnsutils git debootstrap skopeo xfsprogs openssl patchelf runc pebble gpg gpg-agent dnsmasq-base"
 PACKAGES_BROWSER="chromium"
 PACKAGES_MACHINE="qemu-system-x86 qemu-utils e2fsprogs openssh-client"
 
@@ -23,15 +23,16 @@ packages_ensure() {
   apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 }
 
-# server_ensure NAME [PACKAGE]: install the server NAME without leaving its service running. edgek or a
-# test starts the program when it is needed. A package that was here before is left as it is.
+# server_ensure NAME [PACKAGE [SERVICE]]: install the server NAME without leaving its service running.
+# edgek or a test starts the program when it is needed.
+# A package that was here before is left as it is.
 server_ensure() {
   PATH="$PATH:/usr/sbin" command -v "$1" >/dev/null && return 0
   packages_ensure "${2:-$1}" || return 1
   if [ -d /run/systemd/system ]; then
-    systemctl disable -q --now "$1.service"
+    systemctl disable -q --now "${3:-$1}.service"
   else
-    service "$1" stop >/dev/null 2>&1 || true
-    update-rc.d "$1" disable >/dev/null 2>&1 || true
+    service "${3:-$1}" stop >/dev/null 2>&1 || true
+    update-rc.d "${3:-$1}" disable >/dev/null 2>&1 || true
   fi
 }
