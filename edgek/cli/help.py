@@ -17,14 +17,16 @@ GROUPS = {
     "Concepts": "concepts settledness failures security",
     "Guides": """
         workloads statefulsets daemonsets jobs containers images manifests compose
-        python-apps autoscaling git quotas
+        python-apps git autoscaling quotas
         grants folders devices gpus shares monitoring
         volumes volume-files snapshots replicas moving-volumes recovery
         networking ingress gateway annotations logins certificates acme firewalls lan
         remote-access kubernetes-clients roles service-accounts
         dashboard notifications troubleshooting backup host-state moving-to-kubernetes
     """,
-    "Reference": "configuration fields compose-keys sensors metrics limits compatibility performance",
+    "Reference": """
+        configuration fields compose-keys sensors metrics limits compatibility performance
+    """,
     "Development": "architecture adding-a-kind",
 }
 # Topics that are sections of another page.
