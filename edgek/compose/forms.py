@@ -18,7 +18,7 @@ _NUMBER = r"([0-9]{1,18}(?:\.[0-9]{0,18})?|\.[0-9]{1,18})"
 _SECONDS = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _PERIOD = f"{_NUMBER}({'|'.join(_SECONDS)})"
 _PIECE = re.compile(  # a gap, an escape, two kinds of quotes, plain text, or an error
-    r"""([ \t\r\n]+|[;&]\s*\Z) | \\(.) | '([^']*)' | "((?:\\.|[^\\"])*)"
+    r"""([ \t\r\n]+|[;&]\s*\Z) | (\\.) | '([^']*)' | "((?:\\.|[^\\"])*)"
     | (\$\([^()]*\)|`[^`]*`|[^\\'";&|<>]) | .""",
     re.VERBOSE | re.DOTALL,
 )
@@ -104,8 +104,12 @@ def words(value: Any) -> list[str]:
             found.append([])
         else:
             part = piece[piece.lastindex]
-            found[-1].append(re.sub(r"(?s)\\(.)", r"\1", part) if piece[4] else part)
+            found[-1].append(re.sub(r"(?s)\\(.)", _escaped, part) if piece[2] or piece[4] else part)
     return ["".join(parts) for parts in found if parts]
+
+
+def _escaped(found: re.Match[str]) -> str:
+    return {"n": "\n", "t": "\t"}.get(found[1], found[1])
 
 
 def health_test(value: Any) -> list[str]:

@@ -57,7 +57,7 @@ def load(
                 merge(root.data, key, each)
     report.check()
     if not name:
-        report.refuse(root, "the project has no name", "add a line such as `name: shop`")
+        report.refuse(root, "the project's name has no letter from a to z", "write `name: shop`")
     loader.complete(root, {*profiles} or {*re.split("[, ]+", known.get("COMPOSE_PROFILES", ""))})
     report.check()
     once = {(w.file, w.line, w.message): w for w in report.warnings}  # An alias repeats its lines.

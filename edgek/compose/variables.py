@@ -64,7 +64,7 @@ def read_env(
     text: str, file: str, known: ChainMap[str, str], report: Report, *, raw: bool = False
 ) -> dict[str, Value]:
     """Returns the entries, and also puts each into the last map of `known` for those after it."""
-    text, found, line, done = text.replace("\r\n", "\n"), {}, 1, 0
+    text, found, line, done = re.sub("\r\n?", "\n", text), {}, 1, 0
     for entry in (_RAW_ENTRY if raw else _ENTRY).finditer(text):
         line, done = line + text.count("\n", done, entry.start()), entry.start()
         at = Value(None, FileSpot((line, 1), file))

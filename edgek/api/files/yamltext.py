@@ -287,7 +287,8 @@ def read(
                     raise TextError(f"more than {DOCUMENTS_MAX} documents", _spot(event.start_mark))
             elif isinstance(event, DocumentEndEvent):
                 if reader.result is not None and reader.result[0] is not None:
-                    yield _with_booleans(*reader.result) if reader.has_words else reader.result
+                    typed = reader.has_words and tags is None
+                    yield _with_booleans(*reader.result) if typed else reader.result
             else:
                 if tags is not None and getattr(event, "tag", None) in ("!reset", "!override"):
                     node: Any = event

@@ -77,6 +77,7 @@ FORMS = {
     "devices: [/dev/a:r]": [{"source": "/dev/a", "target": "/dev/a", "permissions": "r"}],
     """command: a -v -v "b \\"c" 'd\\' '' e\\ f#""": ["a", "-v", "-v", 'b "c', "d\\", "", "e f#"],
     "command: a --b=$$(c d) &": ["a", "--b=$(c d)"],
+    'command: a\\n "\\t\\d"': ["a\n", "\td"],
     "entrypoint: ''": [],
     "environment: [A=b=c, EMPTY=, HOME, UNSET]": {"A": "b=c", "EMPTY": "", "HOME": "/home/me"},
     "environment: {A: true, B: no, C: 022, D: 1.5}": {
@@ -159,6 +160,7 @@ def test_only_a_build_without_an_image_is_refused():
     ("text", "message"),
     [
         ("include: [a.yaml]", "include: is not supported"),
+        (web("") + "name: 商店", "no letter from a to z"),
         ("", "no active service"),
         ("[]", "expected a mapping"),
         ("services: {web: }", "has no image"),
@@ -204,7 +206,10 @@ F=$OWN
 OWN=lost"""
 
 
-@pytest.mark.parametrize("data", [ENV, "\ufeff" + ENV.replace("\n", "\r\n"), ENV.encode("utf-16")])
+@pytest.mark.parametrize(
+    "data",
+    [ENV, "\ufeff" + ENV.replace("\n", "\r\n"), ENV.replace("\n", "\r"), ENV.encode("utf-16")],
+)
 def test_env_files_are_read_as_by_docker(data):
     text = web("env_file: [a.env, {path: b.env, required: false}]\n    environment: [OWN=own]")
     loaded = project(text, {"a.env": data}, {"SHELL": "sh"})
