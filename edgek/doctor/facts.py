@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import json
 import os
 import pwd
@@ -56,7 +57,11 @@ def gather(file: Path | None) -> Facts:
     found = rootless.read(user, uid)._replace(own_mount=supervised)
     if found.ids is None:
         unchecked.append(("ids", "The subordinate ids are not in files that this user can read."))
-    absent = packages.missing([packages.RSYNC, packages.AGE])
+    patterns = (
+        f"{glob.escape(str(config.manifests_dir))}/{at}[kK]ustomization*" for at in ("", "*/")
+    )
+    builds = any(map(glob.glob, patterns))
+    absent = packages.missing([packages.RSYNC, packages.AGE, *[packages.KUSTOMIZE] * builds])
     others = tuple(p for p in absent if p.apt not in rootless.RUN_PODS)
     python, lacks, broken = read_python()
     own = f"/sys/fs/cgroup/user.slice/user-{uid}.slice/user@{uid}.service/cgroup.controllers"

@@ -3,6 +3,7 @@
     core.py      plans actions from the files and from what each applied before (pure)
     records.py   stores which objects each file applied (pure)
     reading.py   reads and parses one file
+    projects.py  builds kustomizations and Compose projects
     listing.py   lists the directory and watches its symbolic links
     watching.py  turns inotify events into files to read
     kept_data.py finds the objects that stay because they hold data

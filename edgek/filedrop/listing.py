@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -44,7 +45,10 @@ class Listing:
     dependents: dict[tuple[int, str], set[str]] = field(factory=dict)
 
 
-def list_and_watch(directory: Path, watch: inotify.Inotify) -> Listing:
+def list_and_watch(
+    directory: Path, watch: inotify.Inotify, inputs: Mapping[str, Collection[str]]
+) -> Listing:
+    """`inputs` has the paths that each project uses. "FOLDER/*" is any entry of that folder."""
     lister = _Lister(directory, watch)
     listing = lister.listing
     # After a failure the folder's own entry is watched too. It may have come back meanwhile.
@@ -57,6 +61,9 @@ def list_and_watch(directory: Path, watch: inotify.Inotify) -> Listing:
         else:
             listing.error = None
             break
+    for name, paths in inputs.items():
+        for path in paths:
+            lister.trace(name, _CONTENTS, path)
     listing.manifests.sort()
     return listing
 
@@ -109,10 +116,10 @@ class _Lister:
             target = shown(os.path.realpath(self._directory / name))
             self.listing.linked[name] = f"{target}\n{identity}"
 
-    def trace(self, name: str, last: int) -> None:
-        """Resolves a name step by step, and watches the links on the way, the first missing entry,
-        and (for the events in `last`) the final entry."""
-        here, parts, links = Path("/"), list((self._directory / name).parts), 0
+    def trace(self, name: str, last: int, used: str = "") -> None:
+        """Resolves a name, or a path that it has `used`, step by step. Watches the links on the
+        way, the first missing entry, and (for the events in `last`) the final entry."""
+        here, parts, links = Path("/"), list((self._directory / (used or name)).parts), 0
         while parts and links <= LINKS_MAX:
             part = parts.pop(0)
             path = here.parent if part == ".." else here / part

@@ -14,7 +14,7 @@ import stat
 from hashlib import blake2b
 from pathlib import Path
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from edgek.api.manifest import Manifest, load
 from edgek.errors import FieldError, Invalid
@@ -23,6 +23,8 @@ from edgek.filedrop.core import ManifestFile
 log = logging.getLogger(__name__)
 
 SUFFIXES = (".yaml", ".yml", ".json")
+KUSTOMIZATIONS = ("kustomization.yaml", "kustomization.yml", "Kustomization")
+COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 NO_PYTHON = (
     "not run, because the agent never runs Python; put the output of `edgek render -f FILE` here"
 )
@@ -32,6 +34,7 @@ MENTIONS_BYTES_MAX = 256 << 10
 _WORD = re.compile(rb"[a-z0-9][a-z0-9.-]*")
 _BLANK = b" \t\r\n\f\v\0\xef\xbb\xbf\xff\xfe"  # white space and byte order marks, also in UTF-16
 _PYTHON_BASE = rb"(?i)\bbase\W[^\n]*\.py\b"
+_SERVICES = re.compile(rb"""(?m)(^|")services["']?\s*:""")
 _HIDDEN = (".", "#", "~")
 
 
@@ -43,11 +46,15 @@ class Read:
     seen: ManifestFile | None
     age_s: float = math.inf
     manifests: tuple[Manifest, ...] = ()
+    head: str = ""  # the kustomization or Compose file that it is, or lies beside
+    foreign: bool = False  # It must not be applied by itself, even if `head` does not use it.
+    changing: bool = False  # Nothing is known, because its project's files have not settled.
 
 
 def is_manifest(name: str) -> bool:
     """Excludes hidden files and editors' files, such as .web.yaml.swp, web.yaml~ and #web.yaml#."""
-    return name.lower().endswith(SUFFIXES) and not name.startswith(_HIDDEN)
+    named = name.lower().endswith(SUFFIXES) or name in KUSTOMIZATIONS
+    return named and not name.startswith(_HIDDEN)
 
 
 def is_near_miss(name: str) -> bool:
@@ -77,6 +84,36 @@ def read(
     directory: Path, name: str, bytes_max: int, known: ManifestFile | None, now: float
 ) -> Read:
     """Reads one file. Content that is `known` is not parsed again, so `manifests` is empty."""
+    folder = os.path.dirname(name)
+
+    def first(names: tuple[str, ...]) -> str:
+        found = (os.path.join(folder, one) for one in names)
+        return next((one for one in found if os.path.lexists(directory / one)), "")
+
+    kustomization, compose = first(KUSTOMIZATIONS), first(COMPOSE_FILES)
+    if compose == name:
+        known = None  # Only its text tells whether it is Compose or a manifest.
+    found = _read(directory, name, bytes_max, known, now, parse=not kustomization)
+    if found.seen is None or not found.seen.hash:
+        return found
+    if kustomization:
+        return evolve(found, head=kustomization, foreign=True)
+    if compose == name:
+        return evolve(found, head=name if found.foreign or found.head else "")
+    if compose and read(directory, compose, bytes_max, None, now).head:
+        return evolve(found, head=compose)
+    return found
+
+
+def _read(
+    directory: Path,
+    name: str,
+    bytes_max: int,
+    known: ManifestFile | None,
+    now: float,
+    *,
+    parse: bool,
+) -> Read:
     label = shown(name)
     try:
         os.fsencode(name).decode()
@@ -97,6 +134,8 @@ def read(
         return Read(ManifestFile("", error=message))
     age_s = abs(now - mtime)
     digest = blake2b(data, digest_size=16).hexdigest()
+    if not parse:
+        return Read(ManifestFile(digest), age_s)
     if known is not None and known.hash == digest and known.keys:
         return Read(known, age_s)
     warnings: list[FieldError] = []
@@ -104,10 +143,15 @@ def read(
         manifests = tuple(load(data, label, bytes_max=bytes_max, warnings=warnings))
     except Invalid as error:
         mentions = _words(data) if len(data) <= bytes_max else None
-        message = _explain(label, error)
+        message = explain(label, error)
         if os.path.basename(name) == "overlay.yaml" and re.search(_PYTHON_BASE, data):
             message = f"{label}: its base is {NO_PYTHON.replace('-f FILE', '-k FOLDER')}"
-        return Read(ManifestFile(digest, error=message, mentions=mentions), age_s)
+        foreign = not (b"apiVersion" in data and b"kind" in data)
+        compose = _SERVICES.search(data) and not re.search(rb"(?m)^kind:", data)
+        head = name if compose and ".override." not in name else ""
+        return Read(
+            ManifestFile(digest, error=message, mentions=mentions), age_s, (), head, foreign
+        )
     for warning in warnings[:ERRORS_SHOWN_MAX]:
         log.warning("filedrop.duplicate_key %s", warning)
     if not manifests and not data.strip(_BLANK):
@@ -115,7 +159,7 @@ def read(
             f"{label}: the file is empty, which counts as a failed write, so its objects stay; "
             "to delete them, remove the file or leave only a comment in it"
         )
-        return Read(ManifestFile(digest, error=message), age_s)
+        return Read(ManifestFile(digest, error=message), age_s, foreign=True)
     return Read(ManifestFile(digest, tuple(m.key for m in manifests)), age_s, manifests)
 
 
@@ -155,7 +199,7 @@ def _advice(error: OSError) -> str:
     return f"; the agent runs as uid {os.geteuid()}, which must be allowed to read it"
 
 
-def _explain(name: str, error: Invalid) -> str:
+def explain(name: str, error: Invalid) -> str:
     if not error.errors:
         return f"{name}: {error}"
     shown = [str(e) for e in error.errors[:ERRORS_SHOWN_MAX]]

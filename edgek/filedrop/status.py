@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from attrs import frozen
 
@@ -73,12 +73,12 @@ def health(complaints: Iterable[Complain]) -> PartHealth:
     return PartHealth(False, first.reason, message + more)
 
 
-def ignored(listing: Listing) -> list[FileStatus]:
+def ignored(listing: Listing, unused: Mapping[str, str]) -> list[FileStatus]:
     """Entries that are passed over. They are reported for the directory, because they are not
     manifests that failed, and must not keep the host from being settled."""
     why = "not read, because its name does not end in .yaml, .yml or .json"
     passed = {name: NO_PYTHON if is_python(name) else why for name in listing.near_misses}
-    reasons = sorted((passed | listing.problems).items())
+    reasons = sorted({**passed, **unused, **listing.problems}.items())
     lines = [f"{shown(name) or '.'}: {reason}" for name, reason in reasons[:IGNORED_SHOWN_MAX]]
     if more := len(reasons) - len(lines):
         lines.append(f"and {counted(more, 'more file')} not read")

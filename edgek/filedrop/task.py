@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 import trio
 from attrs import evolve
@@ -41,6 +42,9 @@ from edgek.store.api import Store, Write
 from edgek.store.authors import FILE, WRITER
 from edgek.util.backoff import backoff_s
 from edgek.util.humanize import counted
+
+if TYPE_CHECKING:
+    from edgek.filedrop.projects import Projects
 
 log = logging.getLogger(__name__)
 
@@ -88,10 +92,11 @@ class FileDrop:
         self._failures = 0  # rounds in a row that the store could not take
         self._recorder = Recorder(config.node_name)
         self._thread = trio.CapacityLimiter(1)  # one file at a time: parsing is for the CPU
+        self._projects: Projects | None = None  # until the folder has one
         self._watching = DirectoryWatcher(
             config.manifests_dir,
             mono,
-            lambda: {*self._seen, *self._index},
+            lambda: {*self._seen, *self._index, *(self._projects.parts if self._projects else ())},
             self._on_listed,
             self._on_unlisted,
         )
@@ -111,7 +116,8 @@ class FileDrop:
             )
             for name in sorted({*there, *self._index, *self._complaints})
         )
-        return (*(one for one in found if one is not None), *ignored(self._watching.listing))
+        unused = self._projects.unused if self._projects else {}
+        return (*filter(None, found), *ignored(self._watching.listing, unused))
 
     def _awaited(self, key: ObjectKey) -> str:
         """What the deletion of an object waits for."""
@@ -180,7 +186,9 @@ class FileDrop:
         if not self._watching.identity:
             self._watching.look_again(name, saved)
             return
-        if found.seen is None:
+        if found.changing:
+            self._watching.look_again(name, saved, SETTLE_S / 2)
+        elif found.seen is None:
             self._seen[name] = None
             self._again.discard(name)
         elif not saved and found.seen is not known and found.age_s < SETTLE_S:
@@ -199,9 +207,17 @@ class FileDrop:
 
     async def _read(self, name: str, known: ManifestFile | None) -> Read:
         directory, bytes_max = self._config.manifests_dir, self._config.body_bytes_max
-        return await trio.to_thread.run_sync(
+        found = await trio.to_thread.run_sync(
             read, directory, name, bytes_max, known, self._wall(), limiter=self._thread
         )
+        if found.head and self._projects is None:
+            from edgek.filedrop.projects import Projects
+
+            self._projects = Projects(self._config, self._watching, self._wall)
+        if self._projects is None:
+            return found
+        applied = name in self._index
+        return await self._projects.resolve(name, found, applied=applied, parse=known is None)
 
     # --- one round ---------------------------------------------------------------------------
 
@@ -239,6 +255,8 @@ class FileDrop:
         if unfinished:
             await self._committer.complete(unfinished)
         self._parsed.clear()
+        if self._projects is not None:
+            self._projects.release()
         self._retry(failed)
         waiting = self._postponed or any(applied.held for applied in self._index.values())
         self._watching.retry_when_quiet(self._busy and bool(waiting))
@@ -268,7 +286,7 @@ class FileDrop:
             again=self._again,
             settled=self._refused | self._postponed,
             elsewhere=self._elsewhere,
-            pending=bool(due),
+            pending=bool(due or (self._projects and self._projects.take_over(self._index))),
             busy=self._busy,
             linked=self._watching.listing.linked,
             has_data=self._has_data,
@@ -355,7 +373,7 @@ class FileDrop:
                 f"read (first: {ignored[0]})"
             )
             self._complain(Complain(THE_DIRECTORY, "ManifestLimit", message))
-        elif folders:
+        elif folders := [f for f in folders if not (self._projects and self._projects.uses(f))]:
             message = (
                 f"{counted(len(folders), 'folder')} not read (first: {shown(folders[0])}): "
                 f"only files directly in {self._config.manifests_dir}, or in a folder "

@@ -15,7 +15,7 @@ from __future__ import annotations
 import math
 import os
 import stat
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 
 import trio
@@ -62,6 +62,7 @@ class DirectoryWatcher:
         self._scope = trio.CancelScope()
         self._events: Callable[[], list[inotify.InotifyEvent]] = list  # that are ready, if watched
         self.listing = Listing()
+        self.inputs: Mapping[str, Collection[str]] = {}  # of projects; replaced, never changed
         self._listing = True  # or about to
         self._working = True  # on what `wait_due` gave out
         self._rested = trio.Event()
@@ -85,10 +86,10 @@ class DirectoryWatcher:
         self._due[name] = min(self._mono() + delay_s, self._due.get(name, math.inf))
         self._woken.set()
 
-    def look_again(self, name: str, saved: bool) -> None:
+    def look_again(self, name: str, saved: bool, delay_s: float = 0.0) -> None:
         """Gives back a name from `wait_due` that could not be looked at."""
         if name not in self._due:
-            self.look_at(name)
+            self.look_at(name, delay_s)
             if saved:
                 self._saved.add(name)
 
@@ -163,10 +164,14 @@ class DirectoryWatcher:
 
     async def _follow(self, watch: inotify.Inotify) -> None:
         while True:
-            before = self.listing
-            self.listing = await trio.to_thread.run_sync(list_and_watch, self._directory, watch)
+            before, inputs = self.listing, self.inputs
+            self.listing = await trio.to_thread.run_sync(
+                list_and_watch, self._directory, watch, inputs
+            )
             for descriptor in before.watches.keys() - self.listing.watches.keys():
                 watch.rm(descriptor)
+            if inputs is not self.inputs:
+                continue
             error, patience_s = self.listing.error, math.inf
             if error is None:
                 self._take_listing()
@@ -196,7 +201,8 @@ class DirectoryWatcher:
             elif not event.name:
                 anew = True  # a directory itself was removed, moved, unmounted, or its rights
             else:
-                for name in self.listing.dependents.get((event.wd, event.name), ()):
+                of = self.listing.dependents.get
+                for name in {*of((event.wd, event.name), ()), *of((event.wd, "*"), ())}:
                     self._changed_at = self._mono()
                     anew = anew or not event.mask & inotify.IN_MODIFY
                     if name in self._admitted:

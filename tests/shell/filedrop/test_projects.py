@@ -1,0 +1,111 @@
+"""Kustomizations and Compose projects in the manifests folder, with real inotify and kustomize."""
+
+import pytest
+
+from edgek.api.meta import ObjectKey
+from tests.shell.filedrop.test_folder import busy, world  # noqa: F401
+from tests.shell.filedrop.test_task import directory, key, manifest, quick  # noqa: F401
+from tests.support.clients import needs, on_path  # noqa: F401
+from tests.unit.cli.test_tree import write
+
+# ruff: noqa: F811
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("on_path"), pytest.mark.real_clock]
+
+DEADLINE_S = 300
+PREFIXED = "namePrefix: k-\nresources: [a.yaml]"
+
+
+def names(world):
+    return {doc["metadata"]["name"] for doc in world.store.list("ConfigMap", "default").docs}
+
+
+async def says(world, name, words):
+    await world.until(
+        lambda: any(words in s.message for s in world.drop.status() if s.file == name)
+    )
+
+
+@needs("kubectl")
+async def test_a_linked_kustomization_is_built_and_follows_its_base(world, tmp_path):
+    write(repository := tmp_path / "repository", {
+        ".git/HEAD": "", "base/kustomization.yaml": "resources: [b.yaml]",
+        "base/b.yaml": manifest("b"), "prod/a.yaml": manifest("a"), "prod/z.yaml": manifest("z"),
+        "prod/kustomization.yaml": "namePrefix: k-\nresources: [a.yaml, ../base]",
+    })  # fmt: skip
+    (world.directory / "app").symlink_to(repository / "prod")
+    async with world.agent(DEADLINE_S):
+        await says(world, "", "app/z.yaml: not applied, because app/kustomization.yaml does not")
+        await world.value_is("k-b", "1")
+        assert names(world) == {"k-a", "k-b"}
+        write(repository, {"base/b.yaml": ""})
+        await says(world, "app/kustomization.yaml", "base/kustomization.yaml:1:13: b.yaml: the f")
+        assert names(world) == {"k-a", "k-b"}
+        write(repository, {"base/b.yaml": manifest("c")})
+        await world.until(lambda: names(world) == {"k-a", "k-c"})
+        (world.directory / "app").unlink()
+        await world.until(lambda: not names(world) and not world.drop.status())
+
+
+@needs("kubectl")
+async def test_a_kustomization_takes_over_from_plain_files_only_once_it_is_applied(world):
+    write(world.directory, {"a.yaml": manifest("a"), "z.yaml": manifest("z")})
+    async with world.agent(DEADLINE_S):
+        await world.until(lambda: names(world) == {"a", "z"})
+        world.write("kustomization.yaml", PREFIXED + "\nnamespace: missing")
+        await world.state_is("kustomization.yaml", "ManifestRefused")
+        await world.rest()
+        assert names(world) == {"a", "z"}
+        world.write("kustomization.yaml", PREFIXED)
+        await world.until(lambda: names(world) == {"k-a", "z"})
+        await says(world, "z.yaml", "its objects stay until it is listed there or removed")
+
+
+@needs("kubectl")
+async def test_parts_wait_for_a_kustomization_that_is_missing_for_a_moment(world, busy):
+    write(world.directory, {"a.yaml": manifest("a"), "kustomization.yaml": PREFIXED})
+    async with world.agent(DEADLINE_S):
+        await world.value_is("k-a", "1")
+        (world.directory / "kustomization.yaml").unlink()
+        world.write("a.yaml", manifest("a", value="2"))
+        await world.until(lambda: world.drop._seen.get("kustomization.yaml") is None)
+        world.write("kustomization.yaml", PREFIXED)
+        await world.value_is("k-a", "2")
+        assert names(world) == {"k-a"}
+
+
+async def test_the_parts_of_a_kustomization_that_cannot_be_read_are_not_applied(world):
+    write(world.directory, {"a.yaml": manifest("a")})
+    (world.directory / "kustomization.yaml").symlink_to("gone")
+    async with world.agent(DEADLINE_S):
+        await says(world, "kustomization.yaml", "the link's target")
+        await world.rest()
+        assert not names(world)
+
+
+async def test_a_compose_project_follows_its_files_and_is_named_after_its_link(world, tmp_path):
+    compose = "services: {web: {image: 'nginx:${TAG}', volumes: ['./site.yaml:/site.yaml:ro']}}"
+    write(release := tmp_path / "42", {
+        "compose.yaml": compose, ".env": "TAG=1", "site.yaml": "title: one", "a.yaml": manifest("a")
+    })  # fmt: skip
+    (world.directory / "blog").symlink_to(release)
+
+    def container():
+        doc = world.store.get(ObjectKey("Deployment", "blog", "web"))
+        return doc["spec"]["template"]["spec"]["containers"][0] if doc else {}
+
+    async with world.agent(DEADLINE_S):
+        await world.until(lambda: container().get("image") == "nginx:1" and world.value("a"))
+        write(release, {
+            ".env": "TAG=2", "site.yaml": "title: two",
+            "compose.override.yaml": "services: {web: {command: [run]}}",
+        })  # fmt: skip
+        await world.until(lambda: container().get("args") and container()["image"] == "nginx:2")
+        await world.until(lambda: "title: two" in str(world.store.list("ConfigMap", "blog").docs))
+        await world.rest()
+        states = [(s.file, s.state) for s in world.drop.status()]
+        assert states == [("blog/a.yaml", "Applied"), ("blog/compose.yaml", "Applied")]
+    revision = world.store.list("ConfigMap").revision
+    async with world.agent(DEADLINE_S):
+        await world.state_is("blog/compose.yaml", "Applied")
+        await world.rest()
+        assert world.store.list("ConfigMap").revision == revision
