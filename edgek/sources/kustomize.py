@@ -37,8 +37,10 @@ _NESTED = (
     "secretgenerator", "items",
 )  # fmt: skip
 _REMOTE = re.compile(r"(?i)(git::)?([a-z]+://|[\w.-]+@[\w.-]+:|github\.com[:/])")
-# From here on, kustomize's message may quote the content of a Secret.
-_QUOTED = re.compile(r"(?s)(?<=literal source).*|(map\[|\{\"|apiVersion: ).*")
+# Where kustomize's message quotes its input, which may be the content of a Secret.
+_QUOTED = re.compile(
+    r"(?s) with config: `.*?\n`|((?<=literal source)|map\[|\{|\[patch: |\w*[dD]ata:).*"
+)
 
 
 def build(folder: str, tree: Tree, warnings: list[FieldError]) -> list[Written]:

@@ -132,6 +132,7 @@ REFUSED = {
     "inline": (yaml.dump({"transformers": [PLUGIN]}), "the agent fetches nothing"),
     "blank": ("resources: [blank.yaml]", "the file is empty"),
     "pipe": ("resources: [pipe]", "not a regular file"),
+    "patch": ("patches: [{patch: 'stringData: {a: hunter2}'}]", "unable to parse"),
     "secret": ("secretGenerator: [{name: s, literals: [a=hunter2, b]}]", "kustomize failed"),
 }
 
