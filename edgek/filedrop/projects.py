@@ -55,7 +55,8 @@ class Projects:
         it has a record, and `parse` that its manifests are needed."""
         head = found.head
         unreadable = found.seen is not None and not found.seen.hash
-        if head != name and not unreadable and self._built.pop(name, None):
+        if head != name and not unreadable and name in self._built:
+            del self._built[name]
             self._follow(name, ())
         if not head and found.seen and name in self.parts and not self._watcher.is_quiet():
             return _CHANGING  # Its head may come back, as during a checkout.

@@ -11,7 +11,7 @@ from edgek.api.files.places import in_file
 from edgek.compose import names
 from edgek.errors import FieldError
 from edgek.sources import find
-from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in, refusal
+from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in
 
 
 class Options(NamedTuple):
@@ -57,7 +57,9 @@ def is_compose(file: str, data: bytes) -> bool:
 def compose(
     files: Sequence[str], tree: Tree, warnings: list[FieldError], options: Options
 ) -> list[Written]:
+    from edgek.compose.draft import Site
     from edgek.compose.loading import load
+    from edgek.compose.translate import translate
 
     folder = os.path.abspath(os.path.dirname(files[0]))
     project = load(
@@ -65,4 +67,5 @@ def compose(
         default_name=options.default_name or os.path.basename(folder), env_files=options.env_files,
     )  # fmt: skip
     warnings += project.warnings
-    raise refusal(files[0], "Compose projects cannot be applied")
+    site = Site(tree, host_dir=folder if options.host_paths else None, node=options.node)
+    return translate(project, site, warnings)
