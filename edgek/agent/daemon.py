@@ -179,6 +179,7 @@ async def _agent(config: Config, who: Identity) -> None:
                 if not config.witness:
                     workers.start_soon(agent.run_notifiers, store)
                     workers.start_soon(agent.run_autoscaling)
+                    workers.start_soon(agent.run_git_sources, store)
                 if config.backup_schedule:
                     from edgek.agent import backups
 
@@ -374,6 +375,13 @@ class _Agent:
             self.cache, store, self.config.node_name,
             lambda: behaviours.summary(self.cache.snapshot, time.time()), time.time, started,
         )  # fmt: skip
+
+    async def run_git_sources(self, store: LmdbStore) -> None:
+        await self.cache.wait_for_any((KINDS.by_name["GitSource"].cls,))
+        from edgek.gitsource.repository import Repositories
+        from edgek.gitsource.task import Sources
+
+        await Sources(self.config, store, self.cache, Repositories(self.config), time.time).run()
 
     async def run_autoscaling(self) -> None:
         loops = await self.autoscaling.wait(self.cache.wait_for_any, AUTOSCALERS)

@@ -29,6 +29,7 @@ from edgek.filedrop.commits import Committer
 from edgek.filedrop.reading import shown
 from edgek.server.native import preview
 from edgek.settledness import fields
+from edgek.sources.process import file_of
 from edgek.store.api import Apply, Delete, Store, Write
 
 ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.
@@ -140,8 +141,7 @@ class Applier:
         doc = records.document("", applied)
         owner = unstructure_part(controller_of(self._source))
         doc["metadata"] |= {"name": key.name, "ownerReferences": [owner]}
-        files = ((k, getattr(m.place.spot, "file", "")) for k, m in commit.manifests.items())
-        lines = "".join(f"\n{k}\t{shown(file)}" for k, file in files)
+        lines = "".join(f"\n{k}\t{shown(file_of(m))}" for k, m in commit.manifests.items())
         doc["data"] |= {"commit": commit.id, "files": lines}
         return Apply(key, doc)
 

@@ -11,7 +11,6 @@ import logging
 import math
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import blake2b
-from typing import Protocol
 
 import trio
 
@@ -19,9 +18,8 @@ from edgek.api.codec import unstructure_part
 from edgek.api.core import Secret
 from edgek.api.home import HOME
 from edgek.api.kinds import gitsource as kind
-from edgek.api.kinds.gitsource import GitSource, GitSourceSpec, GitSourceStatus
+from edgek.api.kinds.gitsource import GitSource, GitSourceStatus
 from edgek.api.machinery import times
-from edgek.api.manifest import Manifest
 from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_condition
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.cache.cache import Cache
@@ -30,6 +28,7 @@ from edgek.errors import EdgekError, Invalid
 from edgek.filedrop.reading import ERRORS_SHOWN_MAX, shown
 from edgek.gitsource.applier import Applier, Commit, may_act
 from edgek.gitsource.errors import Refused, Unreachable
+from edgek.gitsource.repository import Repositories
 from edgek.store.api import PutStatus, Store
 from edgek.store.authors import FILE, WRITER
 from edgek.util.backoff import next_backoff_s
@@ -42,17 +41,6 @@ RETRY_S = 1.0  # for what no event announces; it doubles up to the interval afte
 LISTED_MAX = 20  # entries of each list in the status
 
 Data = Mapping[str, bytes]
-
-
-class Repositories(Protocol):
-    """Both raise Unreachable, or another EdgekError."""
-
-    async def head(self, spec: GitSourceSpec, secret: Data) -> str: ...
-    async def read(
-        self, source: GitSource, secret: Data, variables: Data
-    ) -> tuple[str, Sequence[Manifest], Sequence[object]]:
-        """The newest commit, its objects, and warnings about them."""
-        ...
 
 
 class Sources:
@@ -192,8 +180,8 @@ class _Follower:
             variables = self._data(spec.variables_ref)
             version = spec.variables_ref and self._version(spec.secrets()[-1])
             try:
-                id_, manifests, warnings = await self._agent.git.read(source, secret, variables)
-                if not manifests:
+                id_, built = await self._agent.git.read(source, secret, variables)
+                if not built.manifests:
                     raise Invalid(f"{spec.path or 'it'} has no objects, so nothing is deleted")
             except EdgekError as error:
                 if error.retryable:
@@ -203,8 +191,8 @@ class _Follower:
                 request = source.metadata.annotations.get(kind.SYNC)
                 parts = repr((id_, spec.path, spec.namespace, version, request)).encode()
                 digest = blake2b(parts, digest_size=16).hexdigest()
-                commit = Commit(id_, digest, {m.key: m for m in manifests}, _listed(warnings))
-                self._read = (id_, self._inputs), commit
+                objects, warnings = {m.key: m for m in built.manifests}, _listed(built.warnings)
+                self._read = (id_, self._inputs), Commit(id_, digest, objects, warnings)
         if isinstance(found := self._read[1], EdgekError):
             raise found.with_traceback(None)
         return found

@@ -7,6 +7,7 @@ import trio
 from edgek.api.files import overlay
 from edgek.api.files.documents import Written, read_all
 from edgek.api.manifest import load_written
+from edgek.sources.process import Built
 
 
 def gitsource(name="site", **spec):
@@ -51,4 +52,4 @@ class FakeGit:
         file = "apps/web.yaml"
         found = read_all(text.encode(), file)
         placed = [Written(it.value, overlay.in_file(it.place, file)) for it in found]
-        return commit, load_written(placed, file), ()
+        return commit, Built(tuple(load_written(placed, file)))

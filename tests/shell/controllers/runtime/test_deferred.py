@@ -71,6 +71,7 @@ UNUSED = (
     "edgek.controllers.workloads.daemon",
     "edgek.controllers.workloads.history",
     "edgek.controllers.workloads.statefulset",
+    "edgek.gitsource",
     "edgek.images.peers",
     "edgek.notifications.task",
     "edgek.storage.volumes.monitor",
