@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from signal import Signals
 
 from edgek.api.podspec import options
 from edgek.api.podspec.validation_security import capability
@@ -11,6 +12,7 @@ from edgek.compose.draft import Doc, Draft, Node, Unit
 
 _SECRET_NAME = re.compile(r"(?i)PASS|PWD|_PW\b|SECRET|TOKEN|KEY|CREDENTIAL|PRIVATE|SALT|AUTH|HASH")
 _SECRET_VALUE = re.compile(r"(?i)://[^/@:]{0,200}:[^/@]{1,200}@|(password|pwd|token|secret)=")
+_SIGNALS = {str(signal.value): signal.name for signal in Signals}
 _PULL = {"always": "Always", "never": "Never"}
 _NEVER = 1_000_000  # Failures of a startup probe before a restart, which Compose never makes.
 # The limit in `deploy.resources.limits`, its older key, and the older key of its reservation.
@@ -36,7 +38,7 @@ def describe(draft: Draft, unit: Unit) -> None:
     for field, key in (("workingDir", "working_dir"), ("stdin", "stdin_open"), ("tty", "tty")):
         draft.put(container, field, service[key])
     if signal := service["stop_signal"]:
-        name = "SIG" + signal.value.upper().removeprefix("SIG")
+        name = _SIGNALS.get(signal.value, "SIG" + signal.value.upper().removeprefix("SIG"))
         draft.put(container, "lifecycle", signal, {"stopSignal": name})
     grace = service["stop_grace_period"].value
     grace = max(unit.pod.get("terminationGracePeriodSeconds", 0), 10 if grace is None else grace)

@@ -77,7 +77,8 @@ _MOUNT = {
     "consistency": Unused("it is for Docker on a Mac"),
     "image": _refused("copy the files into a volume"),
     "bind": {
-        "propagation": text, "selinux": text, "create_host_path": boolean,
+        "propagation": text, "create_host_path": boolean,
+        "selinux": Unused("host paths are never relabelled"),
         "recursive": _refused("mount each folder by itself"),
     },
     "volume": {"nocopy": boolean, "subpath": text, "labels": _LABELS},

@@ -137,6 +137,8 @@ def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
         draft.refuse(at, "there is no Docker socket", hint)
     if at["bind"]["propagation"].value not in (None, "private", "rprivate"):
         draft.warn(at, "mounts do not propagate", "see `edgek help monitoring`")
+    if at["bind"]["create_host_path"].value is False:
+        draft.warn(at["bind"]["create_host_path"], "it has no effect: a missing folder is created")
     relative, claimed = not path.startswith("/"), (unit.key, at["target"].value) in draft.claimed
     if not claimed and not (relative and draft.site.host_dir is None):
         return *_host_path(draft, at, path), ""

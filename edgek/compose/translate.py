@@ -52,7 +52,7 @@ def _unit(draft: Draft, key: str) -> Unit:
     service, name = services[key], dns_name(key)
     how, _, other = (service["network_mode"].value or "").partition(":")
     named = {at["container_name"].value: k for k, at in services.items() if not at["network_mode"]}
-    other = other if how == "service" else named.get(other, "")
+    other = named.get(other, "") if how == "container" else other if how == "service" else ""
     is_job = any(
         at["depends_on"][key]["condition"].value == _COMPLETED for _, at in services.items()
     )

@@ -98,6 +98,7 @@ def test_a_plain_service_may_run_anywhere_and_is_open_only_to_its_network():
         ("security_opt: ['no-new-privileges:true']", "securityContext",
          {"allowPrivilegeEscalation": False}),
         ("stop_signal: quit", "lifecycle", {"stopSignal": "SIGQUIT"}),
+        ("stop_signal: '3', container_name: ''", "lifecycle", {"stopSignal": "SIGQUIT"}),
         ("mem_limit: 512m, cpus: 0.5", "resources",
          {"limits": {"cpu": "500m", "memory": "512Mi"}, "requests": {"cpu": "0", "memory": "0"}}),
         ("deploy: {resources: {limits: {memory: 1g}, reservations: {memory: 64m}}}", "resources",
@@ -302,6 +303,10 @@ def test_a_refusal_has_its_line_and_what_to_do(keys, rest, line, words):
         ("networks: {default: {ipv4_address: 10.0.0.2}}", "no effect"),
         ("volumes: [/srv/x:/x]", "any host"),
         ("volumes: [./conf:/x]", "mounted read-only"),
+        (
+            "volumes: [{type: bind, source: ./a, target: /a, bind: {create_host_path: false}}]",
+            "created",
+        ),
         ("dns: 192.0.2.1", "only if the cluster's"),
         ("depends_on: {db: {condition: service_healthy}}", "once it runs"),
     ],
