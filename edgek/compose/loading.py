@@ -60,7 +60,7 @@ def load(
         report.refuse(root, "the project's name has no letter from a to z", "write `name: shop`")
     loader.complete(root, {*profiles} or {*re.split("[, ]+", known.get("COMPOSE_PROFILES", ""))})
     report.check()
-    once = {(w.file, w.line, w.message): w for w in report.warnings}  # An alias repeats its lines.
+    once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
     return Project(name, folder, files[0], root.plain(), root.place(), tuple(once.values()))
 
 

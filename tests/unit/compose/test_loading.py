@@ -187,6 +187,11 @@ def test_variables_are_substituted_once(text):
     assert not loaded.warnings
 
 
+def test_each_place_is_warned_of_once():
+    text = "services: {a: &a {image: a, logging: {driver: x}, platform: y}, b: *a}"
+    assert [w.path.split(".")[-1] for w in project(text).warnings] == ["logging", "platform"]
+
+
 def test_an_unset_variable_is_a_warning():
     (warning,) = project(web("user: a$WHO")).warnings
     assert (warning.line, warning.message) == (4, "the variable WHO is not set, so it is empty")
