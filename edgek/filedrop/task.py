@@ -230,7 +230,7 @@ class FileDrop:
         for _ in range(STEPS_MAX):
             identity = await self._listed_identity()
             if not identity:
-                return
+                break
             planned = self._plan(identity)
             complaints = [a for a in planned if isinstance(a, Complain)]
             todo = [a for a in planned if not isinstance(a, Complain)]
@@ -254,6 +254,8 @@ class FileDrop:
                 break
         if unfinished:
             await self._committer.complete(unfinished)
+        if not identity:
+            return
         self._parsed.clear()
         if self._projects is not None:
             self._projects.release()
