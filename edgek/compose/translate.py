@@ -12,7 +12,7 @@ from typing import Any
 
 from edgek.api.files.documents import Written, invalid
 from edgek.api.podspec import options
-from edgek.compose import containers, networks, storage
+from edgek.compose import containers, extension, networks, storage
 from edgek.compose.draft import SERVICE, Doc, Draft, Node, Site, Unit, dns_name
 from edgek.compose.project import Project
 from edgek.errors import FieldError
@@ -28,11 +28,13 @@ def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[
     root = Node(project.doc, project.place)
     draft = Draft(dns_name(project.name), project.folder, site, root, warnings)
     del draft.add("v1", "Namespace", draft.namespace, root)["metadata"]["namespace"]
+    extension.prepare(draft)
     for key, _ in root["services"].items():
         _unit(draft, key)
     for unit in draft.units.values():
         for step in (containers.describe, storage.mount, networks.connect, _gate):
             step(draft, unit)
+    extension.extend(draft)
     _place(draft)
     for unit in draft.units.values():
         if unit.owner == unit.key:
@@ -114,7 +116,7 @@ def _gate(draft: Draft, unit: Unit) -> None:
 def _place(draft: Draft) -> None:
     """Pin the pods that have data on the host, and all that share a claim with them."""
     node, units = draft.site.node, draft.units.values()
-    pinned = [unit for unit in units if unit.host_data is not None]
+    pinned = [u for u in units if u.host_data is not None and "nodeName" not in u.pod]
     for unit in pinned:
         if node:
             unit.pod["nodeName"] = node

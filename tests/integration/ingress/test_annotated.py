@@ -1,6 +1,7 @@
 """Ingresses that were written for ingress-nginx and Traefik, behind the real HAProxy."""
 
 import base64
+import json
 
 from attrs import evolve
 
@@ -9,6 +10,7 @@ from edgek.routes.merge import routes
 from tests.integration.ingress.test_routes import FRIEND, app, ask, play, pytestmark
 from tests.support.controllerkit import Bench, service_yaml
 from tests.unit.behaviours.delivered.cases_middlewares import HTTPS, chain, middleware
+from tests.unit.compose.test_routes import LOGIN, labelled
 from tests.unit.ingress.test_annotations import annotated
 from tests.unit.ingress.test_honoured_annotations import BASIC, nginx, users, using
 
@@ -127,3 +129,29 @@ def test_passwords(play):
     assert [answer.status for answer in got] == [401, 401, 200, 200]
     assert "Staff only" in got[1].header("www-authenticate")[0]
     assert [len(answer.sent("authorization")) for answer in got[2:]] == [0, 1]
+
+
+def test_the_labels_of_a_compose_file(play):
+    project = labelled(
+        LOGIN, "middlewares.tls.redirectscheme.scheme=https",
+        f"middlewares.lan.ipallowlist.sourcerange={FRIEND}", "routers.a.rule=Host(`a.test`)",
+        "routers.b.rule=Host(`a.test`) && PathPrefix(`/admin`)", "routers.b.middlewares=auth",
+        "routers.c.rule=Host(`a.test`) && PathPrefix(`/admin/public`)",
+        "routers.d.rule=Host(`b.test`)", "routers.d.entrypoints=web", "routers.d.middlewares=tls",
+        "routers.e.rule=Host(`b.test`)", "routers.e.tls=true",
+        "routers.f.rule=Host(`c.test`)", "routers.f.tls=true", "routers.f.middlewares=lan",
+        "routers.g.rule=Host(`d.test`)", "routers.g.entrypoints=web",
+    )  # fmt: skip
+    kept = ("Namespace", "Secret", "Service", "Middleware", "Ingress")
+    served = translated(*(json.dumps(doc) for doc in project.docs.values() if doc["kind"] in kept))
+    wanted = {
+        "a.test/": 200, "a.test/admin": 401, "a.test/admin.php": 401, "a.test/ADMIN/x": 401,
+        "a.test/%61dmin": 400, "a.test/admin/public/x": 200, "a.test/admin/publicx": 401,
+        "b.test/": 307, "https://b.test/": 200, "c.test/": 308, "https://c.test/": 403,
+        "d.test/": 200, "https://d.test/": 404,
+    }  # fmt: skip
+    ann = {"Authorization": f"Basic {base64.b64encode(b'ann:password').decode()}"}
+    known = [ask("a.test/admin", ann), ask("https://c.test/", source=FRIEND)]
+    *got, user, friend = play(served, [*wanted, *known])
+    assert dict(zip(wanted, (answer.status for answer in got), strict=True)) == wanted
+    assert (user.status, friend.status) == (200, 200)

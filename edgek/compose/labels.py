@@ -1,0 +1,245 @@
+"""Translates Traefik's labels into routers and Middlewares.
+
+What is not understood may restrict access, so it is refused.
+Source: Traefik's reference of its Docker provider.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, get_origin
+
+import attrs
+
+from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX
+from edgek.api.kinds.middleware import Middleware, MiddlewareSpec
+from edgek.api.machinery import fields
+from edgek.compose import routers
+from edgek.compose.draft import Doc, Draft, Node, Unit, dns_name
+
+_LABEL = re.compile(r"traefik\.http\.(routers|services|middlewares)\.([^.]+)\.(.+)")
+_ENTRY_POINTS = {"web": 80, "http": 80, "websecure": 443, "https": 443}
+_PROTOCOLS = {"http": "", "https": "HTTPS", "h2c": "GRPC"}
+_FLAGS = {"true": True, "t": True, "1": True, "false": False, "f": False, "0": False}
+_PORT, _SCHEME = "loadbalancer.server.port", "loadbalancer.server.scheme"
+_HONOURED = {
+    "routers": r"rule|entrypoints|middlewares|service|priority|tls|rulesyntax",
+    "services": rf"{_PORT}|{_SCHEME}",
+    "middlewares": r".+",
+}
+_NO_EFFECT = {
+    r"tls\.(certresolver|domains\[.*)": "the default issuer signs: see `edgek help certificates`",
+    r"observability\..*|loadbalancer\.(sticky|healthcheck|responsef|serverst|passhosth).*": "",
+}
+_GUARDS = ("basicauth", "forwardauth", "ipallowlist", "ipwhitelist", "chain")
+
+
+@attrs.frozen
+class _Group:
+    """The labels of one router, service or middleware, by the rest of their keys in lower case."""
+
+    unit: Unit
+    at: Node
+    labels: dict[str, Node]
+
+    def __getitem__(self, key: str) -> Node:
+        return self.labels.get(key, Node(None, self.at.place, self.at.path))
+
+
+_Groups = dict[str, dict[str, _Group]]  # by section and name
+
+
+def read(draft: Draft) -> list[routers.Router]:
+    """Add the project's Middlewares, and return its routers."""
+    groups: _Groups = {section: {} for section in _HONOURED}
+    for unit in draft.units.values():
+        for (section, name), group in _groups(draft, unit).items():
+            first = groups[section].setdefault(name, group)
+            texts = [{key: at.value for key, at in g.labels.items()} for g in (first, group)]
+            if first is not group and (section != "middlewares" or texts[0] != texts[1]):
+                draft.refuse(group.at, f"{first.unit.key} defines {name} too", "rename one")
+    lists = [g["middlewares"] for g in groups["routers"].values()]
+    lists += [g["chain.middlewares"] for g in groups["middlewares"].values()]
+    used = {name for at in lists for name in _names(at)}
+    for name, group in groups["middlewares"].items():
+        _middleware(draft, name, group, groups)
+        if name not in used:
+            hint = f"other projects can name it {draft.namespace}-{dns_name(name)}@kubernetescrd"
+            draft.warn(group.at, "no router of this project names it, so it applies to none", hint)
+    found = (_router(draft, name, group, groups) for name, group in groups["routers"].items())
+    return [router for router in found if router]
+
+
+def _groups(draft: Draft, unit: Unit) -> dict[tuple[str, str], _Group]:
+    labels: dict[str, Node] = {}
+    for key, at in (*unit.node["labels"].items(), *unit.node["deploy"]["labels"].items()):
+        if not key.lower().startswith("traefik."):
+            draft.warn(unit.node, "labels other than Traefik's have no effect")
+        elif labels.setdefault(key.lower(), at).value != at.value:
+            draft.refuse(at, "this label is given twice", "remove one")
+    enable = labels.pop("traefik.enable", None)
+    if enable is not None and not _flag(draft, enable):
+        return {}
+    found: dict[tuple[str, str], _Group] = {}
+    for key, at in labels.items():
+        if parts := _LABEL.fullmatch(key):
+            section, name, rest = parts.groups()
+            found.setdefault((section, name), _Group(unit, at, {})).labels[rest] = at
+            if hints := [hint for p, hint in _NO_EFFECT.items() if re.fullmatch(p, rest)]:
+                draft.warn(at, "it has no effect", hints[0])
+            elif not re.fullmatch(_HONOURED[section], rest):
+                hint = "check access in the application if it restricts any, and remove it"
+                draft.refuse(at, "edgek cannot honour this label", hint)
+        elif not key.startswith(("traefik.docker.", "traefik.swarm.")):
+            hint = "write traefik.http.routers.NAME.rule, or publish TCP and UDP with `ports`"
+            draft.refuse(at, "only Traefik's HTTP routers, services and middlewares are read", hint)
+    if enable is not None and all(section != "routers" for section, _ in found):
+        draft.warn(enable, "the service has no router, and there is no default rule")
+    return found
+
+
+def _flag(draft: Draft, at: Node) -> bool:
+    if (text := (at.value or "").strip().lower()) not in _FLAGS:
+        draft.refuse(at, "expected true or false")
+    return _FLAGS.get(text, False)
+
+
+def _items(text: str) -> list[str]:
+    return [item.strip() for item in text.split(",") if item.strip()]
+
+
+def _names(at: Node) -> list[str]:
+    return [re.sub(r"@(docker|swarm)$", "", name) for name in _items((at.value or "").lower())]
+
+
+def _defined(draft: Draft, at: Node, groups: _Groups, also: str = "") -> list[str]:
+    """Return the middlewares in a list. An empty list is most often a variable that is not set."""
+    hint = "define it in labels, or let the router name a Middleware: NAMESPACE-NAME@kubernetescrd"
+    names = _names(at)
+    for name in names if names or at.value is None else ["''"]:
+        if name not in groups["middlewares"] and not (also and re.fullmatch(also, name)):
+            draft.refuse(
+                at, f"the project defines no middleware {name}, which may be a login", hint
+            )
+    return names
+
+
+def _router(draft: Draft, name: str, group: _Group, groups: _Groups) -> routers.Router | None:
+    rule, priority, entry_points = group["rule"], group["priority"], group["entrypoints"]
+    try:
+        matches = routers.parse(rule.value or "")
+    except ValueError as error:
+        hint = "join Host, Path and PathPrefix with && and ||; for clients, use ipallowlist"
+        draft.refuse(rule, str(error) if rule else "the router has no rule", hint)
+        return None
+    if not re.fullmatch(r"-?[0-9]{1,19}", rank := priority.value or "0"):
+        draft.refuse(priority, "expected a whole number")
+        return None
+    tls = any(key.startswith("tls.") for key in group.labels)
+    tls |= "tls" in group.labels and _flag(draft, group["tls"])
+    named = _ENTRY_POINTS if entry_points.value is None else _names(entry_points)
+    ports = {_ENTRY_POINTS.get(each, 0) for each in named} - ({80} if tls else set())
+    if not ports or 0 in ports:
+        hint = "write web or websecure, which TLS needs; keep it private with ipallowlist"
+        draft.refuse(entry_points, "edgek has only the public ports 80 and 443", hint)
+    if (target := _target(draft, group, groups)) is None:
+        return None
+    port = routers.port_of(draft, target.unit, target[_PORT], rule, f"add the label {_PORT}")
+    if (scheme := target[_SCHEME].value or "http") not in _PROTOCOLS:
+        draft.refuse(target[_SCHEME], "expected http, https or h2c")
+    own = groups["middlewares"]
+    names = _defined(draft, group["middlewares"], groups, r"[a-z0-9.-]+@kubernetescrd")
+    refs = (f"{draft.namespace}-{dns_name(n)}@kubernetescrd" if n in own else n for n in names)
+    notes = {MIDDLEWARES: ",".join(refs), f"{NGINX}backend-protocol": _PROTOCOLS.get(scheme, "")}
+    guarded = any(n not in own or any(k.startswith(_GUARDS) for k in own[n].labels) for n in names)
+    return routers.Router(
+        dns_name(name), rule, matches, int(rank) or len(rule.value), ports, target.unit, port,
+        {key: value for key, value in notes.items() if value}, tls or ports == {443}, guarded,
+    )  # fmt: skip
+
+
+def _target(draft: Draft, router: _Group, groups: _Groups) -> _Group | None:
+    """Return the Traefik service that a router names, or else the only one of its container."""
+    services, at = groups["services"], router["service"]
+    found = [group for group in services.values() if group.unit is router.unit]
+    found = found or [_Group(router.unit, router.at, {})]
+    if at:
+        found = [services[name] for name in _names(at) if name in services]
+    if len(found) == 1:
+        return found[0]
+    hint = f"set the router's `service` to a NAME with the label traefik.http.services.NAME.{_PORT}"
+    draft.refuse(at, "the router leads to no single service of this project", hint)
+    return None
+
+
+def _middleware(draft: Draft, name: str, group: _Group, groups: _Groups) -> None:
+    name, spec = dns_name(name), Doc()
+    draft.add(Middleware.API_VERSION, Middleware.KIND, name, group.at, group.unit.name, spec=spec)
+    for key, at in group.labels.items():
+        if key == "basicauth.users":
+            _set(draft, spec, "basicauth.secret", at, _users(draft, name, at))
+        elif key in ("basicauth.usersfile", "basicauth.secret"):
+            draft.refuse(at, "edgek cannot read Traefik's files", "list them in basicauth.users")
+        elif key == "forwardauth.address":
+            _set(draft, spec, key, at, _login_server(draft, at))
+        elif key == "chain.middlewares":
+            _set(draft, spec, key, at, [{"name": dns_name(n)} for n in _defined(draft, at, groups)])
+        else:
+            _set(draft, spec, key, at, at.value or "")
+
+
+def _set(
+    draft: Draft, holder: Doc, key: str, at: Node, value: Any, of: Any = MiddlewareSpec
+) -> None:
+    """Write a label's value with its field's spelling and type. The kind refuses what it lacks."""
+    first, _, rest = key.partition(".") if attrs.has(of) else (key, "", "")
+    known: Doc = {f.wire: f.type for f in fields.table(of)} if attrs.has(of) else {first: str}
+    known |= dict.fromkeys(" ".join(getattr(of, "UNSUPPORTED", ())).split())
+    name = next((wire for wire in known if wire.lower() == first), first)
+    inner: Any = known.get(name)
+    draft.mark(holder, name, at)
+    if rest and (attrs.has(inner) or get_origin(inner) is Mapping):
+        if isinstance(holder.setdefault(name, {}), dict):
+            _set(draft, holder[name], rest, at, value, inner)
+    elif rest:
+        holder[name] = {rest: value}
+    elif attrs.has(inner) and _FLAGS.get(value.lower()):  # as in `compress=true`
+        holder.setdefault(name, {})
+    elif get_origin(inner) is tuple:
+        holder[name] = _items(value) if isinstance(value, str) else value
+    elif inner not in (str, bool) and re.fullmatch(r"-?[0-9]{1,18}", value):
+        holder[name] = int(value)
+    else:
+        holder[name] = value if inner is str else _FLAGS.get(value.lower(), value)
+
+
+def _users(draft: Draft, name: str, at: Node) -> str:
+    """Return the name of a Secret with the users."""
+    from edgek.routes.logins import password_file  # It is slow to import, and few need it.
+
+    lines = "".join(f"{user}\n" for user in _items(at.value or ""))
+    try:
+        password_file(lines.encode(errors="replace"))
+    except ValueError as error:
+        message, _, remedy = str(error).rpartition("; ")
+        draft.refuse(at, re.sub("^line", "entry", message), f"{remedy}; write each $ of it as $$")
+    draft.add("v1", "Secret", f"{name}-users", at, stringData={"auth": lines})
+    return f"{name}-users"
+
+
+def _login_server(draft: Draft, at: Node) -> str:
+    """The proxy does not look up Compose's names, and needs a Service with an address."""
+    url: str = at.value or ""
+    if not (parts := re.fullmatch(r"(https?)://([\w.-]+)(?::([0-9]{1,5}))?([/?].*)?", url)):
+        return url
+    scheme, host, port, path = parts.groups("")
+    for unit in draft.units.values():
+        aliases = [a for _, n in unit.node["networks"].items() for a in n["aliases"].value or ()]
+        if host in (unit.key, unit.node["container_name"].value, *aliases):
+            number = int(port or _ENTRY_POINTS[scheme])
+            return f"{scheme}://{draft.service_for(unit, number, at)}:{number}{path}"
+    if "." not in host:
+        hint = "for one with a router in another project, write SERVICE-routes.PROJECT.svc"
+        draft.refuse(at, f"the project has no service {host}", hint)
+    return url
