@@ -71,8 +71,12 @@ def _why(source: GitSource, snapshot: Snapshot, _now: float) -> Iterator[str]:
     yield from (*status.drift, *status.kept, *status.warnings)
 
 
+def _spec(doc: Document, name: str) -> str:
+    return str(doc.get("spec", {}).get(name) or "")
+
+
 def _state(doc: Document, _now: float) -> str:
-    if doc["spec"].get("suspend"):
+    if _spec(doc, "suspend"):
         return "Suspended"
     status = doc.get("status", {})
     failed = [c["reason"] for c in status.get("conditions", ()) if c["status"] != "True"]
@@ -85,8 +89,8 @@ GIT_SOURCE = Behaviour(
     kind=GitSource, controllers=_controllers, settled=_settled, why=_why,
     columns=(
         NAME,
-        Column("URL", lambda doc, _: doc["spec"]["url"]),
-        Column("Ref", lambda doc, _: doc["spec"].get("branch") or doc["spec"].get("tag") or "HEAD"),
+        Column("URL", lambda doc, _: _spec(doc, "url")),
+        Column("Ref", lambda doc, _: _spec(doc, "branch") or _spec(doc, "tag") or "HEAD"),
         Column("Commit", lambda doc, _: doc.get("status", {}).get("commit", NONE)[:12]),
         Column("Status", _state),
         AGE,

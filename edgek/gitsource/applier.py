@@ -1,7 +1,7 @@
 """Writes a commit's objects, its deletions and its record in one transaction, and finds drift.
 
 A record has the file drop's format, so neither deletes what the other lists. Each apply replaces
-the record with one of another name. If two nodes have both acted as the home node, both records
+the record with one of a new name. If two nodes have both acted as the home node, both records
 therefore survive. Their objects are then taken together, and the newest commit is applied again.
 """
 

@@ -53,7 +53,7 @@ class GitSourceStatus:
     kept: tuple[str, ...] = ()  # The objects that have left the repository and are not deleted.
     warnings: tuple[str, ...] = ()  # What the files ask for without effect.
     conditions: tuple[Condition, ...] = ()
-    observed_generation: int | None = None
+    observed_generation: int | None = None  # The generation of the spec that this describes.
     last_handled_sync: str | None = None  # The last request of `edgek sync` that was answered.
 
 
