@@ -43,8 +43,8 @@ def selector_option(command: F) -> F:
 def files_option(command: F) -> F:
     return click.option(
         "-f", "--filename", "-k", "--kustomize", "files", metavar="FILE|DIR|-", multiple=True,
-        help="A manifest, a directory of manifests, an overlay, an application (.py), or - for "
-        "standard input. May be repeated.",
+        help="A manifest, a directory, a Compose file, a kustomization, an overlay, an application "
+        "(.py), or - for standard input. May be repeated.",
     )(recursive_option(command))  # fmt: skip
 
 
@@ -71,10 +71,23 @@ def values_options(command: F) -> F:
     return command
 
 
+def compose_options(command: F) -> F:
+    for names, metavar, text in (
+        (["--env-file"], "FILE", "Compose variables, in place of .env. May be repeated."),
+        (["--profile"], "NAME", "Include the services of a Compose profile. May be repeated."),
+        (["-p", "--project-name"], "NAME", "The Compose project's name, which is its namespace."),
+    ):
+        command = click.option(
+            *names, metavar=metavar, multiple="-p" not in names, expose_value=False,
+            callback=_keep, help=text,
+        )(command)  # fmt: skip
+    return command
+
+
 def prune_option(command: F) -> F:
     return click.option(
         "--prune", is_flag=True,
-        help="With an application: delete what an earlier apply made and this one does not.",
+        help="Delete what an earlier apply of the same files made and this one does not.",
     )(command)  # fmt: skip
 
 

@@ -26,7 +26,10 @@ SECTIONS = {
         "schema": ("manifests.schema:schema", "Print the JSON Schema of manifests for an editor"),
         "validate": ("manifests.validate:validate", "Check manifests without an agent"),
         "render": ("manifests.render:render", "Print an application's objects as YAML"),
-        "convert": ("manifests.convert:convert", "Turn manifests into an application in Python"),
+        "convert": (
+            "manifests.convert:convert",
+            "Turn Compose into manifests, or either into Python",
+        ),
         "export": ("export.command:export", "Write the objects as manifests for Kubernetes"),
     },
     "Inspect and debug": {

@@ -89,4 +89,4 @@ def _holds(file: str, tree: Tree) -> str:
         return "manifests"
     # Helm values may have `services` too, so in a tree the name must say that it is Compose.
     compose = is_compose_name(os.path.basename(file)) and any(map(is_compose, docs))
-    return "unsure" if keys or errors or compose else ""
+    return "unsure" if keys or errors or compose or not data.strip() else ""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from urllib.parse import urlencode
 
@@ -22,9 +23,11 @@ def chosen(
     selector: str = "",
     everything: bool = False,
     everywhere: bool = False,
+    deleting: bool = False,
 ) -> list[Chosen]:
     """Raises Failure if a kind is given without names, a selector or `everything`."""
-    found = [(t, t.namespace) for t in described(files, namespace)] if files else []
+    stated = described(files, namespace, client if deleting else None) if files else []
+    found = [(t, t.namespace) for t in stated]
     for target in targets.parse(args) if args or not files else ():
         where = namespace if target.kind.namespaced else ""
         if target.name:
@@ -36,13 +39,15 @@ def chosen(
     return found
 
 
-def described(files: Sequence[str], namespace: str) -> list[Target]:
+def described(files: Sequence[str], namespace: str, deleter: Client | None = None) -> list[Target]:
     """The objects in files, last first, because later objects may depend on earlier ones. Only
-    their kinds and names have to be valid."""
+    their kinds and names have to be valid. With `deleter`, a Compose project is what it has in
+    the cluster, without its data."""
     from edgek.cli.manifests import files as manifests
+    from edgek.cli.objects.pruning import is_project_data
 
-    found = []
-    for it in manifests.stated(files, namespace):
+    found, loaded = [], manifests.stated(files, namespace)
+    for it in loaded:
         doc = it.doc if isinstance(it.doc, dict) else {}
         meta = doc["metadata"] if isinstance(doc.get("metadata"), dict) else {}
         kind, name = kinds.named(doc.get("kind")), meta.get("name")
@@ -50,7 +55,14 @@ def described(files: Sequence[str], namespace: str) -> list[Target]:
             manifests.load(files, namespace)
             kinds.find(doc["kind"])  # The file is valid, so the agent may be too old for it.
             raise Failure(f"{it.file}:{it.place.spot[0]}: expected an object with kind and name")
-        found.append(Target(kind, name, str(meta["namespace"]) if kind.namespaced else ""))
+        if not (deleter and (it.project or is_project_data(doc))):
+            found.append(Target(kind, name, str(meta["namespace"]) if kind.namespaced else ""))
+        elif not it.project:  # It was rendered, or is in the base of an overlay.
+            sys.stderr.write(f"{kind.resource}/{name} is kept: it has a Compose project's data\n")
+    if deleter and any(it.project for it in loaded):
+        from edgek.cli.manifests import projects
+
+        return found[::-1] + projects.to_delete(deleter, loaded)
     return found[::-1]
 
 

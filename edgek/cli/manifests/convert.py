@@ -1,9 +1,9 @@
-"""`edgek convert`: turns manifests into an application file in Python. It needs no agent."""
+"""`edgek convert`: turns files into manifests or an application in Python. It needs no agent."""
 
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,34 +18,63 @@ _NO_NAMESPACE = "no-namespace-stated"
 
 @click.command(
     epilog=options.examples("""
+edgek convert -f compose.yaml > shop.yaml
 edgek convert -f manifests/ --to python > app.py
 edgek convert -k prod/ --to python > prod.py
 edgek get deployment web -o yaml | edgek convert -f - --to python > web.py
 """)
 )
 @options.files_option
-@click.option("--to", type=click.Choice(["python"]), required=True, help="The language to write.")
+@options.compose_options
+@click.option("--to", type=click.Choice(["yaml", "python"]), default="yaml", show_default=True)
 def convert(files: tuple[str, ...], to: str) -> None:
-    """Print manifests as an application file in Python, without an agent.
+    """Print a Compose project or manifests as YAML or Python, without an agent.
 
-    The file renders to the same objects, and has an empty class Params for you to fill in.
+    A Python file renders to the same objects, and has an empty class Params for you to fill in.
     Comments are lost. So are status, the metadata that the server sets, and fields that edgek
     accepts but ignores.
     """
     from edgek.cli.failure import printable
     from edgek.cli.manifests import files as manifests
     from edgek.cli.manifests.python_source import application
+    from edgek.util.safe_text import yaml_text
 
     found = manifests.load(files, _NO_NAMESPACE)
     for it in found:
         if it.doc["metadata"].get("namespace") == _NO_NAMESPACE:
             del it.doc["metadata"]["namespace"]
+        if it.project:
+            _detach(it.doc)
     _refuse_duplicates(found)
+    secrets = [it.doc["metadata"]["name"] for it in found if it.doc["kind"] == "Secret"]
+    if secrets and any(it.project for it in found):
+        sys.stderr.write(f"Warning: keep these Secrets out of git: {', '.join(secrets)}\n")
+    if to == "yaml":
+        sys.stdout.buffer.write("---\n".join(yaml_text(it.doc) for it in found).encode())
+        return
     source = application([it.doc for it in found])
     for index, path in source.dropped:
         note = manifests.placed(found, f"items[{index}].{path}", "left out, as edgek ignores it")
         sys.stderr.write(printable(f"Warning: {note}\n"))
     sys.stdout.buffer.write(source.text.encode())  # Python reads UTF-8 whatever the locale is.
+
+
+def _detach(doc: dict[str, Any]) -> None:
+    """Remove what only an apply of the Compose file could keep up to date."""
+    from edgek.compose.draft import PROJECT, SERVICE
+    from edgek.compose.translate import CONFIG_HASH
+
+    meta, pod = doc["metadata"], doc.get("spec", {}).get("template", {}).get("metadata", {})
+    if doc["kind"] == "Job":  # Its name ends in a hash.
+        meta["name"] = meta["labels"][SERVICE]
+    for holder, field, key in (
+        (meta, "labels", PROJECT),
+        (meta, "labels", SERVICE),
+        (pod, "annotations", CONFIG_HASH),
+    ):
+        holder.get(field, {}).pop(key, None)
+        if not holder.get(field):
+            holder.pop(field, None)
 
 
 def _refuse_duplicates(found: list[Loaded]) -> None:

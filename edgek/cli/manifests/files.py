@@ -34,7 +34,8 @@ OVERLAY = "overlay.yaml"  # as edgek.api.files.overlay.FILE
 # its own; this one keeps the command from building a request that would exhaust its memory.
 COMMAND_BYTES_MAX = 64 << 20
 DEPTH_MAX = 8  # of overlays whose base is an overlay
-_SERVICES = re.compile(rb"(?:services|include)[\"']?\s*:")  # which every Compose file has
+_SERVICES = re.compile(rb"(?:services|include)[\"']?\s*:")  # which a whole Compose file has
+_COMPOSE, _KUSTOMIZATION = "compose", "kustomization"
 _OF_THE_SYSTEM = ("uid", "resourceVersion")  # of the cluster that an export came from
 
 
@@ -45,6 +46,7 @@ class Loaded(NamedTuple):
     doc: Any
     place: Place
     application: str = ""  # what tells its application from others, if it has one (see `stated`)
+    project: str = ""  # the namespace of its Compose project
 
 
 def is_application(file: str) -> bool:
@@ -53,13 +55,16 @@ def is_application(file: str) -> bool:
 
 def expand(files: Sequence[str]) -> list[str]:
     """Directories become the manifests in them, sorted; one that is an overlay, a kustomization
-    or a Compose project stays. Raises Failure."""
+    or a Compose project stays. The first Compose file stands for all. Raises Failure."""
     if not files:
         raise Failure(
             "specify which files", "give -f FILE, -f DIRECTORY, or -f - for standard input"
         )
     out: list[str] = []
-    for file in files:
+    several = [file for file in dict.fromkeys(files) if len(files) > 1 and not os.path.isdir(file)]
+    merged = [file for file in several if _form(file) == _COMPOSE]
+    _of_command()["edgek.merged"] = merged
+    for file in (file for file in files if file not in merged[1:]):
         path = Path(file)
         if file == "-" or not path.is_dir() or (path / OVERLAY).exists():
             out.append(file)
@@ -95,31 +100,56 @@ def inside(folder: Path, *, recursive: bool = False) -> list[str]:
     raise Failure(f"no manifests in {folder}", f"{hint}; -R also reads subfolders")
 
 
-def _is_built(file: str) -> bool:
-    """Whether a result of `expand` is a kustomization or a Compose project."""
-    if file == "-" or is_application(file):
-        return False
-    if os.path.isdir(file):
-        return not os.path.exists(os.path.join(file, OVERLAY))
-    if os.path.basename(file).lower().startswith("kustomization"):
-        from edgek.sources.tree import KUSTOMIZATIONS
+def _form(file: str) -> str:
+    """Whether a result of `expand` is a Compose project or a kustomization, or else ""."""
+    name = os.path.basename(file)
+    if is_application(file) or os.path.exists(os.path.join(file, OVERLAY)):
+        return ""
+    if (is_folder := file != "-" and os.path.isdir(file)) or name.lower().startswith("kustomiz"):
+        from edgek.sources.tree import KUSTOMIZATIONS, kustomization_in
 
-        return os.path.basename(file) in KUSTOMIZATIONS
-    # A pipe can be read only once.
-    if not os.path.isfile(file) or not _SERVICES.search(data := read(file)):
-        return False
+        if name in KUSTOMIZATIONS or kustomization_in(file):
+            return _KUSTOMIZATION
+    if is_folder:
+        return _COMPOSE
+    if file != "-" and not os.path.isfile(file):  # A pipe can be read only once.
+        return ""
+    if not _SERVICES.search(data := read(file)) and "compose" not in name:
+        return ""
     from edgek.sources import objects
 
-    return objects.is_compose(file, data)
+    return _COMPOSE if objects.is_compose(file, data) else ""
 
 
-def _built(file: str, warnings: list[FieldError] | None) -> list[Written]:
-    """The objects of a kustomization or a Compose project. Raises Invalid."""
+def _built(file: str, form: str, warnings: list[FieldError] | None) -> list[Written]:
+    """The objects of a kustomization or a Compose project. Raises Invalid or Failure."""
+    from edgek.cli.manifests import compose
     from edgek.sources import objects
     from edgek.sources.tree import Tree
 
-    options = objects.Options(variables=os.environ, host_paths=True)
-    return objects.read(file, Tree(), [] if warnings is None else warnings, options)
+    warnings = [] if warnings is None else warnings
+    if form == _COMPOSE:
+        return compose.read(file, read, warnings)
+    return objects.read(file, Tree(), warnings, objects.Options())
+
+
+def _project(form: str, docs: Sequence[Any]) -> str:
+    """The first object of a Compose project is its Namespace."""
+    return docs[0]["metadata"]["name"] if form == _COMPOSE else ""
+
+
+def _source_id(file: str, files: Sequence[str], namespace: str) -> str:
+    """Identify the argument that `file` was found by. A stream has no identity."""
+    if file == "-" or not (os.path.isfile(file) or os.path.isdir(file)):
+        return ""
+    if os.path.isfile(file) and not read(file).strip():  # as after a failed `generator > file`
+        raise Failure(
+            f"{file} is empty", "to prune its objects, remove it or leave a comment in it"
+        )
+    above = (path for path in map(Path, files) if Path(file).is_relative_to(path))
+    given = max(above, key=lambda path: len(path.parts))
+    is_tree = given != Path(file) and bool(_of_command().get("edgek.recursive"))
+    return json.dumps([given.resolve().parts[-2:], namespace, is_tree])
 
 
 @cache
@@ -140,9 +170,10 @@ def _check_total(loaded: Sequence[Loaded]) -> None:
             raise Failure(f"{it.file}: {message}", "apply fewer objects at a time")
 
 
-def stated(files: Sequence[str], namespace: str) -> list[Loaded]:
-    """Parse the files without validating them. Objects without a namespace get `namespace`. Raises
-    Failure with every error if a file cannot be parsed."""
+def stated(files: Sequence[str], namespace: str, *, prune: bool = False) -> list[Loaded]:
+    """Parse the files without validating them. Objects without a namespace get `namespace`. With
+    `prune`, plain files count as applications too. Raises Failure with every error if a file cannot
+    be parsed."""
     from edgek.api.files.documents import read_all
     from edgek.errors import Invalid
 
@@ -151,8 +182,8 @@ def stated(files: Sequence[str], namespace: str) -> list[Loaded]:
     try:
         for file in expand(files):
             _of_command().pop("edgek.last_run", None)
-            if _is_built(file):
-                parsed, name = _built(file, warnings), file
+            if form := _form(file):
+                parsed, name = _built(file, form, warnings), shown(file)
             elif file != "-" and Path(file).is_dir():
                 parsed, name = _read_folder(Path(file), warnings), f"{file}/{OVERLAY}"
             elif is_application(file):
@@ -160,7 +191,17 @@ def stated(files: Sequence[str], namespace: str) -> list[Loaded]:
             else:
                 parsed, name = read_all(read(file), shown(file), warnings=warnings), shown(file)
             app = _application_id(name, namespace)
-            found += [Loaded(name, _portable(it.value, namespace), it.place, app) for it in parsed]
+            # A Compose project has a label of its own, unless it is part of a tree.
+            is_labelled = form == _KUSTOMIZATION or (
+                prune and not (form and Path(file) in map(Path, files))
+            )
+            if is_labelled and "edgek.last_run" not in _of_command():
+                app = _source_id(file, files, namespace)
+            project = _project(form, [it.value for it in parsed])
+            found += [
+                Loaded(name, _portable(it.value, namespace), it.place, app, project)
+                for it in parsed
+            ]
     except Invalid:
         return load(files, namespace)
     warn(warnings)
@@ -230,16 +271,17 @@ def load_one(
         return _load_application(file, namespace, named=named)
     from edgek.api import manifest
 
-    if _is_built(file):
-        name = file
-        found = manifest.load_written(_built(file, warnings), name, namespace=namespace)
+    if form := _form(file):
+        name = shown(file)
+        found = manifest.load_written(_built(file, form, warnings), name, namespace=namespace)
     elif file != "-" and Path(file).is_dir():
         name = f"{file}/{OVERLAY}"
         found = manifest.load_written(_read_folder(Path(file), warnings), name, namespace=namespace)
     else:
         name = shown(file)
         found = manifest.load(read(file), name, namespace=namespace, named=named, warnings=warnings)
-    return [Loaded(name, m.doc, m.place) for m in found]
+    project = _project(form, [m.doc for m in found])
+    return [Loaded(name, m.doc, m.place, project=project) for m in found]
 
 
 def read(file: str) -> bytes:
@@ -331,8 +373,8 @@ def _read_placed(file: str, warnings: list[FieldError] | None) -> list[Written]:
     from edgek.api.files.documents import Written, read_all
     from edgek.api.files.places import in_file
 
-    if _is_built(file):
-        return _built(file, warnings)
+    if form := _form(file):
+        return _built(file, form, warnings)
     found = read_all(read(file), file, warnings=warnings)
     return [Written(it.value, in_file(it.place, file)) for it in found]
 
@@ -366,11 +408,15 @@ def _application_id(file: str, namespace: str) -> str:
 
 
 def check_values_used() -> None:
-    """Raises Failure if the command has parameters, but its files had no application."""
+    """Raises Failure if the command has parameters, but its files had nothing that takes them."""
     for option in ("set", "values"):
         if _of_command().get(f"edgek.{option}") and not ran_application():
             hint = "name one with -f app.py; change YAML manifests with an overlay"
             raise Failure(f"--{option} needs an application, which is a Python file", hint)
+    for option in ("project-name", "profile", "env-file"):
+        given = _of_command().get(f"edgek.{option.replace('-', '_')}")
+        if given and "edgek.compose" not in _of_command():
+            raise Failure(f"--{option} needs a Compose file", "name one with -f compose.yaml")
 
 
 def _load_application(file: str, namespace: str, *, named: bool) -> list[Loaded]:

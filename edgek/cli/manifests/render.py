@@ -1,4 +1,4 @@
-"""`edgek render`: prints the objects of applications and overlays as YAML. It needs no agent."""
+"""`edgek render`: prints the objects that files stand for as YAML. It needs no agent."""
 
 from __future__ import annotations
 
@@ -13,15 +13,17 @@ from edgek.cli import options
     epilog=options.examples("""
 edgek render -f app.py --set replicas=3 --values site.yaml
 edgek render -f app.py | kubectl apply -f -
-edgek render -k prod/               an overlay, with its patches applied
+edgek render -k prod/               a kustomization or an overlay, with its patches applied
+edgek render -f compose.yaml
 """)
 )
 @click.argument("paths", metavar="[FILE|DIR]...", nargs=-1, type=click.Path())
 @options.files_option
 @options.values_options
+@options.compose_options
 @click.option("-n", "--namespace", metavar="NAME", help="For objects that name no namespace.")
 def render(paths: tuple[str, ...], files: tuple[str, ...], namespace: str | None) -> None:
-    """Print the objects of an application or an overlay as YAML.
+    """Print the objects of an application, overlay or Compose project as YAML.
 
     The objects are checked first, and nothing is printed if one is wrong. No defaults are added.
     """

@@ -25,6 +25,7 @@ cat web.yaml | edgek validate -
 )  # fmt: skip
 @options.recursive_option
 @options.values_options
+@options.compose_options
 @click.option("-q", "--quiet", is_flag=True, help="Print only errors.")
 @click.option("--strict", is_flag=True, help="Treat a key that is written twice as an error.")
 def validate(files: tuple[str, ...], named: tuple[str, ...], quiet: bool, strict: bool) -> None:

@@ -16,7 +16,8 @@ from edgek.cli.output import formats as output
 edgek apply -f web.yaml             create or update the objects in the file
 edgek apply -f manifests/           every .yaml, .yml and .json in a directory
 edgek apply -R -f site/             also those in its subdirectories
-kubectl kustomize . | edgek apply -f -
+edgek apply -f compose.yaml         run a Compose project
+edgek apply -k prod/ --prune        a kustomization; delete what it no longer has
 edgek apply -f web.yaml --dry-run   check everything, change nothing
 edgek apply -f web.yaml --wait      also wait until the objects have settled
 edgek apply -f app.py --set replicas=3 --values site.yaml --prune
@@ -24,6 +25,7 @@ edgek apply -f app.py --set replicas=3 --values site.yaml --prune
 )
 @options.files_option
 @options.values_options
+@options.compose_options
 @options.prune_option
 @options.namespace_option
 @click.option("--dry-run", is_flag=True, help="Show what would change, but change nothing.")

@@ -24,21 +24,28 @@ PATH = "/apis/edgek.dev/v1/apply"
 def ask(
     client: Client, files: Sequence[str], namespace: str, *, prune: bool = False, **how: bool
 ) -> dict[str, Any]:
-    """Return the agent's whole response. `how` holds the request's flags: dryRun and plan. With
-    `prune`, its "leftovers" are the objects to prune. Raises Failure, with places if there are any.
-    """
-    loaded = manifests.stated(files, namespace)
+    """Return the agent's whole response. `how` holds the request's flags: dryRun and plan. Its
+    "leftovers" are the objects to prune. Raises Failure, with places if there are any."""
+    loaded = manifests.stated(files, namespace, prune=prune)
     docs, leftovers = [it.doc for it in loaded], []
-    if prune and not manifests.ran_application():
-        hint = "name one with -f app.py; for YAML, use kubectl apply --prune -l LABELS"
-        raise Failure("--prune needs an application, which is a Python file", hint)
-    if any(it.application for it in loaded):
+    is_known = any(it.application or it.project for it in loaded)
+    if prune and not is_known:
+        hint = "name a file or folder, so that the next apply can be matched with this one"
+        raise Failure("--prune cannot tell which objects a stream made before", hint)
+    if is_known:
         from edgek.cli.objects import pruning
 
         with redirect_stderr(io.StringIO()):  # The second request brings the same warnings.
             previews = _send(client, files, namespace, loaded, docs, dryRun=True)["items"]
         docs, labels = pruning.labelled(loaded, previews)
-        leftovers = pruning.leftovers(client, labels, previews) if prune else []
+        leftovers = pruning.leftovers(client, labels, previews) if prune and labels else []
+    for project in sorted({it.project for it in loaded} - {""}):
+        from edgek.cli.manifests import projects
+
+        projects.check_hosts(project, previews)
+        known = {it.key for it in leftovers}
+        more = projects.leftovers(client, project, previews, prune=prune)
+        leftovers += [it for it in more if it.key not in known]
     return {**_send(client, files, namespace, loaded, docs, **how), "leftovers": leftovers}
 
 

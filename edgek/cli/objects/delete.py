@@ -27,6 +27,7 @@ edgek delete pod web-7d4b9-x2x1a
 edgek delete deploy/web svc/web
 edgek delete pods -l app=web
 edgek delete -f web.yaml            the objects in the file
+edgek delete -f compose.yaml        a Compose project, but not its data
 edgek delete ns staging             a namespace and everything in it
 """)
 )
@@ -35,6 +36,7 @@ edgek delete ns staging             a namespace and everything in it
 )
 @options.files_option
 @options.values_options
+@options.compose_options
 @options.namespace_option
 @options.all_namespaces_option
 @options.selector_option
@@ -78,7 +80,7 @@ def delete(
     client = Client()
     wanted = chosen(
         client, args, files, namespace, selector=selector, everything=everything,
-        everywhere=everywhere,
+        everywhere=everywhere, deleting=True,
     )  # fmt: skip
     body: dict[str, Any] = {"propagationPolicy": _CASCADE[cascade]}
     grace_period = 0 if force else 1 if now else grace_period

@@ -30,6 +30,7 @@ edgek diff -f manifests/ && echo nothing would change
 )
 @options.files_option
 @options.values_options
+@options.compose_options
 @options.prune_option
 @options.namespace_option
 def diff(files: tuple[str, ...], namespace: str, prune: bool) -> None:

@@ -27,6 +27,7 @@ edgek plan -R -f site/ > plan.txt
 )
 @options.files_option
 @options.values_options
+@options.compose_options
 @options.prune_option
 @options.namespace_option
 def plan(files: tuple[str, ...], namespace: str, prune: bool) -> None:

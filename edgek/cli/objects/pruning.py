@@ -1,4 +1,6 @@
-"""Labels the objects of an application, and deletes those that it no longer makes.
+"""Labels the objects of a source, and deletes those that it no longer makes.
+
+Here an application is any source: a Python file, a kustomization, a folder or a file.
 
 Each installation of an application has its own label, `app.edgek.dev/SOURCE-INSTANCE`. SOURCE is a
 hash of `Loaded.application`. INSTANCE is taken from the objects that exist already, so a run whose
@@ -23,6 +25,8 @@ from edgek.cli.manifests.files import Loaded
 
 PREFIX = "app.edgek.dev/"
 _CLAIM = "PersistentVolumeClaim"
+_PROJECT = "edgek.dev/compose-project"  # as edgek.compose.draft.PROJECT
+_DATA = ("Namespace", _CLAIM, "Secret", "VolumeReplica")
 _NEVER = {
     "Namespace": "everything in it would go with it",
     "PersistentVolume": "it may hold data",
@@ -42,7 +46,7 @@ class Leftover(NamedTuple):
 
     @property
     def key(self) -> Key:
-        return _key(self.doc)
+        return key_of(self.doc)
 
     @property
     def shared(self) -> bool:
@@ -52,7 +56,7 @@ class Leftover(NamedTuple):
         return f"{kinds.find(self.key[0]).resource}/{self.key[2]}"
 
 
-def _key(doc: Doc) -> Key:
+def key_of(doc: Doc) -> Key:
     return doc["kind"], doc["metadata"].get("namespace") or "", doc["metadata"]["name"]
 
 
@@ -63,7 +67,7 @@ def _hash(value: Any) -> str:
 def _owners(doc: Doc | None) -> set[str]:
     if doc is None:
         return set()
-    labels, own = doc["metadata"].get("labels") or {}, _hash(_key(doc))
+    labels, own = doc["metadata"].get("labels") or {}, _hash(key_of(doc))
     return {name for name, value in labels.items() if name.startswith(PREFIX) and value == own}
 
 
@@ -99,10 +103,10 @@ def leftovers(client: Client, labels: set[str], previews: Sequence[Doc]) -> list
     hidden = set()
     for kind in kinds.served():
         for label in sorted(labels) if kind.name != "Event" else ():
-            docs = _listed(client, kind, namespaces, label)
+            docs = listed(client, kind, namespaces, label)
             if docs is None:
                 hidden.add(kind.plural)
-            found |= {_key(doc): doc for doc in docs or () if label in _owners(doc)}
+            found |= {key_of(doc): doc for doc in docs or () if label in _owners(doc)}
     if hidden:
         names = ", ".join(sorted(hidden))
         sys.stderr.write(f"Warning: not pruned, because you may not list them: {names}\n")
@@ -113,7 +117,7 @@ def leftovers(client: Client, labels: set[str], previews: Sequence[Doc]) -> list
     ]
 
 
-def _listed(
+def listed(
     client: Client, kind: kinds.Kind, namespaces: Sequence[str], label: str = ""
 ) -> list[Doc] | None:
     """List in all namespaces, or else in `namespaces`. None if both are forbidden."""
@@ -129,11 +133,18 @@ def _listed(
     return None
 
 
+def is_project_data(doc: Doc) -> bool:
+    labels = doc["metadata"].get("labels")
+    return doc["kind"] in _DATA and isinstance(labels, dict) and _PROJECT in labels
+
+
 def _why_kept(client: Client, doc: Doc) -> str:
-    kind, namespace, _ = _key(doc)
+    kind, namespace, _ = key_of(doc)
     spec = doc.get("spec") or {}
     if kind in _NEVER:
         return _NEVER[kind]
+    if is_project_data(doc):
+        return "a Compose project's data is never pruned"
     if kind == _CLAIM:
         if spec.get("volumeName"):
             return "it is bound, and pruning never deletes data"
@@ -142,7 +153,7 @@ def _why_kept(client: Client, doc: Doc) -> str:
     if spec.get("volumeClaimTemplates") and policy.get("whenDeleted") == "Delete":
         return "its claims would go with it"
     if kind != "Pod":  # A pod's own claims are ephemeral.
-        claims = _listed(client, kinds.find(_CLAIM), [namespace] if namespace else []) or ()
+        claims = listed(client, kinds.find(_CLAIM), [namespace] if namespace else []) or ()
         refs = (ref for claim in claims for ref in claim["metadata"].get("ownerReferences") or ())
         if any(ref["uid"] == doc["metadata"]["uid"] for ref in refs):
             return "its claims would go with it"
@@ -154,7 +165,7 @@ def _all_nodes_ready(client: Client) -> bool:
         conditions = (node.get("status") or {}).get("conditions") or ()
         return any((c["type"], c["status"]) == ("Ready", "True") for c in conditions)
 
-    nodes = _listed(client, kinds.find("Node"), ())
+    nodes = listed(client, kinds.find("Node"), ())
     return nodes is not None and all(map(is_ready, nodes))
 
 

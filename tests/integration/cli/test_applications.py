@@ -58,9 +58,8 @@ async def test_every_verb_takes_an_application(edgek):  # noqa: F811
     assert names(edgek) == ["b0", "b1", "b2"]
     await edgek("delete", *given)
     assert names(edgek) == []
-    for option in (("--set", "a=1"), ("--prune",)):
-        out = await edgek("apply", "-f", str(edgek.file), *option, code=1)
-        assert f"{option[0]} needs an application" in out
+    out = await edgek("apply", "-f", str(edgek.file), "--set", "a=1", code=1)
+    assert "--set needs an application" in out
     assert names(edgek) == []
 
 

@@ -190,6 +190,18 @@ def test_an_overlay_is_converted_with_its_changes(tmp_path):
     assert rendered(convert(tmp_path).stdout) == [expected]
 
 
+def test_a_compose_project_becomes_the_same_objects_in_yaml_and_python():
+    shop = APPS.parent / "compose" / "shop"
+    done = edgek("convert", "-f", shop)
+    docs = documents(done.stdout)
+    assert objects(rendered(convert(shop).stdout)) == objects(docs)
+    assert [doc["metadata"]["name"] for doc in docs if doc["kind"] == "Job"] == ["schema"]
+    assert "compose-project" not in done.stdout
+    assert "config-hash" not in done.stdout
+    assert "keep these Secrets out of git: app-env, schema-env, db-env" in done.stderr
+    assert "may run on any host" in done.stderr
+
+
 def test_a_claim_template_loses_its_status():
     (doc,) = [d for d in documents((APPS / "postgres.yaml").read_text()) if "Set" in d["kind"]]
     expected = objects([doc])

@@ -1,0 +1,94 @@
+"""Reads the Compose projects on a command line, with the command's options and variables."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from functools import cache
+from typing import Any
+
+import click
+
+from edgek.api.files.documents import Written
+from edgek.cli.client import destination
+from edgek.cli.client.http import Client
+from edgek.cli.failure import Failure
+from edgek.compose.names import files_in
+from edgek.errors import FieldError
+from edgek.sources import find, objects
+from edgek.sources.tree import Tree
+
+# The node that these verbs assume. What `validate` makes is not shown, so any name will do.
+_WITHOUT_AGENT = {"validate": "this-host", "render": "", "convert": ""}
+_STATUS = "/apis/edgek.dev/v1/status"
+
+
+class _Files(Tree):
+    """Reads each file once, because it may be a pipe and errors take a second pass."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.known: dict[str, bytes | None] = {}
+
+    def read(self, path: str) -> bytes | None:
+        if path not in self.known:
+            self.known[path] = super().read(path)
+        return self.known[path]
+
+
+def _check_merge(files: Sequence[str]) -> None:
+    """Docker merges all files, but in edgek `-f a/compose.yaml -f b/compose.yaml` reads like two
+    projects. Raises Failure in that case."""
+    whole = [file for file in files if files_in([os.path.basename(file)])]
+    if len(set(map(os.path.dirname, whole))) > 1:
+        hint = "name their folders for separate projects, or add -p NAME to merge them"
+        raise Failure(f"{whole[0]} and {whole[-1]} may be one project or two", hint)
+
+
+def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError]) -> list[Written]:
+    """Read a project's folder, or its first file and those merged into it. Raises Invalid or
+    Failure."""
+    ctx = click.get_current_context()
+    meta, name = ctx.meta, _name(ctx)
+    if (first := meta.setdefault("edgek.compose", file)) != file and name:
+        raise Failure(f"{first} and {file} cannot both be {name}", "name one project at a time")
+    tree = meta.setdefault("edgek.tree", _Files())
+    if os.path.isdir(file):
+        files = find.compose_files_in(file)
+    else:
+        files = meta["edgek.merged"] if file in meta["edgek.merged"] else [file]
+        if not name:
+            _check_merge(files)
+        if "-" in files:
+            tree.known["<stdin>"] = content("-")
+            files = ["<stdin>" if each == "-" else each for each in files]
+        folder = os.path.dirname(file) or "."
+        usual = find.compose_files_in(folder) if os.access(folder, os.R_OK) else []
+        if len(usual) > 1 and list(map(os.path.normpath, files)) == usual[:1]:
+            hint = f"name the folder, as in -f {folder}"
+            warnings.append(FieldError("", f"{usual[1]} is not read", hint))
+    node = _WITHOUT_AGENT.get(ctx.command.name or "")
+    node = local_node() if node is None else node
+    options = objects.Options(
+        name=name, variables=os.environ, profiles=meta.get("edgek.profile", ()),
+        env_files=meta.get("edgek.env_file", ()), node=node,
+        host_paths=bool(node) or ctx.command.name in _WITHOUT_AGENT,
+    )  # fmt: skip
+    return objects.compose(files, tree, warnings, options)
+
+
+def _name(ctx: click.Context) -> str:
+    """A project is a namespace, so -n names it too. A default namespace does not."""
+    names = {ctx.meta.get("edgek.project_name")}
+    if ctx.get_parameter_source("namespace") == click.core.ParameterSource.COMMANDLINE:
+        names.add(ctx.params["namespace"])
+    if "" in names or len(names - {None}) > 1:  # An unset shell variable must not choose another.
+        raise Failure("expected one name for the project", "give either -p NAME or -n NAME")
+    return str(next(filter(None, names), ""))
+
+
+@cache
+def local_node() -> str:
+    """The node whose paths this command sees, or "" if the agent is on another machine."""
+    status: dict[str, Any] = {} if destination.remote() else Client().get(_STATUS)
+    return str(status.get("node", ""))

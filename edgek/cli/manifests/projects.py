@@ -1,0 +1,73 @@
+"""Finds what a Compose project has in the cluster, for `apply` and `delete`. Data always stays."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+
+from edgek.cli.client import kinds
+from edgek.cli.client.http import Client
+from edgek.cli.client.targets import Target
+from edgek.cli.failure import Failure
+from edgek.cli.manifests.compose import local_node
+from edgek.cli.manifests.files import Loaded
+from edgek.cli.objects.pruning import Doc, Leftover, key_of, listed
+from edgek.compose.draft import PROJECT, SERVICE
+
+# In the order of deletion: nothing is left reachable without its login or its policy.
+REMOVABLE = (
+    "Ingress", "HTTPRoute", "Deployment", "Job", "Service", "Middleware", "ConfigMap",
+    "NetworkPolicy",
+)  # fmt: skip
+
+
+def _present(client: Client, project: str) -> Iterator[Doc]:
+    for kind in filter(None, map(kinds.named, REMOVABLE)):
+        for doc in listed(client, kind, [project], f"{PROJECT}={project}") or ():
+            meta = doc["metadata"]
+            if meta["namespace"] == project and not meta.get("ownerReferences"):
+                yield doc
+
+
+def to_delete(client: Client, loaded: Sequence[Loaded]) -> list[Target]:
+    """All of a project, also the services that its files no longer have."""
+    found = []
+    for project in sorted({it.project for it in loaded} - {""}):
+        keys = map(key_of, _present(client, project))
+        found += [Target(kinds.find(kind), name, project) for kind, _, name in keys]
+        hint = f"to delete them: edgek delete namespace {project}"
+        sys.stderr.write(f"namespace/{project} is kept, with its claims and Secrets ({hint})\n")
+    return found
+
+
+def leftovers(
+    client: Client, project: str, previews: Sequence[Doc], *, prune: bool
+) -> list[Leftover]:
+    """As in Docker, a service loses at once what it no longer has, such as a route or its former
+    Job. A service that is absent may be in another profile, so it waits for `prune`."""
+    applied = {key_of(it["after"]): it["after"] for it in previews if it["namespace"] == project}
+    services = set(map(_service, applied.values())) - {""}
+    old = [doc for doc in _present(client, project) if key_of(doc) not in applied]
+    old = [doc for doc in old if not doc["metadata"].get("deletionTimestamp")]
+    if not prune and (absent := set(map(_service, old)) - services - {""}):
+        names = ", ".join(sorted(absent))
+        sys.stderr.write(f"Warning: {project} also has {names}, which --prune would delete\n")
+        old = [doc for doc in old if _service(doc) in services]
+    return [Leftover(doc, frozenset(), "") for doc in old]
+
+
+def _service(doc: Doc) -> str:
+    return str((doc["metadata"].get("labels") or {}).get(SERVICE, ""))
+
+
+def check_hosts(project: str, previews: Sequence[Doc]) -> None:
+    """Raises Failure if an apply from another host would take a service away from its files."""
+    for it in previews:
+        if (it["kind"], it["namespace"]) == ("Deployment", project) and it["before"]:
+            old, new = (it[when]["spec"]["template"]["spec"] for when in ("before", "after"))
+            has_files = any("hostPath" in volume for volume in old.get("volumes", ()))
+            if has_files and old.get("nodeName") not in (None, new.get("nodeName"), local_node()):
+                hint = (
+                    "run the command there; to move it, copy them and run `edgek delete -f` first"
+                )
+                raise Failure(f"{project}/{it['name']} has its files on {old['nodeName']}", hint)

@@ -1,0 +1,154 @@
+"""Compose projects and --prune through the command, against a real API server."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+import yaml
+
+from edgek.api.meta import ObjectKey
+from tests.integration.cli.test_applications import names
+from tests.integration.cli.test_verbs import edgek as edgek
+from tests.support.clients import needs
+from tests.support.clients import on_path as on_path
+
+SHOP = Path(__file__).parents[3] / "fixtures" / "compose" / "shop"
+BLOG = """
+services:
+  web: {image: "web:${TAG:-1}", ports: ["8080:80"], volumes: [data:/data]}
+  debug: {image: debug, profiles: [tools], environment: {TOKEN: sesame}}
+volumes: {data: }
+"""
+
+
+@pytest.fixture
+def folder(edgek, monkeypatch):
+    (path := edgek.home / "blog").mkdir()
+    monkeypatch.chdir(path)
+    return path
+
+
+def pod(edgek, name, namespace):
+    doc = edgek.world.store.get(ObjectKey("Deployment", namespace, name))
+    return doc["spec"]["template"]["spec"]
+
+
+def config_map(name):
+    return f"apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\n"
+
+
+async def test_a_project_from_its_plan_to_its_deletion(edgek, folder):
+    shop = shutil.copytree(SHOP, folder / "shop")
+    given = ("-f", "shop/compose.yaml")
+    plan = await edgek("plan", *given, code=1)
+    assert "objects to create" in plan
+    assert "only-for-tests" not in plan
+    await edgek("apply", *given)
+    assert pod(edgek, "web", "shop")["nodeName"] == edgek.world.config.node_name
+    assert pod(edgek, "web", "shop")["volumes"][0]["hostPath"]["path"] == f"{shop}/nginx.conf"
+    assert await edgek("diff", "-f", "shop", "--prune") == ""
+
+    (old,) = names(edgek, "Job", "shop")
+    edgek.environment["DB_PASSWORD"] = "another"
+    assert f"job.batch/{old} pruned" in await edgek("apply", *given)
+    assert len(set(names(edgek, "Job", "shop")) - {old}) == 1
+
+    del edgek.environment["DB_PASSWORD"]  # The file no longer has the name of the present Job.
+    assert "edgek delete namespace shop" in await edgek("delete", *given)
+    for kind in ("Deployment", "Job", "Service", "ConfigMap", "NetworkPolicy"):
+        assert names(edgek, kind, "shop") == []
+    text = (await edgek("render", *given)).partition("Warning")[0]
+    await edgek("delete", "-f", "-", "--ignore-not-found", stdin=text.encode())
+    assert names(edgek, "PersistentVolumeClaim", "shop") == ["data"]
+    assert "db-env" in names(edgek, "Secret", "shop")
+    assert "shop" in names(edgek, "Namespace", "")
+
+
+async def test_only_an_absent_service_waits_for_prune(edgek, folder):
+    (folder / "compose.yaml").write_text(BLOG)
+    await edgek("apply", "-f", ".", "--profile", "tools")
+    await edgek("create", "configmap", "mine", "-n", "blog")
+    (folder / "compose.yaml").write_text("services: {web: {image: web}}")
+    out = await edgek("apply", "-f", "compose.yaml")
+    assert "blog also has debug, which --prune would delete" in out
+    assert names(edgek, "Deployment", "blog") == ["debug", "web"]
+    assert "web-ports" not in names(edgek, "NetworkPolicy", "blog")
+    await edgek("apply", "-f", "compose.yaml", "--prune")
+    assert names(edgek, "Deployment", "blog") == ["web"]
+    assert names(edgek, "PersistentVolumeClaim", "blog") == ["data"]
+    assert "debug-env" in names(edgek, "Secret", "blog")
+    assert "mine" in names(edgek, "ConfigMap", "blog")
+
+
+async def test_files_variables_and_the_name(edgek, folder):
+    async def rendered(*words, **more):
+        out = await edgek("render", *words, **more)
+        (doc,) = (
+            d for d in yaml.safe_load_all(out.partition("Warning")[0]) if d["kind"] == "Deployment"
+        )
+        return doc["metadata"]["namespace"], doc["spec"]["template"]["spec"]["containers"][0][
+            "image"
+        ]
+
+    (folder / "compose.yaml").write_text(BLOG)
+    (folder / "compose.override.yaml").write_text("services: {web: {image: 'other:${TAG}'}}")
+    (folder / ".env").write_text("TAG=2\n")
+    (folder / "prod.env").write_text("TAG=3\n")
+    both = ("-f", "compose.yaml", "-f", "compose.override.yaml")
+    assert await rendered(".") == ("blog", "other:2")
+    assert await rendered(*both, "--env-file", "prod.env", "-p", "a") == ("a", "other:3")
+    assert await rendered("-f", "-", "-n", "b", stdin=BLOG.encode()) == ("b", "web:2")
+    assert "compose.override.yaml is not read" in await edgek("validate", "compose.yaml")
+
+    shutil.copytree(folder, edgek.home / "second")
+    for words, message in (
+        (("-f", "compose.yaml", "-f", "../second/compose.yaml"), "may be one project or two"),
+        (("-f", ".", "-f", "../second", "-p", "a"), "cannot both be a"),
+        (("-f", ".", "-p", ""), "expected one name"),
+        (("-f", ".", "-p", "a", "-n", "b"), "expected one name"),
+        (("-f", ".", "--env-file", "missing"), "no such file"),
+        (("-f", str(edgek.file), "--profile", "tools"), "--profile needs a Compose file"),
+    ):
+        assert message in await edgek("apply", *words, code=1)
+    assert names(edgek, "Deployment", "") == []
+
+
+async def test_a_service_is_not_taken_from_its_files(edgek, folder):
+    (folder / "compose.yaml").write_text("services: {web: {image: web, volumes: [./data:/data]}}")
+    docs = list(yaml.safe_load_all((await edgek("render", ".")).partition("Warning")[0]))
+    (web,) = (doc for doc in docs if doc["kind"] == "Deployment")
+    web["spec"]["template"]["spec"]["nodeName"] = "attic"
+    await edgek("apply", "-f", "-", stdin=yaml.safe_dump_all(docs).encode())
+    assert "blog/web has its files on attic" in await edgek("apply", "-f", ".", code=1)
+    assert pod(edgek, "web", "blog")["nodeName"] == "attic"
+
+
+async def test_a_tree_is_pruned_but_not_by_an_empty_file_or_a_part_of_it(edgek, folder):
+    for name in ("a.yaml", "b.yaml", "below/c.yaml", "app/compose.yaml"):
+        (path := folder / name).parent.mkdir(exist_ok=True)
+        path.write_text(BLOG if "compose" in name else config_map(path.stem))
+    tree = ("apply", "-R", "-f", ".", "--prune")
+    await edgek(*tree)
+    (folder / "below/c.yaml").write_text("")
+    assert "c.yaml is empty" in await edgek(*tree, code=1)
+    (folder / "below/c.yaml").write_text(config_map("c"))
+    (folder / "b.yaml").unlink()
+    shutil.rmtree(folder / "app")
+    assert "persistentvolumeclaim/data kept" in await edgek(*tree)
+    assert names(edgek) == ["a", "c"]
+    assert names(edgek, "Deployment", "app") == []
+    await edgek("apply", "-f", ".", "--prune")
+    out = await edgek("apply", "-f", "-", "--prune", stdin=config_map("a").encode(), code=1)
+    assert "cannot tell which objects a stream made" in out
+    assert names(edgek) == ["a", "c"]
+
+
+@needs("kubectl")
+async def test_a_kustomization_is_pruned_without_an_earlier_prune(on_path, edgek, folder):
+    for name in "ab":
+        (folder / f"{name}.yaml").write_text(config_map(name))
+    (folder / "kustomization.yaml").write_text("resources: [a.yaml, b.yaml]")
+    await edgek("apply", "-k", ".")
+    (folder / "kustomization.yaml").write_text("resources: [a.yaml]")
+    assert "configmap/b pruned" in await edgek("apply", "-k", str(folder), "--prune")
+    assert names(edgek) == ["a"]
