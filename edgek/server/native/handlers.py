@@ -169,7 +169,13 @@ async def _admit(context: Context, batch: Batch, doc: Any) -> _Item:
 
 
 def _outcome(item: _Item, done: Written) -> dict[str, Any]:
-    outcome = "created" if item.old is None else "configured" if done.changed else "unchanged"
+    # The first apply to a bound claim changes only the store's record of what was applied.
+    before, after = (
+        {**doc, "metadata": {**doc["metadata"], "resourceVersion": ""}}
+        for doc in (item.old or done.doc, done.doc)
+    )
+    changed = done.changed and before != after
+    outcome = "created" if item.old is None else "configured" if changed else "unchanged"
     return {
         "kind": item.key.kind,
         "namespace": item.key.namespace,

@@ -396,3 +396,15 @@ async def test_an_update_does_not_take_over_what_it_only_echoes(node):
     await node.patch("u", {"spec": {"paused": True}}, "deployments")
     assert [name for name, who in node.owners(WEB).items() if who != {"a"}] == ["paused"]
     await node.apply("a", body, "deployments")
+
+
+async def test_a_claim_that_was_only_bound_is_reported_as_unchanged(node):
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}}
+    await node.manifest(claim | {"spec": spec})
+    key = ObjectKey("PersistentVolumeClaim", "default", "data")
+    bound = node.store.get(key)
+    marks = {**bound["metadata"].get("annotations", {}), "pv.kubernetes.io/bind-completed": "yes"}
+    bound = bound | {"metadata": bound["metadata"] | {"annotations": marks}}
+    await node.store.commit([Replace(key, bound)])
+    assert await node.manifest(claim | {"spec": spec}) == "unchanged"
