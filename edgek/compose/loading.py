@@ -59,6 +59,7 @@ def load(
     if not name:
         report.refuse(root, "the project's name has no letter from a to z", "write `name: shop`")
     loader.complete(root, {*profiles} or {*re.split("[, ]+", known.get("COMPOSE_PROFILES", ""))})
+    _check_text(root, report)
     report.check()
     once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
     return Project(name, folder, files[0], root.plain(), root.place(), tuple(once.values()))
@@ -227,6 +228,15 @@ class _Loader:
             data = text.encode(errors="surrogateescape")
         found.data["data"] = at.made(data)
         return found
+
+
+def _check_text(value: Value, report: Report) -> None:
+    """Python gives the stray bytes of a process's environment as surrogates."""
+    data = value.data
+    if isinstance(data, str) and re.search("[\ud800-\udfff]", data):
+        report.refuse(value, "a variable is not UTF-8 text", "set it again, or use a secret")
+    for each in data.values() if isinstance(data, dict) else data if isinstance(data, list) else ():
+        _check_text(each, report)
 
 
 def _identity(value: Value) -> Any:

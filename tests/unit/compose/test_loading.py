@@ -192,6 +192,11 @@ def test_each_place_is_warned_of_once():
     assert [w.path.split(".")[-1] for w in project(text).warnings] == ["logging", "platform"]
 
 
+@pytest.mark.parametrize("line", ["environment: [A]", "command: a $A"])
+def test_a_variable_must_be_text(line):
+    assert "not UTF-8" in errors(web(line), (), {"A": "\udcff"})
+
+
 def test_an_unset_variable_is_a_warning():
     (warning,) = project(web("user: a$WHO")).warnings
     assert (warning.line, warning.message) == (4, "the variable WHO is not set, so it is empty")
