@@ -69,7 +69,8 @@ _NAMED = {"name": text, "external": forms.external, "labels": _LABELS}
 
 _PORT = _keys({
     "target": Always(forms.port), "published": forms.published, "host_ip": forms.address,
-    "protocol": Always(choice("tcp", "udp", "sctp"), "tcp"), "name app_protocol mode": text,
+    "protocol": Always(choice("tcp", "udp", "sctp"), "tcp"), "mode": _SWARM,
+    "name app_protocol": Unused("it only describes the port"),
 })  # fmt: skip
 _MOUNT = {
     "type": Always(choice("bind", "volume", "tmpfs")), "source": text,
@@ -148,7 +149,7 @@ _SERVICE = _keys({
     "label_file": _refused("write the labels in `labels`"),
     "external_links": _refused("give both projects the same external network"),
     "pre_start post_start pre_stop":
-        _refused("run `edgek convert`, and add an init container or a `lifecycle` hook"),
+        _refused("remove it, run `edgek convert`, and add an init container or a `lifecycle` hook"),
     "provider credential_spec use_api_socket": _refused("it needs Docker; remove it"),
 })  # fmt: skip
 _SOURCE = {**_NAMED, **_keys({
