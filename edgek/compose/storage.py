@@ -17,7 +17,7 @@ from edgek.compose.draft import Doc, Draft, Node, Unit, dns_name
 CLAIM_SIZE = "1Gi"
 FILES_MAX = 500  # Entries of a folder that becomes a ConfigMap.
 _SOCKET = re.compile(r"(docker|podman|containerd)\.sock$")
-_ON_EVERY_HOST = re.compile(
+ON_EVERY_HOST = re.compile(
     r"/(dev|proc|sys|lib/modules|usr/share/zoneinfo|etc/(localtime|timezone))(/|$)"
 )
 _SECRET_FILE = re.compile(r"(?i)\.(env|key|pem|p12|pfx)$|secret|passw|token|credential|id_(rsa|e)")
@@ -34,7 +34,7 @@ def mount(draft: Draft, unit: Unit) -> None:
             unit.claims.append(claim["claimName"])
             if at["type"].value == "volume" and not part and not at["volume"]["nocopy"]:
                 unit.annotate(options.FILL_VOLUMES, name)
-        elif "hostPath" in source and not _ON_EVERY_HOST.match(source["hostPath"]["path"]):
+        elif "hostPath" in source and not ON_EVERY_HOST.match(source["hostPath"]["path"]):
             unit.host_data = at
     for at in service["tmpfs"].each():
         target, _, flags = at.value.partition(":")

@@ -13,6 +13,7 @@ from edgek.cli.manifests.compose import local_node
 from edgek.cli.manifests.files import Loaded
 from edgek.cli.objects.pruning import Doc, Leftover, key_of, listed
 from edgek.compose.draft import PROJECT, SERVICE
+from edgek.compose.storage import ON_EVERY_HOST
 
 # In the order of deletion: nothing is left reachable without its login or its policy.
 REMOVABLE = (
@@ -37,6 +38,27 @@ def to_delete(client: Client, loaded: Sequence[Loaded]) -> list[Target]:
         found += [Target(kinds.find(kind), name, project) for kind, _, name in keys]
         hint = f"to delete them: edgek delete namespace {project}"
         sys.stderr.write(f"namespace/{project} is kept, with its claims and Secrets ({hint})\n")
+    return found
+
+
+def without_namespaces(client: Client, loaded: Sequence[Loaded]) -> list[Loaded]:
+    """Leave out a project's Namespace if it exists. An apply would remove the labels that somebody
+    else has applied to it, and an editor may not write it."""
+
+    def exists(project: str) -> bool:
+        try:
+            return client.exists(kinds.find("Namespace").path("", project))
+        except Failure as failure:
+            if failure.reason != "Forbidden":
+                raise
+            return True
+
+    found: list[Loaded] = []
+    for it in loaded:
+        if not it.project or it.doc["kind"] != "Namespace":
+            found.append(it)
+        elif not exists(it.project):
+            found.append(it._replace(application=""))  # A tree must not count it as left over.
     return found
 
 
@@ -65,7 +87,8 @@ def check_hosts(project: str, previews: Sequence[Doc]) -> None:
     for it in previews:
         if (it["kind"], it["namespace"]) == ("Deployment", project) and it["before"]:
             old, new = (it[when]["spec"]["template"]["spec"] for when in ("before", "after"))
-            has_files = any("hostPath" in volume for volume in old.get("volumes", ()))
+            paths = (v["hostPath"]["path"] for v in old.get("volumes", ()) if "hostPath" in v)
+            has_files = not all(map(ON_EVERY_HOST.match, paths))
             if has_files and old.get("nodeName") not in (None, new.get("nodeName"), local_node()):
                 hint = (
                     "run the command there; to move it, copy them and run `edgek delete -f` first"

@@ -27,6 +27,10 @@ def ask(
     """Return the agent's whole response. `how` holds the request's flags: dryRun and plan. Its
     "leftovers" are the objects to prune. Raises Failure, with places if there are any."""
     loaded = manifests.stated(files, namespace, prune=prune)
+    if names := sorted({it.project for it in loaded} - {""}):
+        from edgek.cli.manifests import projects
+
+        loaded = projects.without_namespaces(client, loaded)
     docs, leftovers = [it.doc for it in loaded], []
     is_known = any(it.application or it.project for it in loaded)
     if prune and not is_known:
@@ -39,9 +43,7 @@ def ask(
             previews = _send(client, files, namespace, loaded, docs, dryRun=True)["items"]
         docs, labels = pruning.labelled(loaded, previews)
         leftovers = pruning.leftovers(client, labels, previews) if prune and labels else []
-    for project in sorted({it.project for it in loaded} - {""}):
-        from edgek.cli.manifests import projects
-
+    for project in names:
         projects.check_hosts(project, previews)
         known = {it.key for it in leftovers}
         more = projects.leftovers(client, project, previews, prune=prune)

@@ -70,6 +70,21 @@ async def test_users_are_created_used_listed_and_revoked(edgek):
     assert "connection refused" in await edgek("--kubeconfig", ann, "get", "pods", code=1)
 
 
+async def test_an_editor_runs_a_compose_project_from_another_machine(edgek):
+    meta = {"name": "shop", "labels": {"team": "a"}}
+    namespace = json.dumps({"apiVersion": "v1", "kind": "Namespace", "metadata": meta})
+    await edgek("apply", "-f", "-", stdin=namespace.encode())
+    bob = f"--kubeconfig={await create(edgek, 'bob', '--role=edit', '-n', 'shop')}"
+    (edgek.home / "page").write_text("hello")
+    (file := edgek.home / "compose.yaml").write_text(
+        "name: shop\nservices: {web: {image: web, volumes: [./page:/page:ro]}}"
+    )
+    assert "configmap/files-page created" in await edgek(bob, "apply", "-f", file, "--prune")
+    assert "deployment.apps/web deleted" in await edgek(bob, "delete", "-f", file)
+    await edgek("apply", "-f", file)
+    assert "namespace/shop" in await edgek("get", "namespaces", "-l", "team=a", "-o", "name")
+
+
 async def test_sessions_work_over_tls(edgek):
     ann = f"--kubeconfig={await create(edgek, 'ann', '--role=admin')}"
     text = os.urandom(2 << 20).hex()

@@ -47,6 +47,7 @@ async def test_a_project_from_its_plan_to_its_deletion(edgek, folder):
     assert pod(edgek, "web", "shop")["nodeName"] == edgek.world.config.node_name
     assert pod(edgek, "web", "shop")["volumes"][0]["hostPath"]["path"] == f"{shop}/nginx.conf"
     assert await edgek("diff", "-f", "shop", "--prune") == ""
+    assert "configured" not in await edgek("apply", *given)
 
     (old,) = names(edgek, "Job", "shop")
     edgek.environment["DB_PASSWORD"] = "another"
