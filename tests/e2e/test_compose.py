@@ -54,24 +54,24 @@ def rows(client: Node, server: Node, query: str = "") -> list[str] | None:
     return page.stdout.split()[2:] if re.match(r"calls: \d+\n", page.stdout) else None
 
 
+def services_on(node: Node) -> set[str]:
+    pods = (pod["spec"] for pod in node.json("get", "pods", "-n", "shop")["items"])
+    return {pod["containers"][0]["name"] for pod in pods if pod.get("nodeName") == node.name}
+
+
 def test_a_project_keeps_its_rows(two: tuple[Node, ...], shop: Path) -> None:
     first, second = two
     file = str(shop / "compose.yaml")
     first.edgek("cordon", first.name)  # So only nginx, whose file is here, runs on this host.
     first.edgek("apply", "-f", file)
-    until(lambda: rows(second, first), [], 240)
+    until(lambda: services_on(second), {"app", "schema", "db", "cache"}, 240)
     first.edgek("uncordon", first.name)
-    pods = first.json("get", "pods", "-n", "shop")["items"]
-    here = {
-        pod["spec"]["containers"][0]["name"]
-        for pod in pods
-        if pod["spec"]["nodeName"] == first.name
-    }
-    assert here == {"web"}
+    until(lambda: rows(second, first), [], 240)
+    assert services_on(first) == {"web"}
     assert rows(second, first, "?apple") == ["apple"]
 
-    outcomes = {line.split()[1] for line in first.edgek("apply", "-f", file).splitlines()}
-    assert outcomes == {"unchanged"}
+    again = first.edgek("apply", "-f", file).splitlines()
+    assert [line for line in again if not line.endswith(" unchanged")] == []
     refused = second.run("edgek", "apply", "-f", file, check=False)
     assert f"shop/web has its files on {first.name}" in refused.stderr
     assert rows(second, first, "?pear") == ["apple", "pear"]
