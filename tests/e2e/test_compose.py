@@ -7,6 +7,7 @@ import shutil
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -57,6 +58,38 @@ def rows(client: Node, server: Node, query: str = "") -> list[str] | None:
 def services_on(node: Node) -> set[str]:
     pods = (pod["spec"] for pod in node.json("get", "pods", "-n", "shop")["items"])
     return {pod["containers"][0]["name"] for pod in pods if pod.get("nodeName") == node.name}
+
+
+NETWORKS = """
+name: rooms
+x-hello: &hello {image: "localhost/edgek-hello:1", stop_grace_period: 0s}
+services:
+  web: {<<: *hello, networks: [front, back], ports: ["8088:8080"]}
+  my_db: {<<: *hello, networks: [back]}
+  guest: {<<: *hello, networks: [front]}
+networks: {front: {}, back: {internal: true}}
+"""
+
+
+def test_only_the_services_of_a_network_reach_each_other(two: tuple[Node, ...]) -> None:
+    def reaches(client: str, server: str) -> str:
+        get = f"wget -qO- {server}:8080 >/dev/null && echo yes"
+        argv = ("edgek", "exec", "-n", "rooms", f"deploy/{client}", "--", "sh", "-c", get)
+        done = two[0].run(*argv, check=False)
+        return "refused" if "Connection refused" in done.stderr else done.stdout.strip()
+
+    def published() -> bool:
+        pairs = (two, two[::-1])
+        calls = (a.run("curl", "-sfm30", f"{b.address}:8088", check=False) for a, b in pairs)
+        return any(call.returncode == 0 for call in calls)
+
+    two[0].apply(NETWORKS)
+    for client, server in (("web", "my_db"), ("web", "guest"), ("my-db", "web")):
+        until(partial(reaches, client, server), "yes", 240)
+    until(partial(reaches, "guest", "my_db"), "refused", 120)
+    until(partial(reaches, "my-db", "guest"), "refused", 120)
+    until(published, True, 120)
+    two[0].edgek("delete", "namespace", "rooms", timeout=300)
 
 
 def test_a_project_keeps_its_rows(two: tuple[Node, ...], shop: Path) -> None:
