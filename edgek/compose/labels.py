@@ -141,8 +141,9 @@ def _router(draft: Draft, name: str, group: _Group, groups: _Groups) -> routers.
     named = _ENTRY_POINTS if entry_points.value is None else _names(entry_points)
     ports = {_ENTRY_POINTS.get(each, 0) for each in named} - ({80} if tls else set())
     if not ports or 0 in ports:
-        hint = "write web or websecure, which TLS needs; keep it private with ipallowlist"
-        draft.refuse(entry_points, "edgek has only the public ports 80 and 443", hint)
+        hint = "keep a route private with ipallowlist"
+        message = "expected the public ports' names: websecure, or web for a router without TLS"
+        draft.refuse(entry_points, message, hint)
     if (target := _target(draft, group, groups)) is None:
         return None
     port = routers.port_of(draft, target.unit, target[_PORT], rule, f"add the label {_PORT}")
