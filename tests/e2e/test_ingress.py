@@ -17,6 +17,7 @@ from edgek.network.ipam import gateway
 from tests.e2e.conftest import ROOT, Node
 from tests.e2e.test_journey import agent_answers, report, wait_until
 from tests.support import gatewaykit
+from tests.unit.compose.test_routes import LOGIN
 from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pair, secret_yaml
 
 SHOP = ROOT / "fixtures" / "apps" / "shop.yaml"
@@ -102,6 +103,32 @@ def test_an_http_route_is_served_and_says_so(shop: Node) -> None:
     wait_until(lambda: shop.edgek("get", "gateway,httproute").count("Accepted") == 2)
     shop.settled()
     shop.edgek("delete", "httproute/web", "gateway/web")
+
+
+def test_a_compose_project_is_served_with_its_logins(shop: Node, tmp_path) -> None:
+    service = {"image": "localhost/edgek-hello:1", "stop_grace_period": "1s", "expose": [8080]}
+    labels = [
+        "routers.a.rule=Host(`a.test`)", "routers.a.middlewares=auth", LOGIN,
+        "routers.b.rule=Host(`b.test`)", "routers.b.middlewares=sso", "routers.b.entrypoints=web",
+        "middlewares.sso.forwardauth.address=http://my_sso:8080/",
+    ]  # fmt: skip
+    services = {
+        "web": {**service, "labels": [f"traefik.http.{label}" for label in labels]},
+        "my_sso": {**service, "x-edgek": {"host": "sso.test"}},
+    }
+    (file := tmp_path / "compose.yaml").write_text(
+        json.dumps({"name": "lab", "services": services})
+    )
+    shop.edgek("apply", "-f", str(file))
+    ask = ("curl", "-s", "-m5", "-uann:password", "-HHost: a.test", f"http://{shop.address}/")
+    wait_until(lambda: shop.run(*ask, check=False).stdout.startswith("web-"), 120)
+    wait_until(lambda: get(shop, "/", "http", "b.test")[0].startswith("web-"), 120)
+    wait_until(lambda: get(shop, "/", "https", "sso.test")[0].startswith("my-sso-"), 120)
+    wait_until(lambda: get(shop, "/", "http", "sso.test")[1] == "308", 120)
+    wait_until(lambda: get(shop, "/", "http", "a.test")[1] == "401", 120)
+    shop.settled()
+    shop.edgek("delete", "namespace", "lab")
+    shop.settled()
 
 
 def test_no_request_is_lost_to_an_update_a_certificate_or_the_agents_death(shop: Node) -> None:
