@@ -59,9 +59,11 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
         files = meta["edgek.merged"] if file in meta["edgek.merged"] else [file]
         if not name:
             _check_merge(files)
-        if "-" in files:
-            tree.known["<stdin>"] = content("-")
-            files = ["<stdin>" if each == "-" else each for each in files]
+        # A stream counts as a file of the current folder.
+        streams = {f: f"<{os.path.basename(f)}>" for f in files if not os.path.isfile(f)}
+        streams |= {"-": "<stdin>"} if "-" in files else {}
+        tree.known |= {shown: content(each) for each, shown in streams.items()}
+        files = [streams.get(each, each) for each in files]
         folder = os.path.dirname(file) or "."
         usual = find.compose_files_in(folder) if os.access(folder, os.R_OK) else []
         if len(usual) > 1 and list(map(os.path.normpath, files)) == usual[:1]:

@@ -112,8 +112,6 @@ def _form(file: str) -> str:
             return _KUSTOMIZATION
     if is_folder:
         return _COMPOSE
-    if file != "-" and not os.path.isfile(file):  # A pipe can be read only once.
-        return ""
     if not _SERVICES.search(data := read(file)) and "compose" not in name:
         return ""
     from edgek.sources import objects
@@ -285,14 +283,18 @@ def load_one(
 
 
 def read(file: str) -> bytes:
-    """Read a file, but stop just past the size limit, because it may be an endless pipe."""
+    """Read a file, but stop just past the size limit, because it may be an endless pipe. What a
+    pipe gave is kept for the next call."""
     from edgek.api.files.documents import FILE_BYTES_MAX
 
     try:
         if file == "-":
             return _standard_input(FILE_BYTES_MAX + 1)
-        with open(file, "rb") as opened:
-            return opened.read(FILE_BYTES_MAX + 1)
+        pipes = {} if os.path.isfile(file) else _of_command().setdefault("edgek.pipes", {})
+        if file not in pipes:
+            with open(file, "rb") as opened:
+                pipes[file] = opened.read(FILE_BYTES_MAX + 1)
+        return bytes(pipes[file])
     except OSError as error:
         raise Failure(f"read {file}: {error.strerror}") from error
 

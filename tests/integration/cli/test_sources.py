@@ -99,6 +99,7 @@ async def test_files_variables_and_the_name(edgek, folder):
     assert await rendered(".") == ("blog", "other:2")
     assert await rendered(*both, "--env-file", "prod.env", "-p", "a") == ("a", "other:3")
     assert await rendered("-f", "-", "-n", "b", stdin=BLOG.encode()) == ("b", "web:2")
+    assert await rendered("/dev/stdin", stdin=BLOG.encode()) == ("blog", "web:2")
     assert "compose.override.yaml is not read" in await edgek("validate", "compose.yaml")
 
     shutil.copytree(folder, edgek.home / "second")
