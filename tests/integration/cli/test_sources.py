@@ -65,6 +65,13 @@ async def test_a_project_from_its_plan_to_its_deletion(edgek, folder):
     assert "shop" in names(edgek, "Namespace", "")
 
 
+async def test_converted_manifests_take_over_a_running_project(edgek):
+    await edgek("apply", "-f", SHOP)
+    text = (await edgek("convert", "-f", SHOP)).partition("Warning")[0]
+    out = await edgek("apply", "-f", "-", stdin=text.encode())
+    assert [line for line in out.splitlines() if "created" in line] == ["job.batch/schema created"]
+
+
 async def test_only_an_absent_service_waits_for_prune(edgek, folder):
     (folder / "compose.yaml").write_text(BLOG)
     await edgek("apply", "-f", ".", "--profile", "tools")
