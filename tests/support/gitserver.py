@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import netns
+
 SSHD = shutil.which("sshd", path="/usr/sbin")
 needs_sshd = pytest.mark.skipif(not SSHD, reason="needs sshd (scripts/test installs it)")
 USER, PASSWORD = "site", "s3cret $(pass) 'word'"
@@ -93,6 +95,18 @@ def ssh_server(namespace, address, folder):
         known = f"[{address}]:{server.port} {host_key}".encode()
         secret = {"identity": (folder / "identity").read_bytes(), "known_hosts": known}
         yield f"ssh://root@{address}:{server.port}", secret
+
+
+@contextmanager
+def beside(node, folder):
+    """Runs sshd at a real host's address, with its keys in the Secret git. Yields a URL's start."""
+    namespace = netns.Namespace("")
+    namespace.path = f"/run/netns/{node.netns}"
+    with ssh_server(namespace, node.address, folder) as (url, secret):
+        (folder / "known_hosts").write_bytes(secret["known_hosts"])
+        files = (f"--from-file={folder / key}" for key in secret)
+        node.edgek("create", "secret", "generic", "git", "-n", "kube-system", *files)
+        yield url
 
 
 class Http(http.server.BaseHTTPRequestHandler):
