@@ -29,7 +29,7 @@ _CAUSES: tuple[tuple[str, type[EdgekError], str, str], ...] = (
     ("repository.* not found|does not appear to be a git repo|is this a git repo"
      "|could not be found|Cannot find repository|(error:|HTTP) 4(?!08|29)",
      Refused, "the server has no such repository", "check spec.url, and who may read it"),
-    (r"Protocol \S+ (not supported or|is) disabled|unable to update url base",
+    (r"Protocol \S+ (not supported|(is )?disabled)|unable to update url base",
      Refused, "the server redirects to an address that is not allowed", "check spec.url"),
     ("dumb http|does not support shallow|mismatched algorithms",
      Refused, "the repository cannot be fetched", "it needs SHA-1 ids, and git's smart protocol"),
