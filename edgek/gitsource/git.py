@@ -32,7 +32,7 @@ async def remote_commit(spec: GitSourceSpec, secret: Mapping[str, bytes]) -> str
     peeled = f"{ref}^{{}}"  # the commit of an annotated tag
     only = ["--heads"] if spec.branch else ["--tags"] if spec.tag else []
     with program.environment(spec.url, secret) as env:
-        command = "git", "ls-remote", *only, "--", spec.url, ref, peeled
+        command = "git", "ls-remote", *only, *_remote(spec.url), ref, peeled
         output = await program.run("ask the server", env, LOOK_S, *command)
     # A pattern also matches the end of a longer name.
     lines = (line.partition("\t") for line in output.decode(errors="replace").split("\n"))
@@ -59,7 +59,7 @@ async def checkout(spec: GitSourceSpec, secret: Mapping[str, bytes], into: Path)
         await (store / "info/attributes").write_text(_ATTRIBUTES)
         await git("init", "--quiet", "--bare", "--template=")
         options = "--quiet", "--depth=1", "--no-tags", "--no-recurse-submodules"
-        await git("fetch", *options, "--", spec.url, _ref(spec))
+        await git("fetch", *options, *_remote(spec.url), _ref(spec))
         commit = (await git("rev-parse", "--verify", "FETCH_HEAD^{commit}")).decode().strip()
         if spec.signed_by:
             await _verify(commit, spec.signed_by, env, store)
@@ -68,6 +68,12 @@ async def checkout(spec: GitSourceSpec, secret: Mapping[str, bytes], into: Path)
         await git(f"--work-tree={into}", "read-tree", "--reset", "-u", commit)
     await trio.to_thread.run_sync(_check_links, into, links)
     return commit
+
+
+def _remote(url: str) -> list[str]:
+    """git would refuse a local repository that belongs to another user than the agent's."""
+    local = "--upload-pack=git -c safe.directory='*' -c pack.threads=1 upload-pack"
+    return [local] * url.startswith("file://") + ["--", url]
 
 
 def _ref(spec: GitSourceSpec) -> str:

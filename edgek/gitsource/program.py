@@ -22,29 +22,22 @@ OUTPUT_BYTES_MAX = 4 << 20
 _MEMORY_BYTES_MAX = 192 << 20  # of each process. They count towards the agent's own limit.
 _ERROR_BYTES_KEPT = 16 << 10
 
-_SETTINGS = """\
-[core]
-hooksPath = /dev/null
-fsync = none
-bigFileThreshold = 8m
-deltaBaseCacheLimit = 16m
-[pack]
-threads = 1
-[fetch]
-unpackLimit = 1  # The download stays one file, so the limit on a file's size bounds it.
-fsckObjects = true
-[fetch "fsck"]
-zeroPaddedFilemode = ignore
-[maintenance]
-auto = false
-[http]
-lowSpeedLimit = 1
-lowSpeedTime = 60
-[gpg "x509"]
-program = false
-[safe]
-directory = *  # The repository of a file:// URL belongs to another user.
-"""
+# They are passed as variables. git silently skips a file of settings if access(2) denies it, as it
+# does for the files in memory of an agent that has a capability.
+_SETTINGS = {
+    "core.hooksPath": "/dev/null",
+    "core.fsync": "none",
+    "core.bigFileThreshold": "8m",
+    "core.deltaBaseCacheLimit": "16m",
+    "pack.threads": "1",
+    "fetch.unpackLimit": "1",  # The download stays one file, so the limit on files bounds it.
+    "fetch.fsckObjects": "true",
+    "fetch.fsck.zeroPaddedFilemode": "ignore",
+    "maintenance.auto": "false",
+    "http.lowSpeedLimit": "1",
+    "http.lowSpeedTime": "60",
+    "gpg.x509.program": "false",
+}
 _SSH = (
     "ssh -F/dev/null -oBatchMode=yes -oLogLevel=ERROR -oConnectTimeout=30 -oServerAliveInterval=20"
     " -oStrictHostKeyChecking=yes -oUpdateHostKeys=no -oGlobalKnownHostsFile=/dev/null"
@@ -75,7 +68,7 @@ def environment(url: str, secret: Mapping[str, bytes]) -> Iterator[dict[str, str
             # ssh closes the descriptors that it inherits, so it opens this process's.
             return f"{os.path.realpath('/proc/self')}/fd/{descriptor}"
 
-        settings = _SETTINGS
+        settings = dict(_SETTINGS)
         env = {
             "PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C",
             "GIT_DIR": "/nonexistent", "GIT_CONFIG_NOSYSTEM": "1", "GIT_TERMINAL_PROMPT": "0",
@@ -92,10 +85,12 @@ def environment(url: str, secret: Mapping[str, bytes]) -> Iterator[dict[str, str
             login = file(
                 _login(secret.get("username", user.encode() or b"git"), secret["password"])
             )
-            settings += f'[credential "{scheme}://{host}"]\nhelper = "!cat {login}; :"\n'
+            settings[f"credential.{scheme}://{host}.helper"] = f"!cat {login}; :"
         if "ca.crt" in secret:
             env["GIT_SSL_CAINFO"] = file(secret["ca.crt"])
-        yield env | {"GIT_CONFIG_GLOBAL": file(settings.encode())}
+        for index, (key, value) in enumerate(settings.items()):
+            env |= {f"GIT_CONFIG_KEY_{index}": key, f"GIT_CONFIG_VALUE_{index}": value}
+        yield env | {"GIT_CONFIG_COUNT": str(len(settings))}
 
 
 def _login(username: bytes, password: bytes) -> bytes:

@@ -111,6 +111,17 @@ async def test_https_checks_the_certificate_and_logs_in(https, checkout):
     await refused(url + "x", secret, "no such repository")
 
 
+def test_the_login_works_with_the_rights_of_an_agent(net, https):
+    """A process with a capability has stricter rules for its files in /proc."""
+    rights = "--inh-caps=+net_admin --ambient-caps=+net_admin --reuid=nobody --regid=nogroup"
+    code = (
+        "import trio; from edgek.gitsource.git import GitSourceSpec, remote_commit;"
+        f"print(trio.run(remote_commit, GitSourceSpec(url={https.url!r}), {https.secret!r}))"
+    )
+    done = netns.python_in(net, f"setpriv {rights} --clear-groups", code)
+    assert done.stdout.strip() == https.commit, done.stderr
+
+
 async def test_a_redirect_gets_no_login_and_keeps_tls(net, https):
     logins = []
 
@@ -175,7 +186,7 @@ async def test_a_silent_server_is_given_up_and_nothing_is_left(net, scheme, monk
         async with trio.open_nursery() as nursery:
             # Like this, neither program gives up by itself while the test runs.
             monkeypatch.setattr(program, "_SSH", "ssh -F/dev/null")
-            monkeypatch.setattr(program, "_SETTINGS", "")
+            monkeypatch.setattr(program, "_SETTINGS", {})
             nursery.start_soon(head, url, LOGIN)
             await trio.lowlevel.wait_readable(silent)
             nursery.cancel_scope.cancel()
