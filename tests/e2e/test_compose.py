@@ -1,12 +1,14 @@
-"""A Compose project with real nginx, PostgreSQL and Redis on two hosts."""
+"""A Compose project with real nginx, PostgreSQL and Redis on two hosts, by hand and from git."""
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
@@ -16,6 +18,7 @@ from tests.e2e.conftest import ROOT, Node, cluster, hosts
 from tests.e2e.test_apps import until
 from tests.e2e.test_postgres import import_image
 from tests.installed import cache
+from tests.support import clients, gitserver
 
 NAME = "compose"
 SHOP = ROOT / "fixtures" / "compose" / "shop"
@@ -32,7 +35,9 @@ pytestmark = [
 @pytest.fixture(scope="module")
 def two() -> Iterator[tuple[Node, ...]]:
     archives = (cache.images() / "nginx.tar", cache.postgres(), cache.redis())
-    with hosts(2, NAME) as nodes:
+    with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
+        patch.setenv("PATH", str(clients.CACHED), prepend=os.pathsep)  # The agents need kustomize.
+        nodes = stack.enter_context(hosts(2, NAME))
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda node: [import_image(node, each) for each in archives], nodes))
         yield nodes
@@ -118,3 +123,78 @@ def test_a_project_keeps_its_rows(two: tuple[Node, ...], shop: Path) -> None:
     until(lambda: first.json("get", "pods", "-n", "shop")["items"], [], 240)
     first.edgek("apply", "-f", file)
     until(lambda: rows(second, first), ["apple", "pear"], 240)
+
+
+SOURCE = """\
+apiVersion: edgek.dev/v1
+kind: GitSource
+metadata: {name: site}
+spec: {url: "%s", branch: main, interval: 2s, secretRef: {name: git}, signedBy: ["%s"]}
+"""
+KUSTOMIZATION = "namespace: default\nnamePrefix: site-\nresources: [sign.yaml]\n"
+SIGN = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: sign}\ndata: {text: %s}\n"
+
+
+@pytest.fixture
+def server(two: tuple[Node, ...], tmp_path: Path) -> Iterator[str]:
+    with gitserver.beside(two[1], tmp_path) as url:
+        yield url
+
+
+@gitserver.needs_sshd
+@clients.needs("kubectl")
+def test_the_project_and_a_kustomization_follow_git(
+    two: tuple[Node, ...], server: str, tmp_path: Path
+) -> None:
+    first, second = two
+    work, bare = gitserver.Repository(tmp_path / "work"), tmp_path / "site.git"
+    gitserver.run("git", "init", "-q", "--bare", bare)
+    signer = gitserver.ssh_key(tmp_path / "signer")
+    signed = "commit.gpgSign=true", "gpg.format=ssh", f"user.signingKey={tmp_path}/signer"
+
+    def push(files: dict[str, str], settings: tuple[str, ...] = signed) -> str:
+        commit = work.commit(files, *settings)
+        work.git("push", "-q", bare, "main")
+        return commit
+
+    def applied(node: Node) -> str | None:
+        return node.json("get", "gitsource", "site").get("status", {}).get("commit")
+
+    def causes() -> list[tuple[str, str]]:
+        return [(cause["kind"], cause["state"]) for cause in first.json("status")["causes"]]
+
+    def sign() -> str:
+        return first.json("get", "configmap", "site-sign")["data"]["text"]
+
+    def shop(query: str = "") -> list[list[str]]:
+        """The rows on whichever host runs nginx."""
+        return [found for node in two if (found := rows(second, node, query)) is not None]
+
+    shutil.copytree(SHOP, work.path / "store")
+    compose = (SHOP / "compose.yaml").read_text()
+    commit = push({"sign/kustomization.yaml": KUSTOMIZATION, "sign/sign.yaml": SIGN % "open"})
+    first.apply(SOURCE % (f"{server}{bare}", signer))
+    until(lambda: [*map(applied, two)], [commit, commit], 120)
+    until(shop, [[]], 240)
+    assert (shop("?plum"), sign()) == ([["plum"]], "open")
+
+    good = push({"sign/sign.yaml": SIGN % "busy"})
+    until(lambda: (applied(first), sign()), (good, "busy"), 120)
+    assert f"sign/sign.yaml in commit {good[:12]}" in first.edgek("why", "configmap/site-sign")
+
+    push({"sign/sign.yaml": SIGN % "closed", "store/compose.yaml": compose + "servics: {}\n"})
+    refused = first.run("edgek", "sync", "site", "--wait", check=False)
+    line = compose.count("\n") + 1
+    assert (refused.returncode, f"store/compose.yaml:{line}:" in refused.stderr) == (1, True)
+    until(lambda: ("GitSource", "Unsettled") in causes(), True)
+    assert (applied(first), sign()) == (good, "busy")
+
+    work.git("revert", "--no-commit", "HEAD")
+    push({}, ())
+    assert "is not signed" in first.run("edgek", "sync", "site", "--wait", check=False).stderr
+    healed = push({})
+    until(lambda: applied(first), healed, 120)
+    first.edgek("wait", "gitsource/site", "--for=condition=Ready", "--timeout=60s")
+    until(lambda: (shop(), sign()), ([["plum"]], "busy"))
+    key = (tmp_path / "identity").read_text().splitlines()[2]
+    assert not any(key in node.log.read_text() for node in two)
