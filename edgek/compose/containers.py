@@ -9,8 +9,8 @@ from signal import Signals
 from edgek.api.podspec import options
 from edgek.api.podspec.validation_security import capability
 from edgek.compose.draft import Doc, Draft, Node, Unit
+from edgek.compose.variables import SECRET_NAME
 
-_SECRET_NAME = re.compile(r"(?i)PASS|PWD|_PW\b|SECRET|TOKEN|KEY|CREDENTIAL|PRIVATE|SALT|AUTH|HASH")
 _SECRET_VALUE = re.compile(r"(?i)://[^/@:]{0,200}:[^/@]{1,200}@|(password|pwd|token|secret)=")
 _SIGNALS = {str(signal.value): signal.name for signal in Signals}
 _PULL = {"always": "Always", "never": "Never"}
@@ -34,7 +34,7 @@ def describe(draft: Draft, unit: Unit) -> None:
             draft.refuse(entrypoint, "an empty entrypoint needs a command", "add `command`")
         entrypoint, command = command, entrypoint
     for field, words in (("command", entrypoint), ("args", command)):
-        draft.put(container, field, words, [literal(word) for word in words.value or ()])
+        draft.put(container, field, words, _words(draft, unit, field, words))
     for field, key in (("workingDir", "working_dir"), ("stdin", "stdin_open"), ("tty", "tty")):
         draft.put(container, field, service[key])
     if signal := service["stop_signal"]:
@@ -45,6 +45,9 @@ def describe(draft: Draft, unit: Unit) -> None:
     unit.pod["terminationGracePeriodSeconds"] = math.ceil(grace)
     for step in (_environment, _health, _user, _rights, _resources, _gpus):
         step(draft, unit)
+    if hidden := unit.hidden:
+        name, at = f"{unit.name}-env", service["environment"]
+        unit.contents.append(draft.add("v1", "Secret", name, at, unit.name, stringData=hidden))
 
 
 def literal(text: str) -> str:
@@ -52,21 +55,35 @@ def literal(text: str) -> str:
     return re.sub(r"\$(?=[$(])", "$$", text)
 
 
+def _words(draft: Draft, unit: Unit, field: str, at: Node) -> list[str]:
+    """A word with a password is read from the Secret when the container starts."""
+    words, passwords = at.value or (), draft.passwords_in(at)
+    split = not all(any(p in word for word in words) for p in passwords)  # by spaces or quotes
+    return [
+        f"$({_hide(draft, unit, f'EDGEK_{field.upper()}_{n}', at, word)})"
+        if split or any(password in word for password in passwords)
+        else literal(word)
+        for n, word in enumerate(words)
+    ]
+
+
+def _hide(draft: Draft, unit: Unit, key: str, at: Node, value: str) -> str:
+    """Set a variable from the service's Secret, and return its name."""
+    unit.hidden[key] = value
+    draft.mark(unit.hidden, key, at)
+    source = {"secretKeyRef": {"name": f"{unit.name}-env", "key": key}}
+    draft.append(unit.container, "env", at, {"name": key, "valueFrom": source})
+    return key
+
+
 def _environment(draft: Draft, unit: Unit) -> None:
-    variables, name, hidden = unit.node["environment"], f"{unit.name}-env", {}
     of_files = set(unit.node["env_file"].value or ())
-    for key, at in variables.items():
-        entry: Doc = {"name": key, "value": literal(at.value)}
-        if at and (key in of_files or _SECRET_NAME.search(key) or _SECRET_VALUE.search(at.value)):
-            hidden[key] = at.value
-            entry = {"name": key, "valueFrom": {"secretKeyRef": {"name": name, "key": key}}}
-        draft.append(unit.container, "env", at, entry)
-    if hidden:
-        unit.contents.append(
-            draft.add("v1", "Secret", name, variables, unit.name, stringData=hidden)
-        )
-        for key in hidden:
-            draft.mark(hidden, key, variables[key])
+    for key, at in unit.node["environment"].items():
+        by_name = key in of_files or SECRET_NAME.search(key)
+        if at and (by_name or _SECRET_VALUE.search(at.value) or draft.passwords_in(at)):
+            _hide(draft, unit, key, at, at.value)
+        else:
+            draft.append(unit.container, "env", at, {"name": key, "value": literal(at.value)})
 
 
 def check_of(service: Node) -> list[str]:
@@ -81,6 +98,13 @@ def _health(draft: Draft, unit: Unit) -> None:
     check = unit.node["healthcheck"]
     if not (command := [literal(word) for word in check_of(unit.node)]):
         return
+    test = check["test"]
+    if draft.passwords_in(test) and test.value[0] == "CMD":  # Its image may have no shell.
+        message = "viewers can read it, and its variable may be a password"
+        draft.warn(test, message, "write the test as one string, if the image has a shell")
+    elif draft.passwords_in(test):
+        name = _hide(draft, unit, "EDGEK_HEALTHCHECK", test, check_of(unit.node)[-1])
+        command[-1] = f'eval "${name}"'
     probe: Doc = {
         "exec": {"command": command},
         "periodSeconds": math.ceil(check["interval"].value or 30),

@@ -10,13 +10,12 @@ from typing import Any, cast
 from attrs import Factory, define, frozen
 
 from edgek.api.files.places import Place, Spot
-from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.compose.project import Tree
 from edgek.errors import FieldError
 
-PROJECT = "edgek.dev/compose-project"  # A label of every object.
+PROJECT = COMPOSE_PROJECT  # A label of every object.
 SERVICE = COMPOSE_SERVICE  # A label of a service's objects, and its pods' selector.
-KEPT = ("Namespace", "PersistentVolumeClaim", "Secret")  # Deleting a project leaves these.
 NAME_CHARS_MAX = 52  # A DNS label has 63, and the rest is for suffixes such as "-ports".
 Doc = dict[str, Any]
 
@@ -68,6 +67,7 @@ class Unit:
     selector: dict[str, str]
     claims: list[str] = Factory(list)
     contents: list[Doc] = Factory(list)  # The Secrets and ConfigMaps that it reads.
+    hidden: dict[str, str] = Factory(dict)  # The variables that go into its Secret.
     host_data: Node | None = None  # A bind mount that ties it to one host.
 
     def annotate(self, key: str, entry: str) -> None:
@@ -85,6 +85,7 @@ class Draft:
     site: Site
     root: Node
     warnings: list[FieldError]
+    passwords: dict[tuple[str, int, int], list[str]]
     errors: list[FieldError] = Factory(list)
     units: dict[str, Unit] = Factory(dict)
     claims: dict[str, Doc] = Factory(dict)
@@ -124,6 +125,10 @@ class Draft:
         if entry not in holder.setdefault(key, []):
             holder[key].append(entry)
             self.mark(entry, "", at)
+
+    def passwords_in(self, at: Node) -> list[str]:
+        """Return the passwords that variables have put into a text or a list of texts."""
+        return self.passwords.get((getattr(at.place.spot, "file", ""), *at.place.spot), [])
 
     def refuse(self, at: Node, message: str, hint: str = "") -> None:
         _note(self.errors, at, message, hint)

@@ -62,7 +62,8 @@ def load(
     _check_text(root, report)
     report.check()
     once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
-    return Project(name, folder, files[0], root.plain(), root.place(), tuple(once.values()))
+    doc, place, warnings = root.plain(), root.place(), tuple(once.values())
+    return Project(name, folder, files[0], doc, place, warnings, report.passwords)
 
 
 @frozen

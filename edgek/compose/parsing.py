@@ -37,6 +37,9 @@ class Parser:
             pairs = enumerate(zip(data, place.items, strict=True))
             made.data = [self.value(v, at, at.spot, item(path, n)) for n, (v, at) in pairs]
             made.data = [each for each in made.data if each.data is not _ABSENT]
+            # The words of a command lose their places, so the list has their passwords too.
+            passwords = {p for each in made.data for p in self.report.passwords_in(each)}
+            self.report.passwords_in(made).extend(passwords)
         elif isinstance(data, dict):
             made.data = {
                 key: self.value(data[key], at, key_spot, item(path, key[:80]))

@@ -36,6 +36,7 @@ class Project:
     doc: dict[str, Any] = field(repr=False)
     place: Place
     warnings: tuple[FieldError, ...] = ()
+    passwords: dict[tuple[str, int, int], list[str]] = field(factory=dict, repr=False)  # of Report
 
     def error(self, path: str, message: str, hint: str = "") -> FieldError:
         spot = self.place.find(path)

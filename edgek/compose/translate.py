@@ -26,7 +26,7 @@ _CONDITIONS = {"service_started": "started", "service_healthy": "healthy", _COMP
 def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[Written]:
     """Raises Invalid with everything that cannot be translated."""
     root = Node(project.doc, project.place)
-    draft = Draft(dns_name(project.name), project.folder, site, root, warnings)
+    draft = Draft(dns_name(project.name), project.folder, site, root, warnings, project.passwords)
     del draft.add("v1", "Namespace", draft.namespace, root)["metadata"]["namespace"]
     extension.prepare(draft)
     for key, _ in root["services"].items():

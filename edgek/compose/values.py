@@ -73,6 +73,8 @@ class Report:
     errors: list[FieldError] = Factory(list)
     warnings: list[FieldError] = Factory(list)
     spent: int = 0
+    # By file, line and column: the values of the variables there whose names suggest a password.
+    passwords: dict[tuple[str, int, int], list[str]] = Factory(dict)
 
     def refuse(self, at: Value, message: str, hint: str = "") -> None:
         self.errors.append(FieldError(at.path, message, hint, at.spot.file, *at.spot))
@@ -82,6 +84,9 @@ class Report:
     def warn(self, at: Value, message: str, hint: str = "") -> None:
         if len(self.warnings) < ERRORS_MAX:
             self.warnings.append(FieldError(at.path, message, hint, at.spot.file, *at.spot))
+
+    def passwords_in(self, at: Value) -> list[str]:
+        return self.passwords.setdefault((at.spot.file, *at.spot), [])
 
     def spend(self, at: Value, size: int) -> None:
         self.spent += size + VALUE_BYTES

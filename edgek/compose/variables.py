@@ -13,6 +13,9 @@ from edgek.api.files.places import DEPTH_MAX, FileSpot
 from edgek.compose.values import Report, Value
 
 _USE = re.compile(r"\$(?:(\$)|([A-Za-z_]\w*)|\{(?:([A-Za-z_]\w*)(?:\}|(:?[-+?])))?)", re.ASCII)
+SECRET_NAME = re.compile(
+    r"(?i)PASS|PWD|(^|_)PW$|SECRET|TOKEN|KEY|CREDENTIAL|PRIVATE|SALT|AUTH|HASH"
+)
 _BRACE = re.compile("[{}]")
 _ENTRY = re.compile(
     r"""\#[^\n]* | (?:export[^\S\n]+)? (?P<name>[\w.\[\]-]+) [^\S\n]* (?:$ | [=:] [^\S\n]*
@@ -45,6 +48,8 @@ def substitute(
         elif not operator and not is_set:
             report.warn(at, f"the variable {name} is not set, so it is empty", "set it in .env")
         report.spend(at, len(value or ""))
+        if name and value and name != "PWD" and SECRET_NAME.search(name):
+            report.passwords_in(at).append(value)
         out += [text[done : use.start()], value or ""]
         done = end
     return "".join(out) + text[done:]

@@ -19,6 +19,7 @@ HOST_NAMES = "edgek.dev/host-names"
 INIT = "edgek.dev/init"
 ULIMITS = "edgek.dev/ulimits"
 USERS = "edgek.dev/users"
+COMPOSE_PROJECT = "edgek.dev/compose-project"  # a label of all objects of a Compose project
 COMPOSE_SERVICE = "edgek.dev/compose-service"  # a label; such a pod expects VOLUMEs to be kept
 
 DNS_NAME = r"[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*"

@@ -159,6 +159,32 @@ def test_passwords_stand_only_in_a_secret_and_their_change_restarts_the_pod():
     assert result.notes()[CONFIG_HASH] != made("other").notes()[CONFIG_HASH]
 
 
+@pytest.mark.parametrize(
+    ("command", "words"),
+    [
+        ("'run --auth=${PW} $${PWD}'", ["run", "--auth=hunter2$(x)", "${PWD}"]),
+        ("[run, '${PW}']", ["run", "hunter2$(x)"]),
+        ("'run ${DB_PASS}'", ["run", "hunter2", "b"]),
+    ],
+)
+def test_a_password_in_a_command_comes_from_the_secret(command, words):
+    rest = "environment: [TZ=UTC, 'ARGS=-a $PW'], healthcheck: {test: [CMD-SHELL, 'ping $PW']}"
+    result = web(
+        f"command: {command}, {rest}", files={".env": b"PW='hunter2$(x)'\nDB_PASS=hunter2 b"}
+    )
+    hidden = result.docs.pop("Secret/web-env")["stringData"]
+    assert "hunter2" not in repr(result.docs)
+    assert {entry["name"] for entry in result.container()["env"]} - hidden.keys() == {"TZ"}
+    assert [expand(word, hidden) for word in result.container()["args"]] == words
+    assert hidden["EDGEK_HEALTHCHECK"] == "ping hunter2$(x)"
+
+
+def test_a_password_that_cannot_be_hidden_is_a_warning():
+    result = web("healthcheck: {test: [CMD, ping, $PW]}", files={".env": b"PW=hunter2"})
+    (warning,) = result.warnings
+    assert "may be a password" in warning.message
+
+
 def test_a_published_port_is_open_no_wider_than_the_file_says():
     result = web("ports: ['8080:80', '0.0.0.0:8443:443', '9000']")
     assert result.spec("NetworkPolicy/web-ports")["ingress"] == [
