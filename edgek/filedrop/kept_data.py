@@ -1,8 +1,8 @@
 """Decides which objects the removal of a file must not delete, because data would go with them.
 
-These are a bound claim, its Namespace, its volume and that volume's class. They stay in the file's
-record, so the file finds them again when it returns. An object also stays while another node may
-have given it such data unseen.
+These are a bound claim, its Namespace, its volume and that volume's class, and the Secrets and
+replicas of a Compose project beside it. They stay in the file's record, so the file finds them
+again when it returns. An object also stays while another node may have given it such data unseen.
 """
 
 from __future__ import annotations
@@ -16,12 +16,14 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import DELETE, StatefulSet
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import ObjectKey
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.cache.node_liveness import NodeLiveness
 from edgek.store.api import Document, Replace, Store, Write
 
+_OF_PROJECT = {"Secret": "the password for", "VolumeReplica": "a copy of"}
 KINDS = (
     PersistentVolumeClaim.KIND, PersistentVolume.KIND, StorageClass.KIND, StatefulSet.KIND,
-    "Namespace",
+    "Namespace", *_OF_PROJECT,
 )  # fmt: skip
 
 
@@ -30,6 +32,12 @@ def awaited(key: ObjectKey, store: Store, presence: NodeLiveness) -> str:
     doc = store.get(key) if key.kind in KINDS else None
     if doc is None or doc["metadata"].get("deletionTimestamp"):
         return ""
+    if key.kind in _OF_PROJECT:
+        of_project = COMPOSE_PROJECT in (doc["metadata"].get("labels") or ())
+        claims = store.list(PersistentVolumeClaim.KIND, key.namespace).docs if of_project else ()
+        command = f"edgek delete {key.kind.lower()} {key.name} -n {key.namespace}"
+        why = f"you run `{command}`, because it may hold {_OF_PROJECT[key.kind]} a claim's data"
+        return why if any(_of_claim(claim, presence) for claim in claims) else ""
     if key.kind == PersistentVolumeClaim.KIND:
         return _of_claim(doc, presence)
     if key.kind == PersistentVolume.KIND:

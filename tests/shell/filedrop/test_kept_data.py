@@ -65,6 +65,24 @@ async def test_the_rest_goes_when_a_person_deletes_the_claim(world):  # noqa: F8
         await world.until(lambda: not any(lives(world, key) for key in (SPACE, CLASS, DISK)))
 
 
+async def test_the_secrets_of_a_compose_project_stay_as_long_as_its_data(world):  # noqa: F811
+    ours, other = (ObjectKey("Secret", "db", name) for name in ("db-env", "other"))
+    meta = {"namespace": "db", "labels": {"edgek.dev/compose-project": "db"}}
+    async with world.agent():
+        await drop_and_bind(world)
+        world.write("b.yaml", "---\n".join([
+            storagekit.manifest("Secret", ours.name, meta=meta),
+            storagekit.manifest("Secret", other.name, meta={"namespace": "db"}),
+        ]))  # fmt: skip
+        await world.state_is("b.yaml", "Applied")
+        (world.directory / "b.yaml").unlink()
+        await world.until(lambda: not lives(world, other))
+        assert "delete secret db-env -n db" in (await world.state_is("b.yaml", "Removed")).message
+        await world.store.commit([Delete(DATA)])
+        await finish(world, DATA)
+        await world.until(lambda: not lives(world, ours))
+
+
 async def test_an_owner_does_not_take_its_claim_along(world):  # noqa: F811
     async with world.agent():
         world.write("a.yaml", manifest("x"))
