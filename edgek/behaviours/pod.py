@@ -128,9 +128,13 @@ def _dry_run(pod: Pod, snapshot: Snapshot) -> PodSet:
 def _settled(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     """Return the verdict, with the command for what the pod's host has not granted."""
     verdict, lack = _verdict(pod, snapshot, now), lacking(pod, snapshot)
-    if late := get_condition(pod.status.conditions, DEVICES_CURRENT):
+    conditions = pod.status.conditions
+    if late := get_condition(conditions, DEVICES_CURRENT):
         again = f"if it needs that, run: {command('delete', pod.key)}"
         verdict = evolve(verdict, warnings=(*verdict.warnings, Caution(late.message or "", again)))
+    if not podstate.is_terminal(pod) and (lost := get_condition(conditions, VOLUMES_KEPT)):
+        unkept = Caution(lost.message or "", "if the data need not last, list the path under tmpfs")
+        verdict = evolve(verdict, warnings=(*verdict.warnings, unkept))
     if lack is None or podstate.is_deleting(pod) or _out_of_reach(pod, snapshot, now):
         return verdict
     if lack.required and not podstate.is_terminal(pod):
@@ -433,7 +437,7 @@ def _why(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
         yield from _container(container, now)
         if container.name in specs:
             yield from _advice(pod, specs[container.name], container)
-    yield from (*_messages((pod,), LIMITS_ENFORCED), *_messages((pod,), VOLUMES_KEPT))
+    yield from _messages((pod,), LIMITS_ENFORCED)
     ready = podstate.ready_condition(pod)
     if ready is not None and ready.status != "True" and (ready.reason or ready.message):
         yield f"not ready: {ready.reason or ''} {ready.message or ''}".rstrip()

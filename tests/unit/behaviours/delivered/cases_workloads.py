@@ -6,7 +6,7 @@ from attrs import evolve
 
 from edgek.api.core import Node
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT
+from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT, VOLUMES_KEPT
 from edgek.api.machinery import times
 from edgek.api.meta import Condition
 from edgek.api.pod import (
@@ -236,6 +236,9 @@ CASES = (
            condition(Condition(type=DEVICES_CURRENT, status="False", message="started before")),
            "started before", "edgek delete", state=WARNING,
            mended=steps(deleted(Pod), applied(pod()))),
+    of_pod("A Compose service", "Nothing is mounted at a `VOLUME` of its image.",
+           condition(Condition(type=VOLUMES_KEPT, status="False", message="is lost")),
+           "is lost", "tmpfs", state=WARNING, mended=steps(deleted(Pod), applied(pod()))),
     of_pod("`priorityClassName`", "The class does not exist.",
            applied(pod({"priorityClassName": "high"})), "PriorityClass high", state=WARNING,
            healthy=applied(),
