@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import Any
 
@@ -71,6 +72,9 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
             warnings.append(FieldError("", f"{usual[1]} is not read", hint))
     node = _WITHOUT_AGENT.get(ctx.command.name or "")
     node = local_node() if node is None else node
+    if ctx.command.name == "convert":  # Its result must not take a service away from its files.
+        with suppress(Failure):
+            node = local_node()
     options = objects.Options(
         name=name, variables=os.environ, profiles=meta.get("edgek.profile", ()),
         env_files=meta.get("edgek.env_file", ()), node=node,

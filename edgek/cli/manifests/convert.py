@@ -28,7 +28,7 @@ edgek get deployment web -o yaml | edgek convert -f - --to python > web.py
 @options.compose_options
 @click.option("--to", type=click.Choice(["yaml", "python"]), default="yaml", show_default=True)
 def convert(files: tuple[str, ...], to: str) -> None:
-    """Print a Compose project or manifests as YAML or Python, without an agent.
+    """Print a Compose project or manifests as YAML or Python. It needs no agent.
 
     A Python file renders to the same objects, and has an empty class Params for you to fill in.
     Comments are lost. So are status, the metadata that the server sets, and fields that edgek

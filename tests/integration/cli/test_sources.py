@@ -161,3 +161,20 @@ async def test_a_kustomization_is_pruned_without_an_earlier_prune(on_path, edgek
     (folder / "kustomization.yaml").write_text("resources: [a.yaml]")
     assert "configmap/b pruned" in await edgek("apply", "-k", str(folder), "--prune")
     assert names(edgek) == ["a"]
+
+
+async def test_a_renamed_service_does_not_run_twice_on_its_data(edgek, folder):
+    (folder / "compose.yaml").write_text(BLOG)
+    await edgek("apply", "-f", ".")
+    (folder / "compose.yaml").write_text(BLOG.replace("  web:", "  site:").replace(":-1", ":-2"))
+    for more in ((), ("--prune",)):
+        assert "delete -n blog deploy/web" in await edgek("apply", "-f", ".", *more, code=1)
+    assert names(edgek, "Deployment", "blog") == ["web"]
+    await edgek("delete", "-n", "blog", "deploy/web")
+    await edgek("apply", "-f", ".")
+    assert names(edgek, "Deployment", "blog") == ["site"]
+
+
+async def test_convert_keeps_a_service_with_its_files(edgek, folder):
+    (folder / "compose.yaml").write_text("services: {web: {image: web, volumes: [./a:/a]}}")
+    assert f"nodeName: {edgek.world.config.node_name}" in await edgek("convert", "-f", ".")
