@@ -9,7 +9,7 @@ from attrs import evolve
 from edgek.api.advice import command
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY, HOLD, MOVE_FAILED, PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, PersistentVolumeClaim
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey, get_condition
@@ -93,7 +93,7 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return Settled(SETTLING, home.waiting(claim, snapshot) or "being expanded")
     reports = reports_of(volume, snapshot.list(Node)).values()
     used = max((report.used_bytes or 0 for report in reports), default=0)
-    if used > volume.capacity_bytes():
+    if used > volume.capacity_bytes() and claim.metadata.annotations.get(ANY_SIZE) != "true":
         size = volume.spec.capacity["storage"]
         more = f"spec.resources.requests.storage: {command('edit', claim.key)}"
         if not volume.is_provisioned():

@@ -114,6 +114,7 @@ def _size(draft: Draft, unit: Unit, target: str, at: Node, sizes: dict[str, Quan
     size = Quantity.parse(str(at.value))
     sizes[name] = max(size, sizes.get(name, size))
     draft.put(draft.claims[name]["spec"]["resources"]["requests"], "storage", at, str(sizes[name]))
+    draft.claims[name]["metadata"].pop("annotations", None)  # It no longer has ANY_SIZE.
     for mount in unit.node["volumes"].value:
         if (mount["type"], mount["target"]) == ("bind", target):
             path = posixpath.normpath(posixpath.join(draft.folder, mount["source"]))

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE
 from edgek.api.machinery.data import DATA_BYTES_MAX
 from edgek.api.podspec import options
 from edgek.compose.containers import quantity
@@ -84,10 +85,13 @@ def _tmpfs(_draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     return dns_name(unit.name + at["target"].value), _memory(flags), ""
 
 
-def _claim(draft: Draft, origin: str, at: Node, size: str = CLAIM_SIZE) -> tuple[str, Doc]:
+def _claim(draft: Draft, origin: str, at: Node, size: str = "") -> tuple[str, Doc]:
     name = dns_name(origin)
-    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}}
+    requests = {"storage": size or CLAIM_SIZE}
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": requests}}
     draft.claims[name] = draft.once("v1", "PersistentVolumeClaim", name, at, origin, spec=spec)
+    if not size:
+        draft.claims[name]["metadata"]["annotations"] = {ANY_SIZE: "true"}
     return name, {"persistentVolumeClaim": {"claimName": name}}
 
 
@@ -116,7 +120,7 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     elif given.keys() - {"size"}:
         hint = "mount it on the host and bind that path; for SMB, see `edgek help shares`"
         draft.refuse(volume["driver_opts"], "a rootless agent cannot mount this", hint)
-    size = re.sub(r"(?i)([kmgt])i?b?$", lambda m: f"{m[1].upper()}i", given.get("size", CLAIM_SIZE))
+    size = re.sub(r"(?i)([kmgt])i?b?$", lambda m: f"{m[1].upper()}i", given.get("size", ""))
     return *_claim(draft, key, volume, size), part
 
 

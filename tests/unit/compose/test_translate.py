@@ -278,6 +278,15 @@ def test_relative_paths_of_a_checkout_are_config_maps_and_claims():
     assert not result.warnings
 
 
+def test_only_a_volume_without_a_size_may_have_any():
+    volumes = "volumes: {a: , b: {driver_opts: {size: 2G}}, c: }"
+    result = web("volumes: [a:/a, b:/b, c:/c], x-edgek: {claims: {/c: 1Gi}}", volumes)
+    notes = [
+        result.docs[f"PersistentVolumeClaim/{n}"]["metadata"].get("annotations") for n in "abc"
+    ]
+    assert notes == [{"edgek.dev/any-size": "true"}, None, None]
+
+
 def test_other_mounts():
     result = web(
         "shm_size: 1g, tmpfs: ['/run:size=64m,mode=755'], volumes: ['nas:/nas'], secrets: [db_pw]",

@@ -92,6 +92,12 @@ def test_expansion_needs_room_and_goes_only_upward(bench):
         submit(bench, claim_yaml(size="6Gi"))
 
 
+def test_a_claim_of_any_size_may_hold_more_than_it_asks_for(bench):
+    submit(bench, claim_yaml(meta={"annotations": {"edgek.dev/any-size": "true"}}))
+    report(bench, "n2", volumes=[{"name": claim(bench).spec.volume_name, "usedBytes": 9 * GI}])
+    assert state(bench, claim(bench)).startswith("Settled")
+
+
 def test_a_claim_shows_what_its_node_reports(bench):
     seen = {
         "name": claim(bench).spec.volume_name,
