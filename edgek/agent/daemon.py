@@ -45,6 +45,7 @@ from edgek.controllers.runtime import task as runtime
 from edgek.dns import task as dns
 from edgek.errors import EdgekError, first_of
 from edgek.filedrop import task as filedrop
+from edgek.filedrop import upgrade
 from edgek.images.manager import Peers as ImagePeers
 from edgek.ingress import task as http
 from edgek.membership import Peer
@@ -159,6 +160,7 @@ async def _agent(config: Config, who: Identity) -> None:
         open_zygote(config.exec_socket) as zygote,
         trio.open_nursery() as infra,
     ):
+        upgrade.note(config, store)
         await agent.start_cache(infra, store)
         await agent.start_api_and_cluster(infra, store, zygote)
         try:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import logging
 import os
+import shlex
 from collections.abc import Callable, Collection
 from hashlib import blake2b
 from pathlib import Path
@@ -20,7 +21,7 @@ from edgek.api.manifest import Manifest
 from edgek.compose.names import files_in
 from edgek.config import Config
 from edgek.errors import Invalid
-from edgek.filedrop import watching
+from edgek.filedrop import upgrade, watching
 from edgek.filedrop.core import ManifestFile
 from edgek.filedrop.reading import ERRORS_SHOWN_MAX, KUSTOMIZATIONS, Read, explain, shown
 from edgek.sources import process
@@ -149,7 +150,13 @@ class Projects:
             if built.errors:
                 message = explain(shown(head), Invalid("", built.errors))
                 if not message.startswith(shown(head)):
-                    message = f"{shown(head)}: {message}"
+                    message = f"{shown(head)}: {message.removeprefix(f'{file.name}: ')}"
+                seen = ManifestFile("", error=message, mentions=None)
+            if upgrade.is_older(self._config, head):
+                message = (
+                    f"{shown(head)}: not applied, because it is older than the upgrade that lets "
+                    f"edgek build it; to apply it, run `sudo touch {shlex.quote(shown(str(file)))}`"
+                )
                 seen = ManifestFile("", error=message, mentions=None)
             return _Project(seen, built.manifests, inputs, frozenset(map(os.path.realpath, inputs)))
 

@@ -10,6 +10,7 @@ object. Waiting deletions are kept in the file's record, so they survive a resta
 from __future__ import annotations
 
 import logging
+import os
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -34,7 +35,7 @@ from edgek.errors import Conflict, EdgekError, Invalid, NotFound, Unavailable
 from edgek.filedrop import core, records
 from edgek.filedrop.commits import Committer
 from edgek.filedrop.core import Applied, Apply, Complain, Delete, ManifestFile
-from edgek.filedrop.reading import Read, identity_of, read, shown
+from edgek.filedrop.reading import KUSTOMIZATIONS, Read, identity_of, read, shown
 from edgek.filedrop.status import FileStatus, health, ignored, status
 from edgek.filedrop.watching import QUIET_S, SETTLE_S, DirectoryWatcher
 from edgek.node.health import HealthRegistry
@@ -210,6 +211,12 @@ class FileDrop:
         found = await trio.to_thread.run_sync(
             read, directory, name, bytes_max, known, self._wall(), limiter=self._thread
         )
+        if found.seen and found.seen.hash and not found.head and (lost := self._lost_head(name)):
+            message = (
+                f"{shown(name)}: not applied by itself, because {shown(lost)} is missing, whose "
+                "objects stay; put it back, or delete them by removing its other files or its link"
+            )
+            return Read(ManifestFile("", error=message, mentions=None))
         if found.head and self._projects is None:
             from edgek.filedrop.projects import Projects
 
@@ -218,6 +225,16 @@ class FileDrop:
             return found
         applied = name in self._index
         return await self._projects.resolve(name, found, applied=applied, parse=known is None)
+
+    def _lost_head(self, name: str) -> str:
+        """For a file without a kustomization beside it: the one whose objects are still there."""
+        if name in self._index and self._index[name].listed:
+            return ""
+        for head in (os.path.join(os.path.dirname(name), one) for one in KUSTOMIZATIONS):
+            objects = self._index[head].objects if head in self._index else ()
+            if not all(map(self._committer.data_awaits, objects)):
+                return head
+        return ""
 
     # --- one round ---------------------------------------------------------------------------
 

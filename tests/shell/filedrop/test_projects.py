@@ -1,8 +1,10 @@
 """Kustomizations and Compose projects in the manifests folder, with real inotify and kustomize."""
 
 import pytest
+from attrs import evolve
 
 from edgek.api.meta import ObjectKey
+from edgek.filedrop import upgrade
 from tests.shell.filedrop.test_folder import busy, world  # noqa: F401
 from tests.shell.filedrop.test_task import directory, key, manifest, quick  # noqa: F401
 from tests.support.clients import needs, on_path  # noqa: F401
@@ -71,6 +73,49 @@ async def test_parts_wait_for_a_kustomization_that_is_missing_for_a_moment(world
         world.write("kustomization.yaml", PREFIXED)
         await world.value_is("k-a", "2")
         assert names(world) == {"k-a"}
+
+
+@needs("kubectl")
+async def test_a_lost_kustomization_deletes_nothing_and_its_parts_are_not_applied(world, tmp_path):
+    write(app := tmp_path / "app", {"a.yaml": manifest("a"), "kustomization.yaml": PREFIXED})
+    (world.directory / "app").symlink_to(app)
+    async with world.agent(DEADLINE_S):
+        await world.value_is("k-a", "1")
+        (app / "kustomization.yaml").unlink()
+        await says(world, "app/a.yaml", "because app/kustomization.yaml is missing")
+        await world.rest()
+        assert names(world) == {"k-a"}
+    async with world.agent(DEADLINE_S):
+        await says(world, "app/a.yaml", "because app/kustomization.yaml is missing")
+        await world.rest()
+        assert names(world) == {"k-a"}
+        (world.directory / "app").unlink()
+        await world.until(lambda: not names(world) and not world.drop.status())
+        (world.directory / "app").symlink_to(app)
+        await world.value_is("a", "1")
+
+
+@pytest.mark.parametrize(
+    ("version", "applied", "waits"),
+    [("2026.12.1", "False", True), ("2026.12.1", "True", False), ("2026.12.2", "False", False)],
+)
+async def test_a_project_from_before_the_upgrade_waits_until_it_is_saved(
+    world, tmp_path, version, applied, waits
+):
+    world.config = evolve(world.config, state_dir=tmp_path)
+    world.write("blog.yaml", "services: {web: {image: nginx}}")
+    status = {
+        "nodeInfo": {"kubeletVersion": f"edgek-{version}"},
+        "conditions": [{"type": "ManifestsApplied", "status": applied}],
+    }
+    upgrade.note(world.config, {ObjectKey("Node", "", "n"): {"status": status}})
+    assert upgrade.is_older(world.config, "blog.yaml") == waits
+    if waits:
+        async with world.agent(DEADLINE_S):
+            await says(world, "blog.yaml", f"`sudo touch {world.directory}/blog.yaml`")
+            assert not world.store.list("Deployment").docs
+            (world.directory / "blog.yaml").touch()
+            await world.state_is("blog.yaml", "Applied")
 
 
 async def test_the_parts_of_a_kustomization_that_cannot_be_read_are_not_applied(world):
