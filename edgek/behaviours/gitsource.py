@@ -13,6 +13,8 @@ from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.explain import settled
 from edgek.explain.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.printers.describe import Reader
+from edgek.printers.describe_pods import Page, labels
 from edgek.printers.tables import AGE, NAME, NONE, Column
 from edgek.store.api import Document
 
@@ -42,13 +44,14 @@ def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
     if ready.reason == PENDING and since_s < PATIENCE_S:
         return Settled(SETTLING, ready.message or "", since_s, changes_in_s=PATIENCE_S - since_s)
     if ready.status != "True":
-        remedy = "push a commit that corrects or reverts it"
+        remedy = f"push a commit that corrects or reverts it, or remove the cause and run: {sync}"
         if ready.reason != "Invalid":
             remedy = f"check the server, the spec and the Secret, then run: {sync} --wait"
         return Settled(UNSETTLED, ready.message or "", since_s, remedy=remedy)
     warnings, left_s = [], 0.0
     if status.drift:
-        text = f"the cluster has drifted from git: {'; '.join(status.drift[:3])}"
+        more = "; and more" if status.drift[3:] else ""
+        text = f"the cluster has drifted from git: {'; '.join(status.drift[:3])}{more}"
         warnings.append(Caution(text, f"commit the change, or undo it with: {sync}"))
     if online is not None and online.status != "True":
         left_s = OFFLINE_S - settled.seconds_since(online.last_transition_time, now)
@@ -85,8 +88,17 @@ def _state(doc: Document, _now: float) -> str:
     return "Applied" if status.get("commit") else PENDING
 
 
-GIT_SOURCE = Behaviour(
-    kind=GitSource, controllers=_controllers, settled=_settled, why=_why,
+def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:
+    labels(page, doc["metadata"])
+    for column in GIT_SOURCE.columns[1:-1]:
+        page.field(column.name, column.cell(doc, now))
+    page.field("Path", _spec(doc, "path") or ".")
+    for condition in doc.get("status", {}).get("conditions", ()):
+        page.field(condition["type"], condition.get("message") or condition["status"])
+
+
+GIT_SOURCE: Behaviour = Behaviour(
+    kind=GitSource, controllers=_controllers, settled=_settled, why=_why, describe=_describe,
     columns=(
         NAME,
         Column("URL", lambda doc, _: _spec(doc, "url")),

@@ -15,7 +15,7 @@ from edgek.admission import gate
 from edgek.admission.batch import Batch
 from edgek.admission.reserved import RECORDS_NAMESPACE
 from edgek.api.codec import unstructure_part
-from edgek.api.kinds.gitsource import GitSource
+from edgek.api.kinds.gitsource import CREATOR, GitSource
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
 from edgek.cache.cache import Cache
@@ -33,6 +33,7 @@ from edgek.sources.process import file_of
 from edgek.store.api import Apply, Delete, Store, Write
 
 ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.
+Changes = dict[str, list[str]]  # a phrase for each object, by the reason of their Event
 
 
 @frozen
@@ -71,8 +72,9 @@ class Applier:
         # Its objects are those that this GitSource created and that still exist.
         self.applied = evolve(self.applied, objects=created, hash=digest)
 
-    async def apply(self, commit: Commit, only: Collection[ObjectKey] | None = None) -> None:
+    async def apply(self, commit: Commit, only: Collection[ObjectKey] | None = None) -> Changes:
         """Applies the commit, or `only` some of its objects again, and deletes what may go now.
+        Returns what became of the objects that have left the repository.
 
         Raises as `Committer.apply` does. Nothing has changed then."""
         before, wanted = self.applied, commit.manifests
@@ -83,13 +85,14 @@ class Applier:
         )  # fmt: skip
         assert isinstance(action, core.Apply)  # A source has fewer objects than the plan's limit.
         if only is not None and not only and not action.deletes:
-            return
+            return {}
         manifests = tuple(m for key, m in wanted.items() if only is None or key in only)
         admitted = await self._committer.admitted(before.file, manifests, action.deletes)
         if not may_act(self._source, self._cache, me := self._config.node_name):
             raise Conflict(f"apply {before.file}: it has changed, or this node may not decide")
         new = {m.key for m in manifests if not self._uid(m.key)}
-        objects = {k: "" if k in new else before.objects.get(k, ADOPTED) for k in wanted}
+        objects = {k: "" if k in new else before.objects.get(k) or self._claim(k) for k in wanted}
+        admitted = [w if objects[w.key] == ADOPTED else self._marked(w) for w in admitted]
         objects |= action.held
         held = frozenset(key for key, _ in action.held)
         after = core.Applied(before.file, commit.digest, before.directory, objects, held)
@@ -100,6 +103,11 @@ class Applier:
         if new:
             after = evolve(after, objects=objects | {k: self._uid(k) for k in new})
             await self._store.commit([self._record(key, after, commit)])
+        left = (k for k in self.listed if k not in wanted and k not in before.objects)
+        return {
+            "Deleted": [f"{k} has left the repository" for k, _ in action.deletes],
+            "NotDeleted": [f"{k} was not created by this GitSource" for k in left if self._uid(k)],
+        }
 
     def awaited(self, key: ObjectKey, listed: Collection[ObjectKey]) -> str:
         """Completes "It is kept until ...", or returns "" if the object may be deleted."""
@@ -144,6 +152,18 @@ class Applier:
         lines = "".join(f"\n{k}\t{shown(file_of(m))}" for k, m in commit.manifests.items())
         doc["data"] |= {"commit": commit.id, "files": lines}
         return Apply(key, doc)
+
+    def _marked(self, write: Write) -> Write:
+        assert isinstance(write, Apply)
+        meta = write.doc["metadata"]
+        marks = {**meta.get("annotations", {}), CREATOR: self._source.key.name}
+        return Apply(write.key, {**write.doc, "metadata": {**meta, "annotations": marks}})
+
+    def _claim(self, key: ObjectKey) -> str:
+        """A record ends with its GitSource and is not restored from a backup, unlike the mark."""
+        doc = self._store.get(key) or {"metadata": {}}
+        is_own = doc["metadata"].get("annotations", {}).get(CREATOR) == self._source.key.name
+        return self._uid(key) if is_own else ADOPTED
 
     def _uid(self, key: ObjectKey) -> str:
         doc = self._store.get(key)

@@ -9,7 +9,9 @@ from __future__ import annotations
 import base64
 import logging
 import math
+import re
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from hashlib import blake2b
 
 import trio
@@ -24,12 +26,14 @@ from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_cond
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.cache.cache import Cache
 from edgek.config import Config
+from edgek.controllers.runtime.events import Recorder
+from edgek.controllers.runtime.types import Notice
 from edgek.errors import EdgekError, Invalid
 from edgek.filedrop.reading import ERRORS_SHOWN_MAX, shown
-from edgek.gitsource.applier import Applier, Commit, may_act
+from edgek.gitsource.applier import Applier, Changes, Commit, may_act
 from edgek.gitsource.errors import Refused, Unreachable
 from edgek.gitsource.repository import Repositories
-from edgek.store.api import PutStatus, Store
+from edgek.store.api import PutStatus, Store, Write
 from edgek.store.authors import FILE, WRITER
 from edgek.util.backoff import next_backoff_s
 from edgek.util.timeslice import TimeSlice
@@ -39,6 +43,8 @@ log = logging.getLogger(__name__)
 PAUSE_S = 0.25  # between steps, so that a burst of changes is compared once
 RETRY_S = 1.0  # for what no event announces; it doubles up to the interval after a failure
 LISTED_MAX = 20  # entries of each list in the status
+HIDDEN_MIN, QUOTED_MAX = 6, 37  # characters of a variable. An error cuts a long value short.
+_NUMBER = re.compile(r"(: (?:stringD|d)ata\b.*got )the number \S+")  # It may be a password.
 
 Data = Mapping[str, bytes]
 
@@ -86,6 +92,8 @@ class _Follower:
         self._conditions = source.status.conditions
         self._changed: set[ObjectKey] = set()  # since they were compared
         self._drift: dict[ObjectKey, str] = {}
+        self._recorder = Recorder(agent.config.node_name)
+        self._events: list[Write] = []  # for the end of this step
 
     def observe(self, obj: Object, prev: Object | None) -> None:
         key = obj.key
@@ -136,9 +144,12 @@ class _Follower:
             warnings=self._good.warnings if self._good else source.status.warnings,
             observed_generation=source.metadata.generation, last_handled_sync=request,
         )  # fmt: skip
+        events, self._events = self._events, []
         if status != source.status:
             write = PutStatus(source.key, unstructure_part(status), source.metadata.uid, None, True)
             await agent.store.commit([write])
+        if events:
+            await agent.store.commit(events)
         return self._poll_at
 
     async def _poll(self, source: GitSource) -> bool:
@@ -150,7 +161,7 @@ class _Follower:
             about = f"commit {head[:12]} is not applied: "
             commit = await self._commit(source, head, secret)
             if (applier := self._applier(source)).applied.hash != commit.digest:
-                await applier.apply(commit)
+                self._report(await applier.apply(commit))
         except Unreachable as error:
             known = get_condition(self._conditions, kind.READY)
             if known is None or known.observed_generation != generation:
@@ -159,7 +170,7 @@ class _Follower:
             return False
         except EdgekError as error:
             reason = kind.PENDING if error.retryable else error.reason
-            self._note(kind.READY, "False", reason, about + _text(error))
+            self._note(kind.READY, "False", reason, about + self._hidden(_text(error)))
             passing = error.retryable
         except Exception as error:  # A repository must not stop one agent after another.
             log.exception("gitsource.bug key=%s", source.key)
@@ -191,7 +202,8 @@ class _Follower:
                 request = source.metadata.annotations.get(kind.SYNC)
                 parts = repr((id_, spec.path, spec.namespace, version, request)).encode()
                 digest = blake2b(parts, digest_size=16).hexdigest()
-                objects, warnings = {m.key: m for m in built.manifests}, _listed(built.warnings)
+                objects = {m.key: m for m in built.manifests}
+                warnings = _listed([self._hidden(str(warning)) for warning in built.warnings])
                 self._read = (id_, self._inputs), Commit(id_, digest, objects, warnings)
         if isinstance(found := self._read[1], EdgekError):
             raise found.with_traceback(None)
@@ -213,12 +225,13 @@ class _Follower:
         # Two sources that each put their own version back would never end.
         repairs = self._drift.keys() - applier.elsewhere.keys() if source.spec.self_heal else set()
         try:
-            await applier.apply(good, repairs)
+            changes = await applier.apply(good, repairs)
         except EdgekError as error:
-            log.warning("gitsource.unrepaired key=%s %s", source.key, shown(_text(error)))
+            cause = shown(self._hidden(_text(error)))
+            log.warning("gitsource.unrepaired key=%s %s", source.key, cause)
         else:
-            for key in repairs:
-                log.info("gitsource.repaired key=%s %s", key, shown(self._drift.pop(key)))
+            changes["Repaired"] = [f"{key} {self._drift.pop(key)}" for key in sorted(repairs)]
+            self._report(changes)
 
     def _note(self, type_: str, status: str, reason: str, message: str) -> None:
         generation = self._source.metadata.generation
@@ -231,9 +244,31 @@ class _Follower:
             observed_generation=generation,
         )  # fmt: skip
         if new.message and new.message != (old and old.message):
-            log.info("gitsource.%s key=%s %s", reason.lower(), self._source.key, new.message)
+            self._event(reason, new.message, "Normal" if status == "True" else "Warning")
         now = times.from_epoch(int(self._agent.wall()))
         self._conditions = set_condition(self._conditions, new, now)
+
+    def _report(self, changes: Changes) -> None:
+        for reason, phrases in changes.items():
+            if phrases:
+                self._event(reason, "; ".join(phrases))
+
+    def _event(self, reason: str, message: str, type_: str = "Normal") -> None:
+        """The log has the whole message, while Events are limited in length and rate."""
+        notice = Notice(self._source, type_, reason, shown(message))
+        log.info("gitsource.%s key=%s %s", reason.lower(), self._source.key, notice.message)
+        if event := self._recorder.record(notice, "git", self._agent.wall(), trio.current_time()):
+            self._events.append(event)
+
+    def _hidden(self, text: str) -> str:
+        """A message may quote the value of a variable, and viewers can read it in an Event."""
+        with suppress(Refused):
+            variables = self._data(self._source.spec.variables_ref)
+            for name in sorted(variables, key=lambda name: -len(variables[name])):
+                if len(value := variables[name].decode(errors="replace").strip()) >= HIDDEN_MIN:
+                    for form in (value, repr(value)[1:-1], repr(value[:QUOTED_MAX])[1:-1]):
+                        text = text.replace(form, f"${{{name}}}")
+        return text
 
     def _applier(self, source: GitSource) -> Applier:
         return Applier(self._agent.config, self._agent.store, self._agent.cache, source)
@@ -258,7 +293,7 @@ def _edits(obj: Object) -> object:
 
 def _text(error: EdgekError) -> str:
     errors = error.errors[:ERRORS_SHOWN_MAX] if isinstance(error, Invalid) else ()
-    return "; ".join(map(str, errors)) or str(error)
+    return "; ".join(_NUMBER.sub(r"\1a number", str(each)) for each in errors) or str(error)
 
 
 def _listed(lines: Sequence[object]) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ from edgek.api.podspec.spec import LocalObjectReference
 
 SECRETS_NAMESPACE = "kube-system"
 SYNC = "edgek.dev/sync-requested-at"  # A new value fetches and applies at once.
+CREATOR = "edgek.dev/created-by-gitsource"  # on each object that it has created: its name
 READY, REACHABLE = "Ready", "Reachable"
 PENDING = "Pending"  # the reason of a failure that may end by itself
 _HOST = r"(\w[\w.-]*@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])"

@@ -81,6 +81,9 @@ class World:
     def status(self, name="site"):
         return self.cache.snapshot.get(GitSource, "", name).status
 
+    def events(self):
+        return {(doc["reason"], doc["message"]) for doc in self.store.list("Event").docs}
+
     def verdict(self):
         snapshot = self.cache.snapshot
         return settled(snapshot.find(SITE), snapshot, trio.current_time())
@@ -129,6 +132,7 @@ async def test_a_broken_commit_changes_nothing_and_a_revert_heals_it(text, words
         assert it.verdict().state == "Unsettled"
         assert words in it.verdict().reason
         assert broken[:12] in it.verdict().reason
+        assert ("Invalid", it.verdict().reason) in it.events()
         assert await it.rests()
         await it.push(maps("a", "b"))
         assert it.verdict().state == "Settled"
@@ -160,6 +164,22 @@ async def test_only_what_it_created_is_pruned():
         await it.push(maps("a", "older", "replaced"))
         await it.push(maps("b"))
         assert it.values() == {"b": "1", "older": "1", "replaced": "1"}
+        events = dict(it.events())
+        assert events["Deleted"] == "ConfigMap default/a has left the repository"
+        assert events["NotDeleted"].count("was not created by this GitSource") == 2
+
+
+@pytest.mark.parametrize(("name", "left"), [("site", set()), ("other", {"a"})])
+async def test_a_gitsource_that_is_created_again_prunes_what_it_created_before(name, left):
+    async with following(maps("a")) as it:
+        await it.apply(maps("older"))
+        await it.push(maps("a", "older", value="2"))
+        (record,) = it.store.list("ConfigMap", "kube-system").docs
+        await it.write(Delete(SITE), Delete(key(record["metadata"]["name"], "kube-system")))
+        it.git.push(maps("a", "older"), name)
+        await it.apply(gitsource(name))
+        await it.push(maps("b"), name)
+        assert it.values().keys() == {"b", "older", *left}
 
 
 async def test_data_and_a_namespace_with_other_content_are_kept():
@@ -212,6 +232,7 @@ async def test_self_heal_puts_back_the_last_good_commit_and_still_prunes_it_late
         await it.apply(maps("a", value="by hand"))
         await it.write(Delete(key("b")))
         assert (it.values(), it.status().drift) == ({"a": "1", "b": "1"}, ())
+        assert ("Repaired", "ConfigMap default/b was deleted") in it.events()
         await it.push(maps("c"))
         assert it.values() == {"c": "1"}
 
@@ -271,6 +292,18 @@ async def test_a_secret_is_awaited_and_new_variables_are_applied():
         for name, value in (("s", "login"), ("v", "old"), ("v", "new")):
             await it.apply(secret(name, value))
         assert (it.values(), it.git.secrets) == ({"a": "1"}, ({"k": b"login"}, {"k": b"new"}))
+
+
+@pytest.mark.parametrize("password", ["hunter2", "hunter2\\" + "long" * 20, 20262026])
+async def test_an_error_quotes_no_password(password, caplog):
+    caplog.set_level("INFO")
+    meta = {"name": "v", "namespace": "kube-system"}
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": meta}
+    wrong = {"stringData": {"k": password}} if password == 20262026 else {"immutable": password}
+    async with following(json.dumps(secret | wrong), variablesRef={"name": "v"}) as it:
+        await it.apply(secret | {"stringData": {"PW": password if "immutable" in wrong else ""}})
+        assert ("got '${PW}'" if "immutable" in wrong else "got a number") in it.verdict().reason
+        assert str(password)[:7] not in f"{it.status()} {it.events()} {caplog.text}"
 
 
 @pytest.mark.parametrize("commits", [0, 1, 2])
