@@ -26,7 +26,8 @@ def _controllers(host: Host) -> list[Controller]:
         source = snapshot.find(key)
         return home.gate(source, snapshot, host.config.node_name, now).result if source else DONE
 
-    watches = {GitSource: lambda obj, _: (obj.key,), **home.watches(GitSource)}
+    watches = dict(home.watches(GitSource))
+    watches.setdefault(GitSource, lambda obj, _: (obj.key,))
     return [Controller("gitsource", reconcile, watches)]
 
 
