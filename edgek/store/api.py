@@ -273,6 +273,10 @@ class Store(Protocol):
         """True if an object of that name is known to be deleted and none exists now."""
         ...
 
+    def applied_keys(self, key: ObjectKey) -> Mapping[str, Sequence[str]]:
+        """The labels, annotations and finalizers that an apply removes if it omits them."""
+        ...
+
     def commit(self, writes: Sequence[Write]) -> Awaitable[Sequence[Written]]:
         """All or nothing, one transaction, synced before it returns if any write is durable.
         Raises the first write's error (`.index` names which); then nothing was applied.

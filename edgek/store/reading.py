@@ -18,6 +18,7 @@ from edgek.errors import BadRequest
 from edgek.store import layout
 from edgek.store.api import Document, EventType, Listing, Revision, StoreStatistics
 from edgek.store.core import Core, StoreLimits, decode_live
+from edgek.store.documents import applied_keys
 from edgek.store.group import Group, Pending, note_pending
 from edgek.store.history import Meta, check_start
 from edgek.store.layout import Reader
@@ -101,6 +102,10 @@ class ReadSide:
         """Whether an object of that name was deleted and none exists now."""
         dead = self._reader.get(layout.INCARNATIONS, layout.encode_key(key)) is not None
         return dead and self.get(key) is None
+
+    def applied_keys(self, key: ObjectKey) -> Mapping[str, Sequence[str]]:
+        value = self._reader.get(layout.RECORDS, layout.encode_key(key))
+        return applied_keys(decode_live(key, value, self._prefix).record) if value else {}
 
     def watch(self, kinds: Sequence[str] | None = None, since: Revision | None = None) -> Watch:
         if since is None:

@@ -29,7 +29,7 @@ from edgek.server.context import Context, admission, built_in, find_kind, not_fo
 from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Stream
 from edgek.server.native import conflicts, insight
 from edgek.server.native.planning import lacks_of_valid, plan
-from edgek.server.native.preview import applied
+from edgek.server.native.preview import applied, without_omitted
 from edgek.server.rest import cluster_events
 from edgek.server.rest.allocation_wait import all_addressed
 from edgek.server.rest.bodies import read_body
@@ -89,7 +89,7 @@ async def _apply(context: Context, request: Request) -> Reply:
         return Reply.json({**of_error(error), "lacks": await lacks_of_valid(context, planned)}, 422)
     headers = warning_headers(batch.warnings)
     if dry:
-        previews = [_previewed(item) for item in items]
+        previews = [_previewed(context, item) for item in items]
         extra = {} if planned is None else await plan(context, previews)
         return Reply.json({"items": previews, **extra}, 200, headers)
     ordered = sorted(range(len(items)), key=lambda n: items[n].key.kind != "Namespace")
@@ -185,8 +185,9 @@ def _outcome(item: _Item, done: Written) -> dict[str, Any]:
     }
 
 
-def _previewed(item: _Item) -> dict[str, Any]:
-    after = applied(item.old, item.doc)
+def _previewed(context: Context, item: _Item) -> dict[str, Any]:
+    stated = context.store.applied_keys(item.key)
+    after = without_omitted(applied(item.old, item.doc), item.doc, stated)
     same = item.old is not None and after == item.old
     outcome = "created" if item.old is None else "unchanged" if same else "configured"
     return {

@@ -1,11 +1,11 @@
 """Computes the result of an apply without writing it, for `edgek diff` and dry runs.
 
-It mirrors the store's `Apply`, except that it cannot know which labels and annotations an earlier
-apply set. Those that this apply omits are therefore shown as kept.
+It mirrors the store's `Apply`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from edgek.api.registry import KINDS
@@ -18,6 +18,17 @@ def applied(old: Document | None, doc: Document) -> Document:
     if old is None:
         return doc
     return {**with_restart(with_assigned(old, doc), old)}
+
+
+def without_omitted(after: Document, doc: Document, keys: Mapping[str, Sequence[str]]) -> Document:
+    """Removes the metadata that the last apply stated, given by `keys`, and that `doc` omits."""
+    meta = dict(after["metadata"])
+    for field, stated in keys.items():
+        has = meta.pop(field, ())
+        gone = set(stated).difference(doc["metadata"].get(field) or ())
+        if kept := [name for name in has if name not in gone]:
+            meta[field] = kept if field == "finalizers" else {name: has[name] for name in kept}
+    return {**after, "metadata": meta}
 
 
 def with_assigned(old: Document, doc: Document) -> Document:

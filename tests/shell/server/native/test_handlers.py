@@ -1,5 +1,7 @@
 """edgek's own verbs: apply of many objects in one step, status, why, describe; text tables."""
 
+from copy import deepcopy
+
 import pytest
 import trio
 
@@ -110,6 +112,23 @@ async def test_a_dry_run_shows_before_and_after_and_stores_nothing():
         same = await client.ask("POST", APPLY, {"items": [deployment()], "dryRun": True})
         assert same.json()["items"][0]["outcome"] == "unchanged"
         assert world.store.revision() == before
+
+
+async def test_a_dry_run_shows_the_labels_and_annotations_that_an_apply_removes():
+    async with serving() as world:
+        client = await world.client()
+        full, bare, key = config_map("a"), config_map("a"), ObjectKey("ConfigMap", "default", "a")
+        full["metadata"] |= {"labels": {"tier": "web"}, "annotations": {"login": "staff"}}
+        await client.ask("POST", APPLY, {"items": [full]})
+        by_hand = deepcopy(world.store.get(key))
+        by_hand["metadata"]["labels"]["owner"] = "ops"
+        await client.ask("PUT", "/api/v1/namespaces/default/configmaps/a", by_hand)
+        answer = await client.ask("POST", APPLY, {"items": [bare], "dryRun": True})
+        (shown,) = answer.json()["items"]
+        await client.ask("POST", APPLY, {"items": [bare]})
+        assert shown["outcome"] == "configured"
+        for meta in (shown["after"]["metadata"], world.store.get(key)["metadata"]):
+            assert (meta["labels"], meta.get("annotations")) == ({"owner": "ops"}, None)
 
 
 async def test_apply_without_replicas_leaves_the_scale_alone():
