@@ -22,6 +22,7 @@ ON_EVERY_HOST = re.compile(
     r"/(dev|proc|sys|lib/modules|usr/share/zoneinfo|etc/(localtime|timezone))(/|$)"
 )
 _SECRET_FILE = re.compile(r"(?i)\.(env|key|pem|p12|pfx)$|secret|passw|token|credential|id_(rsa|e)")
+_DATABASE = re.compile(r"/(var/lib/(postgresql|mysql)|data/db)(/|$)")
 _NOT_CONTENT = (".git", ".gitkeep", ".gitignore", ".keep")
 
 
@@ -37,6 +38,7 @@ def mount(draft: Draft, unit: Unit) -> None:
                 unit.annotate(options.FILL_VOLUMES, name)
         elif "hostPath" in source and not ON_EVERY_HOST.match(source["hostPath"]["path"]):
             unit.host_data = at
+            _check_owner(draft, unit, at)
     for at in service["tmpfs"].each():
         target, _, flags = at.value.partition(":")
         _mount(draft, unit, at, dns_name(f"{unit.name}{target}"), _memory(flags), target)
@@ -53,6 +55,15 @@ def mount(draft: Draft, unit: Unit) -> None:
     for section in ("secrets", "configs"):
         for at in service[section].each():
             _content(draft, unit, at, section)
+
+
+def _check_owner(draft: Draft, unit: Unit, at: Node) -> None:
+    """These images start as root and chown their data, which a login's folder does not allow."""
+    target, service = at["target"].value, unit.node
+    if _DATABASE.match(target) and not (service["user"] or service["environment"]["PUID"]):
+        message = "a database gives this folder to its own user, which fails in a folder of yours"
+        hint = "list the path under `claims` in `x-edgek`, or see Data in `edgek help compose`"
+        draft.warn(at, message, hint)
 
 
 def _mount(

@@ -179,6 +179,22 @@ def test_a_password_in_a_command_comes_from_the_secret(command, words):
     assert hidden["EDGEK_HEALTHCHECK"] == "ping hunter2$(x)"
 
 
+@pytest.mark.parametrize(
+    ("keys", "warned"),
+    [
+        ("", True),
+        ("environment: {PUID: 999}", False),
+        ("user: '1000'", False),
+        ("x-edgek: {claims: {/var/lib/postgresql/data: 5Gi}}", False),
+    ],
+)
+def test_a_database_on_a_bind_mount_is_warned_of_its_owner(keys, warned):
+    result = Result(
+        f"services: {{db: {{image: pg, volumes: ['./pg:/var/lib/postgresql/data'], {keys}}}}}"
+    )
+    assert ["its own user" in w.message for w in result.warnings] == [True] * warned
+
+
 def test_a_password_that_cannot_be_hidden_is_a_warning():
     result = web("healthcheck: {test: [CMD, ping, $PW]}", files={".env": b"PW=hunter2"})
     (warning,) = result.warnings
