@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from edgek.api.meta import ObjectKey
-from edgek.behaviours.registry import explain
+from edgek.behaviours.registry import settled
 from edgek.runtime.model import Image
 from edgek.store.api import Create, PutStatus
 from tests.support.podman_rig import IMAGE, pod_document, running_rig
@@ -64,7 +64,7 @@ async def test_a_container_waits_for_one_of_its_own_pod(tmp_path, autojump_clock
         assert "192.0.2.1\thost.lan" in Path(mounts["/etc/hosts"]).read_text()  # noqa: ASYNC240
 
 
-async def test_why_names_the_volumes_of_an_image_that_are_not_kept(tmp_path, autojump_clock):
+async def test_a_warning_names_the_volumes_of_an_image_that_are_not_kept(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.runtime.local[IMAGE] = Image("sha256:db", volumes=("/kept/", "/kept/below", "/lost"))
         mounts = {"volumeMounts": [{"name": "v", "mountPath": "/kept"}]}
@@ -76,6 +76,7 @@ async def test_why_names_the_volumes_of_an_image_that_are_not_kept(tmp_path, aut
         await rig.until(lambda: bool(rig.events("ImageVolumeNotKept")))
         (message,) = rig.events("ImageVolumeNotKept")
         assert "writes to '/lost', a VOLUME" in message
-        assert message in explain(rig.pod("web"), rig.cache.snapshot, 0.0)
+        warnings = settled(rig.pod("web"), rig.cache.snapshot, 0.0).warnings
+        assert message in [warning.text for warning in warnings]
         modes = [p.get("image_volume_mode") for p in rig.runtime.payloads.values() if "pod" in p]
         assert modes == [None, "ignore"]
