@@ -31,7 +31,7 @@ from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_condition
 from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
-from edgek.api.podspec.options import DEPENDS_ON
+from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON
 from edgek.controllers.partition.policy import (
     CUT_OFF,
     cut_off_message,
@@ -109,7 +109,7 @@ class PodWorker:
         self.ports = PortWatch(state, deps.snapshot)
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
         self.left = False  # it belongs to a cluster that this host left: treat it as deleted
-        self.rivals: set[PodWorker] = set()  # pods with its name or one of its claims
+        self.rivals: set[PodWorker] = set()  # pods with its name or some of its data
         self._obstacle = Obstacle()  # why it may not start because of a claim or a rival
         self._was_active = False
         self._was_wanted = False  # this agent saw the pod before its deletion began
@@ -366,11 +366,14 @@ class PodWorker:
         )
 
     def _unmet(self) -> dict[str, str]:
-        if not self.awaits_others:
+        pod, snapshot = self.state.pod, self._deps.snapshot
+        rivals = self.rivals if COMPOSE_SERVICE in pod.metadata.labels else ()
+        active = [rival.state.pod for rival in rivals if rival.state.is_active()]
+        if not (self.awaits_others or active):
             return {}
         from edgek.pods.options import gate
 
-        return gate.unmet(self.state.pod, self._deps.snapshot)
+        return gate.unmet(pod, snapshot) | gate.behind_removed(pod, active, snapshot)
 
     def _with_lan(self, inputs: PlanInputs) -> PlanInputs:
         pod = self.state.pod

@@ -9,6 +9,7 @@ from attrs import frozen
 from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.volume import Volume
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
@@ -29,6 +30,9 @@ def are_rivals(one: Pod, other: Pod) -> bool:
     if one.metadata.namespace != other.metadata.namespace:
         return False
     shared = set(one.claim_names()).intersection(other.claim_names())
+    if COMPOSE_SERVICE in one.metadata.labels and COMPOSE_SERVICE in other.metadata.labels:
+        paths = [{v.host_path.path for v in p.spec.volumes if v.host_path} for p in (one, other)]
+        shared |= paths[0] & paths[1]
     return one.metadata.name == other.metadata.name or bool(shared)
 
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from edgek.api.kinds.job import Job
-from edgek.api.meta import get_condition
+from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.podspec.options import DEPENDS_ON, entries
+from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.cache.snapshot import Snapshot
 
 _GOALS = {"started": "start", "healthy": "become ready", "completed": "complete in its Job"}
@@ -18,6 +20,43 @@ def unmet(pod: Pod, snapshot: Snapshot) -> dict[str, str]:
         name: f"it waits for the container {other} to {_GOALS[goal]}"
         for name, other, goal in reversed(entries(pod.metadata.annotations, DEPENDS_ON))
         if not _is_met(pod, other, goal, snapshot)
+    }
+
+
+def behind_removed(pod: Pod, rivals: Iterable[Pod], snapshot: Snapshot) -> dict[str, str]:
+    """Return which containers wait for a removed Compose service, such as their own under its
+    former name, to let go of their data. `rivals` may still run on this node."""
+    return {
+        name: f"it waits for pod {rival.key.name} of the removed service {service} to stop, "
+        f"because both write to {min(shared)}"
+        for rival in sorted(rivals, key=lambda it: it.key.name)
+        if (service := rival.metadata.labels.get(COMPOSE_SERVICE))
+        and _lost_its_workload(rival.metadata, snapshot)
+        for name, data in _written(pod).items()
+        if (shared := data & set().union(*_written(rival).values()))
+    }
+
+
+def _lost_its_workload(meta: ObjectMeta, snapshot: Snapshot) -> bool:
+    """An owner that has merely not reached this node does not count, so no wait is mutual."""
+    for _ in range(2):  # A ReplicaSet and its Deployment
+        if (ref := meta.controller_ref()) is None:
+            break
+        owner = snapshot.find(ObjectKey(ref.kind, meta.namespace or "", ref.name))
+        if owner is None or owner.metadata.uid != ref.uid:
+            return snapshot.tombstoned(ref.uid)
+        if (meta := owner.metadata).deletion_timestamp:
+            return "orphan" not in meta.finalizers
+    return False
+
+
+def _written(pod: Pod) -> dict[str, set[str]]:
+    """Return the claims and host paths that each container may write to."""
+    data = {v.name: v.host_path.path for v in pod.spec.volumes if v.host_path}
+    data |= {v.name: f"the claim {n}" for v in pod.spec.volumes if (n := pod.claim_name(v))}
+    return {
+        c.name: {data[m.name] for m in c.volume_mounts if m.name in data and not m.read_only}
+        for c in pod.spec.containers
     }
 
 

@@ -2,10 +2,12 @@
 
 from pathlib import Path
 
+import pytest
+
 from edgek.api.meta import ObjectKey
 from edgek.behaviours.registry import settled
 from edgek.runtime.model import Image
-from edgek.store.api import Create, PutStatus
+from edgek.store.api import Create, Delete, PutStatus
 from tests.support.podman_rig import IMAGE, pod_document, running_rig
 
 
@@ -62,6 +64,44 @@ async def test_a_container_waits_for_one_of_its_own_pod(tmp_path, autojump_clock
         assert rig.runtime.calls.index(f"start {vpn}") < rig.runtime.calls.index(f"start {main}")
         mounts = {m["destination"]: m["source"] for m in rig.runtime.payloads[main]["mounts"]}
         assert "192.0.2.1\thost.lan" in Path(mounts["/etc/hosts"]).read_text()  # noqa: ASYNC240
+
+
+@pytest.mark.parametrize("finalizers", [(), ("foregroundDeletion",)])
+async def test_a_renamed_service_waits_for_its_former_pod(tmp_path, autojump_clock, finalizers):
+    def own(doc, kind):
+        """Create a controller for the document, and return the references to it."""
+        spec = {"selector": {}, "template": {"spec": pod_document("x")["spec"]}}
+        meta = {"name": doc["metadata"]["name"], "namespace": "default"}
+        owner = {"apiVersion": "apps/v1", "kind": kind, "metadata": meta, "spec": spec}
+        meta |= {"ownerReferences": own(owner, "Deployment")} if kind == "ReplicaSet" else {}
+        made = rig.store.commit_now([Create(ObjectKey(kind, "default", meta["name"]), owner)])
+        ref = {"apiVersion": "apps/v1", "kind": kind, "name": meta["name"], "controller": True}
+        return [ref | {"uid": made[-1].doc["metadata"]["uid"]}]
+
+    def create(name, *, compose=True, **mount):
+        mounts = {"volumeMounts": [{"name": "v", "mountPath": "/data", **mount}]}
+        volume = {"name": "v", "hostPath": {"path": str(tmp_path / "data")}}
+        doc = pod_document(name, container=mounts, volumes=[volume])
+        doc["metadata"]["labels"] = {"edgek.dev/compose-service": name} if compose else {}
+        doc["metadata"]["ownerReferences"] = own(doc, "ReplicaSet")
+        rig.create(doc)
+
+    (tmp_path / "data").mkdir()
+    async with running_rig(tmp_path) as rig:
+        for name in ("old", "peer"):  # They share the folder on purpose.
+            create(name)
+            await rig.until_phase(name, "Running")
+        old = ObjectKey("Deployment", "default", "old")
+        rig.store.commit_now([Delete(old, add_finalizers=finalizers)])
+        create("web")
+        create("reader", readOnly=True)
+        create("plain", compose=False)
+        for name in ("reader", "plain"):
+            await rig.until_phase(name, "Running")
+        await rig.until(lambda: bool(waits(rig)) or rig.status("web").phase == "Running")
+        assert "pod old of the removed service old to stop" in waits(rig)
+        rig.delete("old")
+        await rig.until_phase("web", "Running")
 
 
 async def test_a_warning_names_the_volumes_of_an_image_that_are_not_kept(tmp_path, autojump_clock):
