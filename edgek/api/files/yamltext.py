@@ -163,8 +163,8 @@ class _Reader:
             raise TextError("expected a plain key, got an alias", spot)
         if any(o.anchor == name for o in self.stack):
             raise TextError(f"alias *{name[:60]} refers to a value that contains it", spot)
-        if name not in self.anchors:
-            raise TextError(f"alias *{name[:60]} refers to an undefined anchor", spot)
+        if name not in self.anchors:  # It is not quoted, because it may be a password.
+            raise TextError("the alias refers to an undefined anchor; put text in quotes", spot)
         value, place, nodes, levels, size = self.anchors[name]
         self.bytes += size
         self.aliased += nodes
@@ -238,6 +238,8 @@ class _Reader:
         wanted = {"int": int, "float": float, "bool": bool, "null": type(None)}
         of = wanted.get(tag.removeprefix(_TAG)) if tag.startswith(_TAG) else None
         value = plain(text)
+        if of is None and not text:  # It is not quoted, because it may be a password.
+            raise TextError("the tag is not understood here; put text in quotes", spot)
         if of is None or not isinstance(value, of):
             raise TextError(f"tag {_short_tag(tag)} is not understood here", spot)
         return value

@@ -306,6 +306,13 @@ async def test_an_error_quotes_no_password(password, caplog):
         assert str(password)[:7] not in f"{it.status()} {it.events()} {caplog.text}"
 
 
+@pytest.mark.parametrize("sign", "*!")
+async def test_an_error_quotes_no_password_that_yaml_takes_for_syntax(sign):
+    async with following(f"kind: Secret\nstringData:\n  k: {sign}hunter2\n") as it:
+        assert "put text in quotes" in it.verdict().reason
+        assert "hunter2" not in f"{it.status()} {it.events()}"
+
+
 @pytest.mark.parametrize("commits", [0, 1, 2])
 async def test_a_disk_that_fills_at_any_write_loses_track_of_nothing(commits, monkeypatch):
     async with following(maps("a")) as it:
