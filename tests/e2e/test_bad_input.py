@@ -670,12 +670,10 @@ def test_a_podman_that_is_not_one(host: Host, place: Path, podman: str) -> None:
         assert str(fake) in text
         assert text.isascii(), "garbage is not passed on to the terminal"
         ask("apply", "-f", "-", input=deployment("web", ""))
-        until(lambda: "is not ready: RuntimeUnavailable" in ask("why", "pod", pod_of(ask)), "why")
+        until(lambda: bool(ask("get", "pods", "-o", "name")), "the pod")
+        pod = ask("get", "pods", "-o", "name").split()[0]
+        until(lambda: "is not ready: RuntimeUnavailable" in ask("why", pod), "why")
         assert agent.poll() is None
-
-
-def pod_of(ask: Callable[..., str]) -> str:
-    return (ask("get", "pods", "-o", "name").split() or ["pod/none-yet"])[0].removeprefix("pod/")
 
 
 @contextlib.contextmanager
