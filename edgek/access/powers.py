@@ -15,7 +15,7 @@ from edgek.api.claimspec import PersistentVolumeClaimSpec
 from edgek.api.container import Container, SeccompProfile
 from edgek.api.core import Service
 from edgek.api.kinds.certificate import Certificate
-from edgek.api.kinds.controllerrevision import ControllerRevision
+from edgek.api.kinds.controllerrevision import ControllerRevision, RevisionTemplate
 from edgek.api.kinds.gitsource import GitSource
 from edgek.api.kinds.issuer import ClusterIssuer, Issuer
 from edgek.api.kinds.notifier import Notifier
@@ -30,6 +30,8 @@ from edgek.api.podspec import sysctls
 from edgek.api.podspec.validation_security import BASELINE_CAPABILITIES, capability
 from edgek.api.registry import KINDS
 from edgek.api.selectors import matches
+from edgek.api.updates import update_of
+from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 
@@ -46,6 +48,9 @@ def of_object(obj: Object, rights: Rights) -> Powers:
         yield from _under(at, _of_pod(spec, namespace, rights))
         yield from _under(at, _of_volumes(spec, namespace, rights))
         yield from _of_lan(pod.metadata.labels, namespace, snapshot)
+    if (update := update_of(obj)) and update.good:
+        for path, reason in _of_template(update.good, namespace, rights):
+            yield "spec.template", f"its last good template has {path}: {reason}"
     if isinstance(obj, StatefulSet):
         for index, claim in enumerate(obj.spec.volume_claim_templates):
             at, stem = (
@@ -79,8 +84,8 @@ def of_object(obj: Object, rights: Rights) -> Powers:
     elif isinstance(obj, Certificate):
         written = _of_input(ObjectKey("Secret", namespace, obj.spec.secret_name), rights)
         yield from (("spec.secretName", reason) for _, reason in written)
-    elif isinstance(obj, WorkloadPolicy) and obj.spec.lan:
-        yield "spec.lan", "it puts a pod on the LAN, past every firewall"
+    elif isinstance(obj, WorkloadPolicy):
+        yield from _of_policy(obj, rights)
     elif isinstance(obj, Issuer) and obj.spec.acme:
         yield "spec.acme", "it makes the agent connect to any address"
     elif obj.KIND in ("ConfigMap", "Secret"):
@@ -91,6 +96,24 @@ def of_account(namespace: str, name: str, rights: Rights) -> str:
     """Why the client may not act as the ServiceAccount, or ""."""
     lacking = rights.lacks_of(account(namespace, name))
     return f"the ServiceAccount {name} may {lacking}, and you may not" if lacking else ""
+
+
+def _of_policy(policy: WorkloadPolicy, rights: Rights) -> Powers:
+    if policy.spec.lan:
+        yield "spec.lan", "it puts a pod on the LAN, past every firewall"
+    if policy.spec.rollback:
+        yield from _of_selected("spec.rollback", policy, rights)
+    if policy.spec.restart_on_change:
+        yield from _of_selected("spec.restartOnChange", policy, rights)
+
+
+def _of_selected(at: str, policy: WorkloadPolicy, rights: Rights) -> Powers:
+    """The powers of the workloads whose updates the policy would decide about."""
+    for cls in (cls for cls in WORKLOADS.values() if cls.REVISIONED):
+        for workload in rights.snapshot.list(cls, policy.key.namespace):
+            if policy.selects(cls.KIND, workload.template().metadata.labels):
+                for path, reason in of_object(workload, rights):
+                    yield at, f"it selects {workload.key}, which has {path}: {reason}"
 
 
 def _of_sharing(service: Service, snapshot: Snapshot) -> Powers:
@@ -195,15 +218,17 @@ def _of_seccomp(profile: SeccompProfile | None) -> Powers:
         yield "securityContext.seccompProfile", f"{profile.type} weakens the container's isolation"
 
 
+def _of_template(old: PodTemplateSpec | RevisionTemplate, namespace: str, rights: Rights) -> Powers:
+    yield from _of_pod(old.spec, namespace, rights)
+    yield from _of_volumes(old.spec, namespace, rights)
+    yield from _of_lan(old.metadata.labels, namespace, rights.snapshot)
+
+
 def _of_history(sts: StatefulSet, rights: Rights) -> Powers:
     """A StatefulSet adopts the revisions that it selects, and also creates pods from old ones."""
     namespace = sts.key.namespace
     for revision in rights.snapshot.list(ControllerRevision, namespace, sts.selector()):
-        spec = revision.data.spec.template.spec
-        found = chain(_of_pod(spec, namespace, rights), _of_volumes(spec, namespace, rights))
-        labels = revision.data.spec.template.metadata.labels
-        found = chain(found, _of_lan(labels, namespace, rights.snapshot))
-        for path, reason in found:
+        for path, reason in _of_template(revision.data.spec.template, namespace, rights):
             yield "spec.selector", f"it selects {revision.key}, which has {path}: {reason}"
 
 
@@ -252,6 +277,8 @@ def _pods_in(namespace: str, snapshot: Snapshot) -> Iterator[tuple[Object, StrMa
         for obj in snapshot.list(kind.cls, namespace) if kind.template or kind.cls is Pod else ():
             if pod := obj if isinstance(obj, Pod) else kind.pod_template(obj):
                 yield obj, pod.metadata.labels, pod.spec
+            if (update := update_of(obj)) and update.good:
+                yield obj, update.good.metadata.labels, update.good.spec
 
 
 def _inputs(spec: PodSpec) -> Iterator[tuple[str, str]]:

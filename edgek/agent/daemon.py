@@ -72,6 +72,7 @@ from edgek.peers.listener import HTTP, Handler, TLSStream
 from edgek.peers.task import Peers
 from edgek.pods import manager as podman
 from edgek.pods.exec.io import NodePodIO
+from edgek.pods.files import log_end
 from edgek.pods.hooks import HookRunner
 from edgek.pods.interface import Pods
 from edgek.pods.probes.runner import Prober
@@ -320,6 +321,7 @@ class _Agent:
             lambda: self.ipv6.address, lambda: self.devices.counts, self.me, self.allocations,
             self.advertised_key, self.leases, lambda job, done: jobs.get().perform(job, done),
             grants=lambda: self.grants.all, attached=lambda: self.devices.attached,
+            log_end=partial(log_end, self.config),
         )  # fmt: skip
         run = partial(
             runtime.run, later=controllers.later(host, self.cache), host=self.config.node_name,

@@ -47,7 +47,15 @@ TEMPLATE_FIELDS: Mapping[str, int] = {"nodeName": 2}
 # Paths in an object of a kind that is older than the field.
 KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
     "Notifier": {"spec.email": 3, "spec.heartbeat": 3, "spec.namespaces": 3, "spec.remindEvery": 3},
-    "WorkloadPolicy": {"spec.update": 2, "spec.lan": 3},
+    "WorkloadPolicy": {
+        "spec.update": 2,
+        "spec.lan": 3,
+        "spec.rollback": 3,
+        "spec.restartOnChange": 3,
+        "spec.restartOnChange=false": 3,
+        "spec.rebalance": 3,
+        "spec.rebalance=false": 3,
+    },
 }
 # By kind, the annotations that an older agent stores but does not honour. Those of "Pod" also count
 # in pod templates.

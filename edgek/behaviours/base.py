@@ -10,6 +10,7 @@ from attrs import frozen
 from edgek.api.grant import Grant
 from edgek.api.kinds.node import NodeDevice
 from edgek.api.meta import Object
+from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.quantity import Resources
 from edgek.cache.snapshot import Snapshot
 from edgek.config import Config
@@ -47,6 +48,7 @@ class Host:
     perform: Callable[[Any, Callable[[Any], None]], None] = lambda job, done: None
     attached: Callable[[], tuple[NodeDevice, ...]] = tuple
     grants: Callable[[], tuple[Grant, ...]] = tuple
+    log_end: Callable[[Pod, ContainerStatus], str] = lambda pod, container: ""  # of a local pod
 
 
 @frozen(kw_only=True)

@@ -16,6 +16,7 @@ from edgek.behaviours.replicaset import pods_status
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.workloads import daemonset, history
 from edgek.controllers.workloads.daemon_nodes import DaemonNode, nodes_of, spec_for
+from edgek.controllers.workloads.updates import with_updates
 from edgek.explain.dry_run import PodSet, active_pods, uid_of
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled, named
 from edgek.printers.describe import Reader
@@ -146,7 +147,9 @@ def _dry_run(ds: DaemonSet, snapshot: Snapshot) -> PodSet:
 
 DAEMON_SET = Behaviour(
     kind=DaemonSet,
-    controllers=lambda host: [daemonset.make(host.config.node_name)],
+    controllers=lambda host: [
+        with_updates(daemonset.make(host.config.node_name), DaemonSet, host.config.node_name)
+    ],
     settled=_settled,
     why=_why,
     describe=_describe,

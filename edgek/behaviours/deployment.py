@@ -24,6 +24,7 @@ from edgek.controllers.workloads.deployment import (
     overlapping,
     revision_of,
 )
+from edgek.controllers.workloads.updates import with_updates
 from edgek.explain.dry_run import PodSet, active_pods, uid_of
 from edgek.explain.settled import SETTLING, UNSETTLED, Settled, named, seconds_since
 from edgek.printers.describe import Reader, created
@@ -201,7 +202,7 @@ def _dry_run(d: Deployment, snapshot: Snapshot) -> PodSet | None:
 
 DEPLOYMENT = Behaviour(
     kind=Deployment,
-    controllers=lambda host: [CONTROLLER],
+    controllers=lambda host: [with_updates(CONTROLLER, Deployment, host.config.node_name)],
     settled=_settled,
     why=_why,
     describe=_describe,

@@ -13,7 +13,7 @@ from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, host_command
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT, VOLUMES_KEPT
-from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
+from edgek.api.kinds.workloadpolicy import LAN_ADDRESS, SETTINGS
 from edgek.api.meta import Condition, ObjectKey, get_condition
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import (
@@ -465,6 +465,11 @@ def _partition_state(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
             detail.append(f"onPartition {policy.spec.on_partition}")
         if policy.spec.lan is not None:
             detail.append(f"lan {policy.spec.lan.address}")
+        detail += (
+            w
+            for w in ("rollback", "restartOnChange", "rebalance")
+            if getattr(policy.spec, SETTINGS[w])
+        )
         yield f"WorkloadPolicy {policy.metadata.name} applies: {', '.join(detail)}"
     if giver := lan_policy(pod, snapshot):
         from edgek.behaviours import lan

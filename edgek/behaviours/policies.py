@@ -5,16 +5,24 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api import levels
+from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
+from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.kinds.networkpolicy import unused_rules
+from edgek.api.kinds.statefulset import StatefulSet
+from edgek.api.meta import Object, ObjectKey
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget, WorkloadPolicy
 from edgek.api.priority import PriorityClass
-from edgek.behaviours.base import Behaviour
+from edgek.api.updates import update_of
+from edgek.api.workload import Workload
+from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot
+from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.workloads import disruption
+from edgek.explain.findings import top_workload
 from edgek.explain.policies import judged_by, of_budget, of_policy
 from edgek.explain.settled import Caution, named
 from edgek.network.policy.ranges import RELAY_LEVEL
@@ -87,8 +95,25 @@ PRIORITY_CLASS = Behaviour(
 )
 
 
+def _faults(host: Host) -> Controller:
+    def keys(obj: Object, snapshot: Snapshot) -> list[ObjectKey]:
+        is_here = isinstance(obj, Pod) and obj.spec.node_name == host.config.node_name
+        top = top_workload(obj, snapshot) if isinstance(obj, Pod) and is_here else obj
+        return [top.key] if top is not None and update_of(top) else []
+
+    def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        from edgek.behaviours.faults import report  # Only a policy with `rollback` needs it.
+
+        found = snapshot.find(key)
+        return report(found, snapshot, now, host) if isinstance(found, Workload) else DONE
+
+    kinds: tuple[type[Object], ...] = (Pod, Deployment, StatefulSet, DaemonSet)
+    return Controller("faults", reconcile, dict.fromkeys(kinds, keys), local=True)
+
+
 WORKLOAD_POLICY = Behaviour(
     kind=WorkloadPolicy,
+    controllers=lambda host: [_faults(host)],
     settled=judged_by(of_policy),
     columns=(
         NAME,

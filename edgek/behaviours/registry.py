@@ -15,6 +15,8 @@ from attrs import evolve, frozen
 from edgek.api.core import Event
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS, Kind
+from edgek.api.updates import as_run, update_of
+from edgek.api.workload import Workload
 from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.lifecycle import gc
@@ -132,7 +134,11 @@ def settled(obj: Object, snapshot: Snapshot, now: float) -> Settled:
 
 
 def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey, ...]) -> Settled:
-    verdict = judge(obj, snapshot, now, _load(obj.KIND).settled)
+    verdict = judge(as_run(obj), snapshot, now, _load(obj.KIND).settled)
+    if isinstance(obj, Workload) and (update := update_of(obj)):
+        from edgek.explain import rollback
+
+        verdict = rollback.verdict(obj, update, verdict, now)
     if verdict.state != UNSETTLED or not verdict.causes:
         return verdict
     path, waits = (*path, obj.key), False
@@ -177,7 +183,12 @@ def summary_around(obj: Object, snapshot: Snapshot, now: float) -> Summary:
 
 def explain(obj: Object, snapshot: Snapshot, now: float) -> tuple[str, ...]:
     found = settled(obj, snapshot, now).findings
-    return (*findings.lines(found, obj.key), *why.lines(obj, snapshot, now, _load(obj.KIND).why))
+    lines = why.lines(as_run(obj), snapshot, now, _load(obj.KIND).why)
+    if isinstance(obj, Workload) and (update := update_of(obj)):
+        from edgek.explain import rollback
+
+        lines = (*rollback.lines(obj, update, snapshot), *lines)
+    return (*findings.lines(found, obj.key), *lines)
 
 
 def simulate_scheduling(

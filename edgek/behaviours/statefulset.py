@@ -20,6 +20,7 @@ from edgek.controllers.partition import home
 from edgek.controllers.workloads import statefulset
 from edgek.controllers.workloads.statefulset import State, observe, plan, status_of
 from edgek.controllers.workloads.statefulset_pods import missing_claims, pod_name
+from edgek.controllers.workloads.updates import with_updates
 from edgek.explain.dry_run import PodSet, uid_of
 from edgek.explain.settled import SETTLING, UNSETTLED, Settled, named
 from edgek.printers.describe import Reader, created
@@ -182,7 +183,9 @@ def _dry_run(sts: StatefulSet, snapshot: Snapshot) -> PodSet:
 
 STATEFUL_SET = Behaviour(
     kind=StatefulSet,
-    controllers=lambda host: [statefulset.make(host.config.node_name)],
+    controllers=lambda host: [
+        with_updates(statefulset.make(host.config.node_name), StatefulSet, host.config.node_name)
+    ],
     settled=_settled,
     why=_why,
     describe=_describe,

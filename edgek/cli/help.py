@@ -16,8 +16,8 @@ GROUPS = {
     "Start": "install clusters",
     "Concepts": "concepts settledness failures security",
     "Guides": """
-        workloads statefulsets daemonsets jobs containers images manifests compose compose-routes
-        python-apps git autoscaling quotas
+        workloads statefulsets daemonsets updates jobs containers images manifests compose
+        compose-routes python-apps git autoscaling quotas
         grants folders devices gpus shares monitoring
         volumes volume-files snapshots replicas moving-volumes recovery
         networking ingress gateway annotations logins certificates acme firewalls lan

@@ -15,6 +15,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.updates import PROBATION, ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.util.humanize import counted
@@ -43,6 +44,8 @@ def of_workload(workload: Workload, snapshot: Snapshot, _now: float) -> ControlL
     reading = f"{sum(map(podstate.is_ready, reachable))} of {len(reachable)} ready"
     if len(reachable) < len(pods):
         reading += f", {len(pods) - len(reachable)} unreachable"
+    if (update := update_of(workload)) and update.good:
+        reading += {PROBATION: ", on probation", ROLLED_BACK: ", rolled back"}.get(update.state, "")
     owned = [each for each in _controlled(workload, snapshot) if isinstance(each, Workload)]
     in_use = [f"{each.KIND} {each.metadata.name}" for each in owned if each.desired()]
     idle = f"its {owned[0].KIND}s" if owned else "its pods"

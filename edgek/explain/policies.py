@@ -9,6 +9,7 @@ from attrs import evolve
 
 from edgek.api.advice import command
 from edgek.api.kinds.cronjob import CronJob
+from edgek.api.kinds.workloadpolicy import SETTINGS
 from edgek.api.meta import LabelSelector, Object, StrMap
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
@@ -21,13 +22,6 @@ from edgek.controllers.workloads import disruption
 from edgek.explain.remedies import GRACE_S
 from edgek.explain.settled import Caution, Judge, Settled, at_rest
 from edgek.util.humanize import counted
-
-_SETTINGS = {
-    "lostAfter": "lost_after",
-    "onPartition": "on_partition",
-    "update": "update",
-    "lan": "lan",
-}
 
 
 def judged_by(find: Callable[[Any, Snapshot], Iterator[Caution]]) -> Judge:
@@ -61,7 +55,9 @@ def of_budget(pdb: PodDisruptionBudget, snapshot: Snapshot) -> Iterator[Caution]
 def of_policy(policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[Caution]:
     spec, edit = policy.spec, command("edit", policy.key)
     selector = spec.targets.selector or LabelSelector()
-    only_updates = spec.lost_after is None and spec.on_partition is None and spec.lan is None
+    only_updates = all(
+        getattr(spec, name) is None for name in SETTINGS.values() if name != "update"
+    )
     kind = "StatefulSet" if only_updates else spec.targets.kind
     matching = snapshot.list(Pod, policy.key.namespace, selector)
     pods = [pod for pod in matching if kind in (None, maker(pod, snapshot))]
@@ -71,7 +67,7 @@ def of_policy(policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[Caution]:
             text = f"it selects no {kind or 'workload or pod'}, so it has no effect"
             yield Caution(text, f"correct its targets: {edit}")
         return
-    for wire, name in _SETTINGS.items():
+    for wire, name in SETTINGS.items():
         if (own := getattr(spec, name)) is None:
             continue
         firsts = (

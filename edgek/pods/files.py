@@ -9,6 +9,7 @@ import os
 from pathlib import Path
 
 from edgek.api.container import Container
+from edgek.api.pod import ContainerStatus, Pod
 from edgek.config import Config
 from edgek.mounts.prepare import pod_dir, run_pod_dir
 from edgek.pods.logs import rotation
@@ -61,7 +62,10 @@ class PodFiles:
         policy = spec.termination_message_policy if spec is not None else None
         if text or not exit_code or policy != "FallbackToLogsOnError":
             return text
-        raw = _tail(self.log(c), 2 * MESSAGE_BYTES_MAX)
+        return self.log_end(c.name, c.attempt)
+
+    def log_end(self, container: str, attempt: int) -> str:
+        raw = _tail(self._log(container, attempt), 2 * MESSAGE_BYTES_MAX)
         # k8s-file lines are "<time> <stream> <F|P> <text>"
         lines = [line.split(" ", 3)[-1] for line in raw.splitlines()]
         return "\n".join(lines)[-MESSAGE_BYTES_MAX // 2 :]
@@ -107,6 +111,13 @@ class PodFiles:
     def _hooked(self, c: ObservedContainer) -> Path:
         """This marker is on tmpfs, which works with a full disk and is cleared by a reboot."""
         return run_pod_dir(self._config, self._uid) / "hooks" / c.name / str(c.attempt)
+
+
+def log_end(config: Config, pod: Pod, container: ContainerStatus) -> str:
+    """Return the end of the container's log. If it runs again, that of the run that ended."""
+    before = container.state.running is not None and container.last_state.terminated is not None
+    files = PodFiles(config, pod.metadata.uid or "")
+    return files.log_end(container.name, container.restart_count - before)
 
 
 def _tail(path: Path, size: int) -> str:

@@ -16,12 +16,25 @@ from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, selector, show
 from edgek.api.meta import LabelSelector, Object, StrMap
 from edgek.api.selectors import matches
+from edgek.api.workload import WORKLOADS
 
 ON_PARTITION = ("run", "stop", "witness")
 NEWEST_FIRST = "NewestFirst"
+RESTORE, KEEP = "Restore", "Keep"
+KEEP_SNAPSHOTS = 3
 LOST_AFTER_MS_MAX = 30 * 24 * 3_600_000  # 30 days
 LAN_ADDRESS = "edgek.dev/LanAddress"  # a pod's condition
 LAN_COMMAND = "sudo edgek host lan INTERFACE"
+# What a policy can set: the names in a manifest, and in the class.
+SETTINGS = {
+    "lostAfter": "lost_after",
+    "onPartition": "on_partition",
+    "update": "update",
+    "lan": "lan",
+    "rollback": "rollback",
+    "restartOnChange": "restart_on_change",
+    "rebalance": "rebalance",
+}
 # Controllers add labels with these endings to pods. Admission cannot see them in a template.
 _GENERATED = ("-hash", "pod-name", "-index", "job-name", "controller-uid")
 
@@ -53,6 +66,20 @@ class PolicyLan:
 
 
 @frozen(kw_only=True)
+class PolicyRollback:
+    """Rolls a new pod template back if its pods fail before they have been ready for a while."""
+
+    probation: Duration | None = None  # How long the new pods must be ready. It is required.
+    # How long a started pod may take to become ready. The default is a Deployment's
+    # progressDeadlineSeconds, or 10m.
+    deadline: Duration | None = None
+    # With Restore, the claims go back to a snapshot from before the update. With Keep, they stay as
+    # they are. If unset, a workload with a claim is not rolled back.
+    data: str | None = None
+    keep_snapshots: int | None = None  # How many of those snapshots a claim keeps, by default 3.
+
+
+@frozen(kw_only=True)
 class WorkloadPolicySpec:
     """Selects pods and sets what happens to them."""
 
@@ -65,6 +92,11 @@ class WorkloadPolicySpec:
     on_partition: str | None = None
     update: PolicyUpdate | None = None  # How a StatefulSet replaces these pods.
     lan: PolicyLan | None = None  # Only cluster administrators may set it.
+    rollback: PolicyRollback | None = None  # For Deployments, StatefulSets and DaemonSets.
+    # Whether a workload restarts when a ConfigMap or Secret that it uses has changed.
+    restart_on_change: bool | None = None
+    # Whether pods move to a node that has joined or returned, or that they prefer.
+    rebalance: bool | None = None
 
 
 @frozen(kw_only=True)
@@ -74,6 +106,11 @@ class WorkloadPolicy(Object):
     API_VERSION = "edgek.dev/v1"
     KIND = "WorkloadPolicy"
     spec: WorkloadPolicySpec = field(factory=WorkloadPolicySpec)
+
+    def selects(self, kind: str, labels: StrMap) -> bool:
+        """Return whether it applies to pods with these labels whose workload has this kind."""
+        targets = self.spec.targets
+        return targets.kind in (None, kind) and matches(targets.selector or LabelSelector(), labels)
 
     def gives_lan(self, labels: StrMap) -> bool:
         """Return whether it has `lan` and selects these labels, whatever the pod's kind."""
@@ -104,10 +141,31 @@ def _validate(found: Findings, policy: WorkloadPolicy) -> None:
         found.one_of("spec.update.order", spec.update.order, ("Ordinal", NEWEST_FIRST))
         if spec.targets.kind not in (None, "StatefulSet"):
             found.forbidden("spec.update", "applies only to the pods of a StatefulSet")
-    elif spec.lost_after is None and spec.on_partition is None and spec.lan is None:
-        found.missing("spec.lostAfter", "one of lostAfter, onPartition, update and lan is required")
+    if all(getattr(spec, name) is None for name in SETTINGS.values()):
+        found.missing("spec.lostAfter", f"one of {', '.join(SETTINGS)} is required")
+    kind = WORKLOADS.get(spec.targets.kind or "")
+    for wire in ("rollback", "restartOnChange"):
+        is_set = getattr(spec, SETTINGS[wire]) is not None
+        if is_set and spec.targets.kind and not (kind and kind.REVISIONED):
+            found.forbidden(
+                f"spec.{wire}", "applies only to a Deployment, StatefulSet or DaemonSet"
+            )
+    if spec.rollback is not None:
+        _validate_rollback(found, spec.rollback)
     if spec.lan is not None:
         _validate_lan(found, spec.lan, spec.targets.selector or LabelSelector())
+
+
+def _validate_rollback(found: Findings, rollback: PolicyRollback) -> None:
+    if rollback.probation is None:
+        found.missing("spec.rollback.probation", "required field is missing; try 2m")
+    for name, time in (("probation", rollback.probation), ("deadline", rollback.deadline)):
+        if time is not None and not 1000 <= time.ms <= LOST_AFTER_MS_MAX:
+            found.bad(f"spec.rollback.{name}", f"expected from 1s to 720h, got {time}")
+    found.one_of("spec.rollback.data", rollback.data, (RESTORE, KEEP))
+    found.at_least("spec.rollback.keepSnapshots", rollback.keep_snapshots, 1, 100)
+    if rollback.keep_snapshots is not None and rollback.data != RESTORE:
+        found.forbidden("spec.rollback.keepSnapshots", "only data: Restore takes snapshots")
 
 
 def _validate_lan(found: Findings, lan: PolicyLan, pods: LabelSelector) -> None:

@@ -1,4 +1,4 @@
-"""`edgek rollout`: status, history, undo and restart of Deployments, DaemonSets and StatefulSets.
+"""`edgek rollout`: follows, undoes and repeats the rollouts of workloads.
 
 Only Deployments and autoscalers can be paused. `status` and `restart` also work for any other kind
 that has `spec.updateStrategy`.
@@ -20,7 +20,7 @@ from edgek.cli.client.selection import chosen
 from edgek.cli.client.targets import Target
 from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.failure import Failure
-from edgek.cli.objects.rollout_progress import READERS, progress
+from edgek.cli.objects.rollout_progress import READERS, RETRY, ROLLED_BACK, progress, update_of
 from edgek.cli.output import formats as output
 from edgek.util import revisions
 
@@ -67,7 +67,7 @@ def rollout() -> None:
 @options.namespace_option
 @options.timeout_option("10m")
 def status(args: tuple[str, ...], watch: bool, namespace: str, timeout_s: float) -> None:
-    """Wait for a rollout to finish. The exit code is 1 if it fails or times out."""
+    """Wait for a rollout and its probation. The exit code is 1 if it fails or times out."""
     target, shown = targets.one(args), ""
     if target.kind.name not in READERS:
         _follow_settling(target, namespace, timeout_s, watch=watch)
@@ -131,6 +131,9 @@ def undo(args: tuple[str, ...], to_revision: int, namespace: str) -> None:
     """Roll back to an earlier revision."""
     target, client = _with_history(args), Client()
     known = _revisions(client, target, namespace)
+    doc = client.get(target.kind.path(namespace, target.name))
+    if not to_revision and known and (update := update_of(doc)) and update.state == ROLLED_BACK:
+        to_revision = known[-1][0]  # The previous template is the one that runs.
     if not to_revision:
         if len(known) < 2:
             raise Failure(f"{target} has no earlier revision")
@@ -138,7 +141,6 @@ def undo(args: tuple[str, ...], to_revision: int, namespace: str) -> None:
     else:
         earlier = _numbered(known, to_revision, target)
     template = revisions.template(earlier)
-    doc = client.get(target.kind.path(namespace, target.name))
     if doc["spec"].get("paused"):
         raise Failure(f"{target} is paused", f"edgek rollout resume {target}, then undo")
     if template == doc["spec"]["template"]:
@@ -147,6 +149,20 @@ def undo(args: tuple[str, ...], to_revision: int, namespace: str) -> None:
     patch = revisions.undo_patch(doc, earlier)
     _patch(client, target, namespace, patch, "application/json-patch+json")
     output.write(f"{target} rolled back to revision {to_revision}\n")
+
+
+@rollout.command(epilog=options.examples("edgek rollout retry deploy/web"))
+@_object_argument
+@options.namespace_option
+def retry(args: tuple[str, ...], namespace: str) -> None:
+    """Try a template again that was rolled back."""
+    target, client = _with_history(args), Client()
+    update = update_of(client.get(target.kind.path(namespace, target.name)))
+    if update is None or update.state != ROLLED_BACK:
+        hint = f"to replace its pods, run: edgek rollout restart {target} -n {namespace}"
+        raise Failure(f"{target} is not rolled back", hint)
+    _patch(client, target, namespace, {"metadata": {"annotations": {RETRY: str(update.number)}}})
+    output.write(f"{target} tries its template again\n")
 
 
 @rollout.command(epilog=options.examples("""

@@ -2,12 +2,27 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from edgek.cli.failure import Failure
 from edgek.util.humanize import counted
 
+if TYPE_CHECKING:
+    from edgek.api.updates import Update
+
 Document = dict[str, Any]
+# As in `api/updates.py`, whose import would slow the command down.
+RECORD, RETRY, ROLLED_BACK = "record.edgek.dev/update-", "edgek.dev/retry", "RolledBack"
+
+
+def update_of(doc: Document) -> Update | None:
+    """Return the record of the workload's probation, which only a policy gives it."""
+    annotations = doc["metadata"].get("annotations") or {}
+    if not any(key.startswith(RECORD) for key in annotations):
+        return None
+    from edgek.api.updates import merged
+
+    return merged(annotations)
 
 
 def progress(doc: Document) -> tuple[bool, str]:
@@ -21,7 +36,20 @@ def progress(doc: Document) -> tuple[bool, str]:
         )
     if (status.get("observedGeneration") or 0) < doc["metadata"].get("generation", 0):
         return False, f"waiting for the rollout of {name} to start"
-    return READERS.get(kind, _deployment)(name, spec, status)
+    update = update_of(doc)
+    if update is not None and update.state == ROLLED_BACK:
+        if doc["metadata"]["annotations"].get(RETRY) == str(update.number):
+            return False, f"waiting for the retry of {name} to start"
+        again = f"edgek rollout retry {kind.lower()}/{name} -n {doc['metadata']['namespace']}"
+        raise Failure(
+            f"{kind.lower()} {name} was rolled back: {update.fault}",
+            f"apply a corrected template, or try this one again: {again}",
+        )
+    done, line = READERS.get(kind, _deployment)(name, spec, status)
+    has_pods = status.get("updatedReplicas") or status.get("updatedNumberScheduled")
+    if done and has_pods and update is not None and update.is_open and update.good:
+        return False, f"{name}: waiting for the new template to pass its probation"
+    return done, line
 
 
 def _deployment(name: str, spec: Document, status: Document) -> tuple[bool, str]:

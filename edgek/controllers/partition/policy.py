@@ -23,7 +23,7 @@ from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.selectors import matches
-from edgek.api.workload import OnNodeLost, on_node_lost
+from edgek.api.workload import OnNodeLost, Workload, on_node_lost
 from edgek.cache import node_liveness
 from edgek.cache.claims import keeps_data_on_node
 from edgek.cache.node_liveness import away_since
@@ -165,6 +165,18 @@ def policies_of(pod: Pod, snapshot: Snapshot) -> list[WorkloadPolicy]:
         and policy.spec.targets.kind in (None, maker(pod, snapshot))
     ]
     return sorted(found, key=_age)
+
+
+def policy_for(workload: Workload, setting: str, snapshot: Snapshot) -> WorkloadPolicy | None:
+    """Return the oldest policy that has this field of the spec and selects the workload."""
+    kind = (workload_of(workload, snapshot) or workload).KIND
+    found = (
+        policy
+        for policy in snapshot.list(WorkloadPolicy, workload.key.namespace)
+        if getattr(policy.spec, setting) is not None
+        and policy.selects(kind, workload.template().metadata.labels)
+    )
+    return min(found, key=_age, default=None)
 
 
 def maker(pod: Pod, snapshot: Snapshot) -> str:

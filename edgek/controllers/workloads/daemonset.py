@@ -30,6 +30,7 @@ from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.meta import IntOrString, LabelSelector, Object, ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodStatus
 from edgek.api.podspec import state as podstate
+from edgek.api.updates import as_run
 from edgek.cache.node_liveness import BACK_S
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.adoption import claim, owner_keys
@@ -54,7 +55,7 @@ def make(node_name: str) -> Controller:
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         ds = snapshot.get(DaemonSet, key.namespace, key.name)
-        return DONE if ds is None else reconcile_set(ds, snapshot, now, node_name)
+        return DONE if ds is None else reconcile_set(as_run(ds), snapshot, now, node_name)
 
     def every(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
         return (ds.key for ds in snapshot.list(DaemonSet))

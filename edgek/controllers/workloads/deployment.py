@@ -22,6 +22,7 @@ from functools import partial
 
 import attrs
 
+from edgek.api import records
 from edgek.api.apps import TEMPLATE_HASH, Deployment, DeploymentStatus, ReplicaSet, ReplicaSetSpec
 from edgek.api.core import Node
 from edgek.api.machinery import times
@@ -29,6 +30,7 @@ from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta, StrMap
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import defaults
 from edgek.api.podspec import state as podstate
+from edgek.api.updates import as_run
 from edgek.cache.node_liveness import away_since, concerns
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.policy import lost_in_s
@@ -61,7 +63,7 @@ COLLISIONS_MAX = 100  # ReplicaSet names tried for one template
 
 def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
     d = snapshot.get(Deployment, key.namespace, key.name)
-    return DONE if d is None else reconcile_deployment(d, snapshot, now)
+    return DONE if d is None else reconcile_deployment(as_run(d), snapshot, now)
 
 
 keys_of_set = partial(owner_keys, Deployment)
@@ -252,7 +254,9 @@ class Rollout:
         others = (r for u, r in self.sets.items() if u != uid)
         next_revision = max((revision_of(r) for r in others), default=0) + 1
         annotations: dict[str, str | None] = {
-            k: v for k, v in self.d.metadata.annotations.items() if k not in NOT_COPIED
+            k: v
+            for k, v in self.d.metadata.annotations.items()
+            if k not in NOT_COPIED and not k.startswith(records.PREFIX)
         }
         if revision_of(rs) < next_revision:
             annotations[REVISION] = str(next_revision)

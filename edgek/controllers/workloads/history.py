@@ -28,6 +28,7 @@ from edgek.api.kinds.controllerrevision import (
 from edgek.api.meta import LabelSelector, Object, ObjectMeta
 from edgek.api.pod import PodTemplateSpec
 from edgek.api.podspec import defaults
+from edgek.api.updates import CHANGE_CAUSE
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.adoption import claim, owner_keys
@@ -36,7 +37,6 @@ from edgek.controllers.runtime.types import MapToKeys
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit
 from edgek.store.api import Write
 
-CHANGE_CAUSE = "kubernetes.io/change-cause"
 HISTORY_LIMIT = 10  # Kubernetes' default of revisionHistoryLimit
 
 

@@ -34,6 +34,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import LabelSelector, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.updates import as_run
 from edgek.cache.claims import pinned_node
 from edgek.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
@@ -65,7 +66,9 @@ def make(node_name: str) -> Controller:
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         sts = snapshot.get(StatefulSet, key.namespace, key.name)
-        return DONE if sts is None else reconcile_set(observe(sts, snapshot, now), node_name)
+        if sts is None:
+            return DONE
+        return reconcile_set(observe(as_run(sts), snapshot, now), node_name)
 
     def keys_in(namespace: str | None, snapshot: Snapshot) -> list[ObjectKey]:
         return [sts.key for sts in snapshot.list(StatefulSet, namespace)]

@@ -3,9 +3,13 @@
 import time
 
 import pytest
+import trio
 
+from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
+from edgek.api.updates import PREFIX, RETRY, ROLLED_BACK, Update
 from edgek.controllers.runtime import task as runtime
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.workloads import daemonset, statefulset
 from edgek.errors import EdgekError
@@ -101,6 +105,27 @@ async def test_status_history_undo_and_restart(world, tmp_path, tool, short):
     assert world.store.list("Pod").docs[0]["metadata"]["uid"] != pod["metadata"]["uid"]
     assert "hello" in await run("logs", name)
     assert "1 Running" in await run("describe", name)
+
+
+async def test_status_retry_and_undo_after_a_rollback(world, tmp_path):
+    edgek, key = Edgek(world, tmp_path), ObjectKey("DaemonSet", "default", "app")
+    await edgek("apply", "-f", "-", stdin=manifest("ds", 1))
+    good = structure_lenient(world.store.get(key)).template()
+    await edgek("apply", "-f", "-", stdin=manifest("ds", 2))
+    await edgek("rollout", "status", "ds/app")
+    assert "is not rolled back" in await edgek("rollout", "retry", "ds/app", code=1)
+
+    record = Update(number=7, state=ROLLED_BACK, since=0, good=good, fault="it crashed")
+    ds = structure_lenient(world.store.get(key))
+    await world.store.commit(edit(ds, with_annotations(ds, {PREFIX: record.text()})))
+    with trio.fail_after(60), world.store.watch() as watcher:
+        while images(world) != ["img:1"]:
+            await watcher.batch()
+    assert "rolled back: it crashed" in await edgek("rollout", "status", "ds/app", code=1)
+    await edgek("rollout", "retry", "ds/app")
+    assert world.store.get(key)["metadata"]["annotations"][RETRY] == "7"
+    await edgek("rollout", "undo", "ds/app")
+    assert structure_lenient(world.store.get(key)).template() == good
 
 
 async def test_a_partition_ends_the_rollout_early_and_on_delete_has_none(world, tmp_path):

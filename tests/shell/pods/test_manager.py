@@ -11,14 +11,15 @@ import trio
 import trio.testing
 from attrs import evolve
 
-from edgek.api.codec import unstructure_part
+from edgek.api.codec import structure_lenient, unstructure_part
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.cache.node_liveness import Away, NodeLiveness
+from edgek.config import Config
 from edgek.controllers.nodes import disk_pressure
 from edgek.errors import NetworkUnavailable
 from edgek.mounts.prepare import empty_dir, pod_dir
 from edgek.node.health import RUNTIME
-from edgek.pods.files import PodFiles
+from edgek.pods.files import PodFiles, log_end
 from edgek.pods.plan import DRAIN_FAR_S, DRAIN_S, LINGER_FAR_S, LINGER_S
 from edgek.pods.worker import PodWorker
 from edgek.runtime.model import Image, Phase
@@ -666,6 +667,19 @@ async def test_logs_of_more_than_two_attempts_are_not_kept(tmp_path, autojump_cl
         log.with_name(f"{attempt}.log.1").write_text("x")
     assert sorted(p.name for p in log.parent.iterdir()) == ["2.log", "2.log.1", "3.log", "3.log.1"]
     assert sorted(p.name for p in words.parent.iterdir()) == ["2", "3"]
+
+
+@pytest.mark.parametrize(("runs_again", "text"), [(False, "run 1"), (True, "run 0")])
+def test_the_end_of_the_log_is_that_of_the_run_that_ended(tmp_path, runs_again, text):
+    config = Config(node_name="n1", state_dir=tmp_path)
+    for attempt in range(2):
+        log, _ = PodFiles(config, "uid").make("main", attempt)
+        log.write_text(f"2027-01-04T10:00:00Z stderr F run {attempt}\n")
+    status = {"restartCount": 1, "name": "main", "lastState": {"terminated": {"exitCode": 1}}}
+    status["state"] = {"running": {}} if runs_again else {"waiting": {}}
+    doc = {"kind": "Pod", "metadata": {"uid": "uid"}, "status": {"containerStatuses": [status]}}
+    pod = structure_lenient(doc)
+    assert log_end(config, pod, pod.status.container_statuses[0]) == text
 
 
 async def test_leftovers_of_a_killed_removal_are_swept(tmp_path, autojump_clock):

@@ -12,8 +12,10 @@ import trio
 from attrs import evolve
 
 from edgek.access.principal import PRINCIPAL_HEADER, Principal
+from edgek.api.codec import structure
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.api.updates import PREFIX, PROBATION, ROLLED_BACK, Update
 from edgek.errors import Unauthorized
 from edgek.replication.foreign import Adopt
 from edgek.server import app, audit, guard, permissions, routes
@@ -178,6 +180,28 @@ async def test_a_user_without_a_binding_gets_only_discovery():
             calls += [("GET", f"{NATIVE}/{v}/{kind.plural}/shop/x") for v in ("why", "describe")]
             for method, target in calls:
                 assert await it.code("nobody", method, target) == 403, (method, target)
+
+
+async def test_a_rollback_gives_an_editor_no_powers():
+    spec = {"targets": {"selector": {}}, "rollback": {"probation": "1m"}}
+    policy, web = doc("WorkloadPolicy", spec=spec), workload("Deployment", "web")
+    powerful = workload("Deployment", "web", **HOST_PATH)
+    record = Update(number=1, state=PROBATION, since=0, good=structure(powerful).template())
+
+    def marked(update):
+        return web | {"metadata": web["metadata"] | {"annotations": {PREFIX: update.text()}}}
+
+    async with cluster() as it:
+        made = await it.create("ed", marked(evolve(record, state=ROLLED_BACK)))
+        assert (made.status, made.json()["metadata"].get("annotations")) == (201, None)
+        await it.put(powerful)
+        await it.refuses("ed", policy, "hostPath")
+        await it.put(web)
+        assert (await it.create("ed", policy)).status == 201
+        await it.world.store.commit([Apply(structure(web).key, marked(record))])
+        answer = await it.ask("ed", "PUT", path(web), web)
+        assert answer.status == 403
+        assert "its last good template has volumes[0].hostPath" in answer.json()["message"]
 
 
 async def test_view_reads_its_namespace_but_no_secret_and_enters_nothing():

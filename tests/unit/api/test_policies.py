@@ -66,7 +66,28 @@ def test_policies_that_are_refused():
     one_refusal(policy(targets={}), "spec.targets.selector", "required")
     one_refusal(policy(targets={**ANY, "kind": "Pods"}), "spec.targets.kind", "expected one of")
     silent = obj("WorkloadPolicy", spec={"targets": ANY})
-    one_refusal(silent, "spec.lostAfter", "one of lostAfter, onPartition, update and lan")
+    one_refusal(silent, "spec.lostAfter", "one of lostAfter, onPartition, update, lan, rollback")
+
+
+@pytest.mark.parametrize(
+    ("fields", "path", "part"),
+    [
+        ({"probation": None, "data": "Keep"}, "probation", "required"),
+        ({"probation": "0"}, "probation", "from 1s to 720h"),
+        ({"deadline": "721h"}, "deadline", "from 1s to 720h"),
+        ({"data": "Yes"}, "data", "expected one of Restore, Keep"),
+        ({"data": "Restore", "keepSnapshots": 0}, "keepSnapshots", "at least 1"),
+        ({"keepSnapshots": 2}, "keepSnapshots", "only data: Restore"),
+    ],
+)
+def test_rollbacks_that_are_refused(fields, path, part):
+    one_refusal(policy(rollback={"probation": "1m", **fields}), f"spec.rollback.{path}", part)
+
+
+@pytest.mark.parametrize("kind", ["Pod", "Job"])
+def test_only_kinds_with_rollouts_are_rolled_back(kind):
+    doc = policy(rollback={"probation": "1m"}, targets={**ANY, "kind": kind})
+    one_refusal(doc, "spec.rollback", "only to a Deployment, StatefulSet or DaemonSet")
 
 
 def pdb(**spec):

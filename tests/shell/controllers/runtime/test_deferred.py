@@ -70,6 +70,7 @@ UNUSED = (
     "edgek.controllers.storage.volume",
     "edgek.controllers.workloads.daemon",
     "edgek.controllers.workloads.history",
+    "edgek.controllers.workloads.probation",
     "edgek.controllers.workloads.statefulset",
     "edgek.gitsource",
     "edgek.images.peers",

@@ -1,0 +1,265 @@
+"""Decides whether a workload's new template passes or is rolled back. The functions are pure.
+
+    Probation     It begins with a new template or a retry, before any pod is replaced.
+    Passed        Its pods have been ready for long enough. It is now the good template.
+    RolledBack    A pod's node has reported a fault (`behaviours/faults.py`). The controller runs
+                  the good template (`as_run`) until the spec has another one or a person retries.
+
+Only a template on probation is judged, so a rollback cannot cause another one.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+
+from attrs import evolve
+
+from edgek.api.apps import TEMPLATE_HASH, Deployment, ReplicaSet
+from edgek.api.kinds.controllerrevision import REVISION_HASH, ControllerRevision
+from edgek.api.kinds.statefulset import ON_DELETE, StatefulSet
+from edgek.api.kinds.workloadpolicy import KEEP, RESTORE, PolicyRollback
+from edgek.api.machinery import times
+from edgek.api.pod import Pod, PodTemplateSpec
+from edgek.api.podspec import defaults
+from edgek.api.podspec import state as podstate
+from edgek.api.updates import (
+    FAULT_PREFIX,
+    OFF,
+    PASSED,
+    PREFIX,
+    PROBATION,
+    RETRY,
+    ROLLED_BACK,
+    Update,
+    update_of,
+    wanted,
+)
+from edgek.api.workload import Workload
+from edgek.cache.node_liveness import BACK_S, away_since, is_unsure
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition import home
+from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.runtime.naming import short_hash, template_hash
+from edgek.controllers.runtime.types import DONE, Notice, Result
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.workloads import history, progress
+
+DEADLINE_S = progress.PROGRESS_DEADLINE_S
+UNDONE_MAX = 10
+RECHECK_S = 30.0  # Not every change of a pod or a node wakes a Deployment.
+_EVENTS = {
+    PROBATION: ("Normal", "The new template is on probation"),
+    PASSED: ("Normal", "The new template has passed its probation"),
+    ROLLED_BACK: ("Warning", "Rolled back to the last good template: "),
+}
+
+
+def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
+    """Return the change of the record, if one is due. `me` is this node."""
+    update, rule = update_of(workload), rule_of(workload, snapshot)
+    if update is not None and update.state == ROLLED_BACK and is_current(update, workload):
+        return DONE
+    number, undone = (update.number + 1, update.undone) if update else (1, ())
+    off = Update(number=number, state=OFF, since=now, first=number, undone=undone)
+    if rule is None:
+        return _record(workload, off, me) if update and update.state != OFF else DONE
+    if update is None or not is_current(update, workload):
+        begun = _begin(workload, update, off, rule, snapshot)
+        return _record(workload, begun, me, tell=begun.is_open and begun.good is not None)
+    return _judge(workload, update, rule, snapshot, now, me) if update.is_open else DONE
+
+
+def rule_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
+    """Return the policy's settings. With OnDelete, the controller could not replace failed pods."""
+    policy = policy_for(workload, "rollback", snapshot)
+    by_hand = not isinstance(workload, Deployment) and (
+        workload.spec.update_strategy.type == ON_DELETE
+    )
+    return None if policy is None or by_hand else policy.spec.rollback
+
+
+def is_current(update: Update, workload: Workload) -> bool:
+    """Return whether the attempt is still the one that the spec asks for."""
+    asked = workload.metadata.annotations.get(RETRY) == str(update.number)
+    retried = asked and update.state == ROLLED_BACK
+    return not retried and update.revision == template_hash(wanted(workload))
+
+
+def deadline_s(workload: Workload, rule: PolicyRollback) -> float:
+    if rule.deadline is not None:
+        return rule.deadline.seconds
+    return progress.deadline_s(workload) if isinstance(workload, Deployment) else DEADLINE_S
+
+
+def why_not(workload: Workload, update: Update, snapshot: Snapshot) -> str:
+    """Return why the open attempt would not be rolled back if it failed now, or ""."""
+    if update.good is None and has_claims(workload):
+        return (
+            "with a claim, that needs an earlier template and the policy's rollback.data: "
+            "Keep, or Restore for a StatefulSet or with Recreate"
+        )
+    if update.good is None:
+        return "no earlier template was ready"
+    return "it is paused" if isinstance(workload, Deployment) and workload.spec.paused else ""
+
+
+def to_update(workload: Workload) -> int:
+    """Return the number of pods that get the new template."""
+    held_back = workload.partition() if isinstance(workload, StatefulSet) else 0
+    return max(0, workload.desired() - held_back)
+
+
+def has_claims(workload: Workload) -> bool:
+    """Return whether its pods can write to a claim that outlives them."""
+    own = isinstance(workload, StatefulSet) and bool(workload.spec.volume_claim_templates)
+    sources = (volume.persistent_volume_claim for volume in wanted(workload).spec.volumes)
+    return own or any(source and not source.read_only for source in sources)
+
+
+def pods_of(workload: Workload, snapshot: Snapshot) -> tuple[list[Pod], list[Pod]]:
+    """Return the pods of the workload's template, and its other pods."""
+    new: list[Pod] = []
+    old: list[Pod] = []
+    for template, pods in _revisions(workload, snapshot):
+        (new if _is_same(template, wanted(workload)) else old).extend(pods)
+    return new, old
+
+
+def _begin(
+    workload: Workload, last: Update | None, new: Update, rule: PolicyRollback, snapshot: Snapshot
+) -> Update:
+    """Fill in the record `new` for the attempt that follows `last`."""
+    new = evolve(new, state=PROBATION, revision=template_hash(wanted(workload)))
+    good = (last.good if last else None) or _running_before(workload, snapshot)
+    if good is None:
+        return new
+    if _is_same(good, wanted(workload)):
+        return evolve(new, state=PASSED, good=good)
+    if last and last.good and last.is_open:  # The data may have changed since `good` ran.
+        untouched, new = last.data, evolve(new, first=last.first, was_ready=last.was_ready)
+    else:
+        untouched = not any(map(podstate.is_active, pods_of(workload, snapshot)[0]))
+    strategy = workload.spec.strategy if isinstance(workload, Deployment) else None
+    stops = isinstance(workload, StatefulSet) or (strategy and strategy.type) == "Recreate"
+    data = has_claims(workload) and rule.data == RESTORE and stops and untouched
+    if has_claims(workload) and not data and rule.data != KEEP:
+        return new
+    return evolve(new, good=good, data=data)
+
+
+def _running_before(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
+    """Return the template of the oldest other pod that is ready, for when none has passed yet."""
+    found = [
+        (template, pod)
+        for template, pods in _revisions(workload, snapshot)
+        if not _is_same(template, wanted(workload))
+        for pod in filter(podstate.is_ready, pods)
+    ]
+    return min(found, key=lambda each: podstate.created_at(each[1]))[0] if found else None
+
+
+def _judge(
+    workload: Workload,
+    update: Update,
+    rule: PolicyRollback,
+    snapshot: Snapshot,
+    now: float,
+    me: str,
+) -> Result:
+    new, old = pods_of(workload, snapshot)
+    if update.data and not update.was_ready and any(map(_was_ready, new)):
+        return _record(workload, evolve(update, was_ready=True), me)
+    left_s = _passes_in_s(workload, update, rule, new, old, snapshot, now)
+    if left_s == 0:
+        passed = evolve(update, state=PASSED, since=now, good=wanted(workload))
+        return _record(workload, passed, me, tell=update.good is not None)
+    reports = (v for k, v in workload.metadata.annotations.items() if k.startswith(FAULT_PREFIX))
+    fault = min((text for text in reports if text.startswith(f"{update.number} ")), default="")
+    if not fault or why_not(workload, update, snapshot):
+        return Result(requeue_after_s=min(left_s, RECHECK_S) if new else None)
+    if not _may_roll_back(workload, update, snapshot, now, me):
+        return Result(requeue_after_s=home.RETRY_S)
+    undone = (*update.undone, update.first)[-UNDONE_MAX:] if update.data else update.undone
+    failed = evolve(
+        update, state=ROLLED_BACK, since=now, undone=undone, fault=fault.partition(" ")[2]
+    )
+    return _record(workload, failed, me, tell=True)
+
+
+def _passes_in_s(
+    workload: Workload,
+    update: Update,
+    rule: PolicyRollback,
+    new: Sequence[Pod],
+    old: Sequence[Pod],
+    snapshot: Snapshot,
+    now: float,
+) -> float:
+    """A rollout that cannot finish, as in a full cluster, passes later on the pods that it has."""
+
+    def counts(pod: Pod) -> bool:
+        return podstate.is_active(pod) and away_since(pod, snapshot.presence) is None
+
+    started = [pod for pod in new if counts(pod) and pod.status.phase == podstate.RUNNING]
+    if not started or not all(map(podstate.is_ready, started)):
+        return math.inf
+    if any(is_unsure(pod, snapshot.presence) for pod in started):
+        return BACK_S
+    needed_s = math.ceil(rule.probation.seconds if rule.probation else 0)
+    held_back = workload.desired() - to_update(workload)
+    if len(started) < to_update(workload) or sum(map(counts, old)) > held_back:
+        needed_s += math.ceil(max(DEADLINE_S, rule.deadline.seconds if rule.deadline else 0))
+    waits_s = (podstate.available_in_s(pod, needed_s, now) or 0.0 for pod in started)
+    return max(times.left_s(update.since, needed_s, now), *waits_s)
+
+
+def _may_roll_back(
+    workload: Workload, update: Update, snapshot: Snapshot, now: float, me: str
+) -> bool:
+    """Another node may have seen it pass. That wins later, but a restore would have happened."""
+    if not update.data:
+        return not (snapshot.presence.back or snapshot.presence.starting)
+    decides = not isinstance(workload, StatefulSet) or home.gate(workload, snapshot, me, now).open
+    return decides and not home.may_be_stale(workload, snapshot)
+
+
+def _record(workload: Workload, update: Update, me: str, *, tell: bool = False) -> Result:
+    marks: dict[str, str | None] = {PREFIX + short_hash(me, length=10): update.text()}
+    writes = edit(workload, with_annotations(workload, marks))
+    if not tell:
+        return Result(writes)
+    type_, message = _EVENTS[update.state]
+    return Result(writes, (Notice(workload, type_, update.state, message + update.fault),))
+
+
+def _revisions(
+    workload: Workload, snapshot: Snapshot
+) -> Iterator[tuple[PodTemplateSpec, Sequence[Pod]]]:
+    """Yield each template that has pods, with those pods."""
+    uid = workload.metadata.uid or ""
+    for rs in snapshot.owned(ReplicaSet, uid):
+        if pods := snapshot.owned(Pod, rs.metadata.uid or ""):
+            yield _without_hash(rs.template()), pods
+    own = snapshot.owned(Pod, uid)
+    for revision in snapshot.owned(ControllerRevision, uid):
+        names = (revision.metadata.name, history.hash_of(revision))
+        if pods := tuple(pod for pod in own if pod.metadata.labels.get(REVISION_HASH) in names):
+            yield history.template_of(revision), pods
+
+
+def _without_hash(template: PodTemplateSpec) -> PodTemplateSpec:
+    labels = {k: v for k, v in template.metadata.labels.items() if k != TEMPLATE_HASH}
+    return evolve(template, metadata=evolve(template.metadata, labels=labels))
+
+
+def _is_same(a: PodTemplateSpec, b: PodTemplateSpec) -> bool:
+    return a == b or defaults.template(_without_hash(a)) == defaults.template(_without_hash(b))
+
+
+def _was_ready(pod: Pod) -> bool:
+    """A pod that has never been ready has had that condition since it started."""
+    ready, started = podstate.ready_condition(pod), pod.status.start_time
+    changed = ready.last_transition_time if ready else None
+    later_s = (changed - started).total_seconds() if changed and started else 0
+    return podstate.is_ready(pod) or later_s > 1

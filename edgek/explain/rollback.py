@@ -1,0 +1,55 @@
+"""What probation and rollback add to a workload's verdict and to `edgek why`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from attrs import evolve
+
+from edgek.api.advice import command
+from edgek.api.machinery import times
+from edgek.api.updates import PASSED, ROLLED_BACK, Update
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.workloads import probation
+from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
+
+
+def verdict(workload: Workload, update: Update, running: Settled, now: float) -> Settled:
+    """`running` is the verdict on the template that the controller runs."""
+    if workload.metadata.deletion_timestamp is not None:
+        return running
+    since_s = max(0.0, now - update.since)
+    if update.state == ROLLED_BACK:
+        if not probation.is_current(update, workload):
+            waits = Settled(SETTLING, "the controller has not processed the change yet")
+            return waits if running.state == SETTLED else running
+        retry = command("rollout retry", workload.key)
+        return Settled(
+            UNSETTLED, f"its update was rolled back: {update.fault}", since_s,
+            remedy=f"apply a corrected template, or try this one again: {retry}",
+            warnings=running.warnings, topic=f"rollback {update.number} of {workload.key}",
+        )  # fmt: skip
+    is_tried = update.is_open and update.good and probation.to_update(workload)
+    if running.state == SETTLED and is_tried:
+        reason = f"{running.reason}; the new template is on probation"
+        return evolve(running, state=SETTLING, reason=reason, since_s=since_s)
+    return running
+
+
+def lines(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[str]:
+    at, rule = times.epoch_to_wire(update.since), probation.rule_of(workload, snapshot)
+    if update.state == ROLLED_BACK:
+        yield f"since {at} it runs the last good template, and not the one in its spec"
+    elif update.state == PASSED:
+        yield f"its template passed its probation at {at}, and is not rolled back any more"
+    elif rule is None:
+        return
+    elif obstacle := probation.why_not(workload, update, snapshot):
+        yield f"this template cannot be rolled back: {obstacle}"
+    else:
+        yield (
+            f"its template is on probation until its pods have been ready for {rule.probation}; "
+            "it is rolled back if one crashes, flaps or is not ready after "
+            f"{probation.deadline_s(workload, rule):.0f}s"
+        )
