@@ -117,7 +117,7 @@ async def test_status_retry_and_undo_after_a_rollback(world, tmp_path):
 
     record = Update(number=7, state=ROLLED_BACK, since=0, good=good, fault="it crashed")
     ds = structure_lenient(world.store.get(key))
-    await world.store.commit(edit(ds, with_annotations(ds, {PREFIX: record.text()})))
+    await world.store.commit(edit(ds, with_annotations(ds, {f"{PREFIX}n1": record.text()})))
     with trio.fail_after(60), world.store.watch() as watcher:
         while images(world) != ["img:1"]:
             await watcher.batch()
