@@ -26,7 +26,7 @@ from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
-from edgek.api.podspec import sysctls
+from edgek.api.podspec import references, sysctls
 from edgek.api.podspec.validation_security import BASELINE_CAPABILITIES, capability
 from edgek.api.registry import KINDS
 from edgek.api.selectors import matches
@@ -282,19 +282,10 @@ def _pods_in(namespace: str, snapshot: Snapshot) -> Iterator[tuple[Object, StrMa
 
 
 def _inputs(spec: PodSpec) -> Iterator[tuple[str, str]]:
-    pairs: list[tuple[object, object]] = []  # references to a ConfigMap and to a Secret
     for volume in spec.volumes:
         if volume.persistent_volume_claim is not None:
             yield PersistentVolumeClaim.KIND, volume.persistent_volume_claim.claim_name
-        parts = volume.projected.sources if volume.projected else ()
-        pairs += [(volume.config_map, volume.secret), *((p.config_map, p.secret) for p in parts)]
-    for container in spec.every_container:
-        sources = (var.value_from for var in container.env if var.value_from)
-        pairs += ((each.config_map_key_ref, each.secret_key_ref) for each in sources)
-        pairs += ((each.config_map_ref, each.secret_ref) for each in container.env_from)
-    for config_map, secret in pairs:
-        yield "ConfigMap", getattr(config_map, "name", "")
-        yield "Secret", getattr(secret, "name", "") or getattr(secret, "secret_name", "")
+    yield from ((ref.kind, ref.name) for ref in references.of_pod(spec))
 
 
 # --- Volumes -----------------------------------------------------------------------------------

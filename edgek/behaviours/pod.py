@@ -12,7 +12,7 @@ from edgek.api.container import Container
 from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, host_command
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT, VOLUMES_KEPT
+from edgek.api.kinds.pod import CONFIG_CURRENT, DEVICES_ATTACHED, DEVICES_CURRENT, VOLUMES_KEPT
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS, SETTINGS
 from edgek.api.meta import Condition, ObjectKey, get_condition
 from edgek.api.networkpolicy import NetworkPolicy
@@ -438,6 +438,7 @@ def _why(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
         if container.name in specs:
             yield from _advice(pod, specs[container.name], container)
     yield from _messages((pod,), LIMITS_ENFORCED)
+    yield from _older_values((pod,), snapshot)
     ready = podstate.ready_condition(pod)
     if ready is not None and ready.status != "True" and (ready.reason or ready.message):
         yield f"not ready: {ready.reason or ''} {ready.message or ''}".rstrip()
@@ -449,6 +450,18 @@ def _messages(pods: Iterable[Pod], type_: str) -> Iterable[str]:
     """Return the distinct messages of one condition of the pods."""
     found = (get_condition(pod.status.conditions, type_) for pod in pods)
     return dict.fromkeys(c.message for c in found if c is not None and c.message)
+
+
+def _older_values(pods: tuple[Pod, ...], snapshot: Snapshot) -> Iterable[str]:
+    lines = []
+    for pod in filter(podstate.is_active, pods):
+        for line in _messages((pod,), CONFIG_CURRENT):
+            top = top_workload(pod, snapshot)
+            if isinstance(top, Workload) and top.REVISIONED:
+                lines.append(f"{line}; to restart it, run: {command('rollout restart', top.key)}")
+            else:
+                lines.append(line)
+    return dict.fromkeys(lines)
 
 
 def _partition_state(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
@@ -607,6 +620,7 @@ def _container(container: ContainerStatus, now: float) -> Iterator[str]:
 def waited_for(pods: tuple[Pod, ...], snapshot: Snapshot, now: float) -> Iterator[str]:
     """List the pods that are not settled, with the reason for each."""
     yield from _messages(pods, VOLUMES_KEPT)
+    yield from _older_values(pods, snapshot)
     answers = [(pod, settled(pod, snapshot, now)) for pod in pods]
     waiting = [(pod, answer) for pod, answer in answers if answer.state != SETTLED]
     for pod, answer in waiting[:PODS_SHOWN_MAX]:

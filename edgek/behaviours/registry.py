@@ -15,6 +15,7 @@ from attrs import evolve, frozen
 from edgek.api.core import Event
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS, Kind
+from edgek.api.restarts import is_concerned, stamped
 from edgek.api.updates import as_run, update_of
 from edgek.api.workload import Workload
 from edgek.behaviours.base import Behaviour, Host
@@ -139,6 +140,10 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
         from edgek.explain import rollback
 
         verdict = rollback.verdict(obj, update, verdict, now)
+    if verdict.state == SETTLED and isinstance(obj, Workload) and is_concerned(obj):
+        from edgek.explain import restarts
+
+        verdict = restarts.settled(obj, snapshot, verdict)
     if verdict.state != UNSETTLED or not verdict.causes:
         return verdict
     path, waits = (*path, obj.key), False
@@ -188,6 +193,10 @@ def explain(obj: Object, snapshot: Snapshot, now: float) -> tuple[str, ...]:
         from edgek.explain import rollback
 
         lines = (*rollback.lines(obj, update, snapshot), *lines)
+    if isinstance(obj, Workload) and is_concerned(obj):
+        from edgek.explain import restarts
+
+        lines = (*lines, *restarts.why(obj, snapshot))
     return (*findings.lines(found, obj.key), *lines)
 
 
@@ -196,7 +205,7 @@ def simulate_scheduling(
 ) -> Iterator[dry_run.SchedulingDryRun | None]:
     def pods_of(obj: Object, applied: Snapshot) -> dry_run.PodSet | None:
         plan = _load(obj.KIND).dry_run
-        return plan(obj, applied) if plan is not None else None
+        return plan(stamped(obj), applied) if plan is not None else None
 
     return dry_run.place_all(objects, snapshot, now, pods_of)
 

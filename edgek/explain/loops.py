@@ -15,6 +15,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.restarts import restarts_of
 from edgek.api.updates import PROBATION, ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
@@ -49,7 +50,9 @@ def of_workload(workload: Workload, snapshot: Snapshot, _now: float) -> ControlL
     owned = [each for each in _controlled(workload, snapshot) if isinstance(each, Workload)]
     in_use = [f"{each.KIND} {each.metadata.name}" for each in owned if each.desired()]
     idle = f"its {owned[0].KIND}s" if owned else "its pods"
-    return ControlLoop(counted(workload.desired(), "ready pod"), reading, ", ".join(in_use) or idle)
+    desired = counted(workload.desired(), "ready pod")
+    desired += " on current configuration" if restarts_of(workload).versions else ""
+    return ControlLoop(desired, reading, ", ".join(in_use) or idle)
 
 
 def of_autoscaler(

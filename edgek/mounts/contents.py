@@ -11,8 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from attrs import field, frozen
 
-from edgek.api.core import ConfigMap, Secret
-from edgek.api.meta import ObjectKey
+from edgek.api.core import ConfigMap
 from edgek.api.pod import Pod
 from edgek.api.quantity import Quantity
 from edgek.api.volume import (
@@ -59,21 +58,6 @@ def contents(pod: Pod, volume: Volume, sources: Sources) -> Files | None:
     if volume.projected is not None:
         return merge(_parts(pod, volume.projected, sources), f"volume {volume.name}")
     return None
-
-
-def references(pod: Pod) -> Iterator[ObjectKey]:
-    """Yield the ConfigMaps and Secrets that the pod's volumes refer to."""
-    namespace = pod.metadata.namespace or ""
-    for volume in pod.spec.volumes:
-        if volume.config_map is not None:
-            yield ObjectKey(ConfigMap.KIND, namespace, volume.config_map.name)
-        if volume.secret is not None:
-            yield ObjectKey(Secret.KIND, namespace, volume.secret.secret_name)
-        for part in volume.projected.sources if volume.projected is not None else ():
-            if part.config_map is not None:
-                yield ObjectKey(ConfigMap.KIND, namespace, part.config_map.name)
-            if part.secret is not None:
-                yield ObjectKey(Secret.KIND, namespace, part.secret.name)
 
 
 def has_downward_api(pod: Pod) -> bool:

@@ -33,6 +33,9 @@ class Pinned:
         kept = self._kept.get(ObjectKey(Secret.KIND, namespace, name))
         return kept if isinstance(kept, Secret) else self._keep(self._secrets(namespace, name))
 
+    def find(self, key: ObjectKey) -> ConfigMap | Secret | None:
+        return (self.secret if key.kind == Secret.KIND else self.configmap)(key.namespace, key.name)
+
     def __contains__(self, key: ObjectKey) -> bool:
         """Whether changes of this object do not concern the pod any more."""
         return key in self._kept

@@ -23,7 +23,7 @@ from edgek.api.core import Secret, Service
 from edgek.api.grant import HOST_NETWORK, PRIVILEGED
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
-from edgek.api.podspec import options
+from edgek.api.podspec import options, references
 from edgek.api.podspec.devices import classes
 from edgek.api.podspec.spec import HostAlias
 from edgek.api.podspec.state import is_evicted
@@ -393,6 +393,7 @@ class ActionRunner:
         user, ids = user_of(state.pod, spec, image), ids_of(pause_pid(deps.config))
         verify_ids(state.pod, user, ids)
         env = self._environment(spec)
+        await self._note_values(spec)
         mounts = await self._bind_mounts(spec, prepared, env, user)
         inputs = await self._inputs(action, spec, sandbox, image, env, mounts, ids)
         await self._check_access(spec, user, mounts, inputs)
@@ -510,6 +511,14 @@ class ActionRunner:
             uid = await self._deps.runtime.uid_of(id, user.name)
         if places and uid:
             await self._deps.claims.give(places, uid)
+
+    async def _note_values(self, spec: Container) -> None:
+        state = self._state
+        if any(references.of_pod(state.pod.spec)):
+            from edgek.mounts import staleness
+
+            taken = staleness.digests(state.pod, spec, state.objects.find)
+            await self._write(partial(staleness.note, state.files.values(), spec.name, taken))
 
     def _environment(self, spec: Container) -> Mapping[str, str]:
         state, deps = self._state, self._deps

@@ -108,6 +108,10 @@ class PodFiles:
         """This marker is on disk, because it must be read after a reboot."""
         return pod_dir(self._config, self._uid) / "cut-off" / c.name / str(c.attempt)
 
+    def values(self) -> Path:
+        """The folder on tmpfs in which `mounts/staleness.py` notes what the containers got."""
+        return run_pod_dir(self._config, self._uid) / "values"
+
     def _hooked(self, c: ObservedContainer) -> Path:
         """This marker is on tmpfs, which works with a full disk and is cleared by a reboot."""
         return run_pod_dir(self._config, self._uid) / "hooks" / c.name / str(c.attempt)

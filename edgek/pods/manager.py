@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
-from edgek.api.container import Container
 from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.grant import LOGS
 from edgek.api.ingress import Ingress, IngressClass
@@ -32,6 +31,7 @@ from edgek.api.kinds.service import Service
 from edgek.api.kinds.serviceaccount import ServiceAccount
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.podspec import references
 from edgek.api.podspec.hostports import taken
 from edgek.api.podspec.state import is_terminal
 from edgek.api.policies import WorkloadPolicy
@@ -42,7 +42,6 @@ from edgek.images.gc_task import ImageCollector
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, Peers
 from edgek.images.store import ImageStore
-from edgek.mounts import contents
 from edgek.mounts.cleanup import UserNamespace, cleanup, empty, pause_pid
 from edgek.mounts.prepare import POD_VOLUMES
 from edgek.mounts.rootwork import MountNamespace, RootWork
@@ -367,7 +366,9 @@ class _PodManager:
             self.wake_all()
         else:
             for worker in self._pods.workers.values():
-                if key not in worker.state.objects and key in references(worker.state.pod):
+                if key in worker.state.objects:
+                    worker.wake()  # It keeps the old values, and says so.
+                elif _uses(worker.state.pod, key):
                     worker.retry_blocked(volumes=True)
 
     def wake_all(self, _: frozenset[str] = frozenset()) -> None:
@@ -541,28 +542,8 @@ class _PodManager:
             self._deps.events.emit(node, type_, reason, message)
 
 
-def references(pod: Pod) -> frozenset[ObjectKey]:
-    """Return the pod's ServiceAccount, and the ConfigMaps and Secrets that it refers to."""
-    return frozenset(_references(pod))
-
-
-def _references(pod: Pod) -> Iterator[ObjectKey]:
-    yield ObjectKey(ServiceAccount.KIND, pod.key.namespace, pod.spec.account_name)
-    yield from contents.references(pod)
-    for container in pod.spec.every_container:
-        for kind, name in _environment(container):
-            yield ObjectKey(kind, pod.metadata.namespace or "", name)
-
-
-def _environment(container: Container) -> Iterator[tuple[str, str]]:
-    for source in container.env_from:
-        if source.config_map_ref is not None:
-            yield ConfigMap.KIND, source.config_map_ref.name
-        if source.secret_ref is not None:
-            yield Secret.KIND, source.secret_ref.name
-    for var in container.env:
-        value = var.value_from
-        if value is not None and value.config_map_key_ref is not None:
-            yield ConfigMap.KIND, value.config_map_key_ref.name
-        if value is not None and value.secret_key_ref is not None:
-            yield Secret.KIND, value.secret_key_ref.name
+def _uses(pod: Pod, key: ObjectKey) -> bool:
+    """Return whether it is the pod's ServiceAccount, or a ConfigMap or Secret that it refers to."""
+    names = [(ref.kind, ref.name) for ref in references.of_pod(pod.spec)]
+    names.append((ServiceAccount.KIND, pod.spec.account_name))
+    return key.namespace == pod.key.namespace and (key.kind, key.name) in names

@@ -26,11 +26,18 @@ import trio
 from attrs import evolve
 
 from edgek.api.core import Node, Service
-from edgek.api.kinds.pod import DEVICES_ATTACHED, DEVICES_CURRENT, PORTS_OPEN, VOLUMES_KEPT
+from edgek.api.kinds.pod import (
+    CONFIG_CURRENT,
+    DEVICES_ATTACHED,
+    DEVICES_CURRENT,
+    PORTS_OPEN,
+    VOLUMES_KEPT,
+)
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_condition
 from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
+from edgek.api.podspec import references
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON
 from edgek.controllers.partition.policy import (
     CUT_OFF,
@@ -509,6 +516,7 @@ class PodWorker:
             self.ports.found,
             self.devices.message,
             self.devices.late,
+            older := self._older_values(),
             lan,
         )
         if inputs == self._status_inputs:
@@ -532,10 +540,20 @@ class PodWorker:
         now = _with_condition(self._with_limits(now), PORTS_OPEN, ports)
         now = _with_condition(now, DEVICES_ATTACHED, self.devices.condition())
         now = _with_condition(now, DEVICES_CURRENT, self.devices.late)
+        now = _with_condition(now, CONFIG_CURRENT, older)
         if lost := "; ".join(filter(None, state.unkept.values())):
             unkept = Condition(type=VOLUMES_KEPT, status="False", reason="NotMounted", message=lost)
             now = _with_condition(now, VOLUMES_KEPT, unkept)
         self._publisher.publish(_with_condition(now, LAN_ADDRESS, lan))
+
+    def _older_values(self) -> Condition | None:
+        state = self.state
+        if not any(references.of_pod(state.pod.spec)):
+            return None
+        from edgek.mounts.staleness import condition
+
+        running = (c for c in state.pod.spec.every_container if state.running(c.name))
+        return condition(state.pod, running, state.files.values(), self._deps.snapshot.find)
 
     def _with_limits(self, now: PodStatus) -> PodStatus:
         """Add the condition for unenforced limits, with an Event if it changed."""

@@ -18,6 +18,7 @@ from edgek.api.podspec.spec import PodSpec
 from edgek.api.podspec.validation import pod_spec
 from edgek.api.volume import Volume
 
+CONFIG_CURRENT = "edgek.dev/ConfigCurrent"  # Only False: a container runs on older values.
 DEVICES_ACCESSIBLE = "edgek.dev/DevicesAccessible"  # A pod has it only while it is False.
 DEVICES_ATTACHED = "edgek.dev/DevicesAttached"  # Likewise: a container lacks a device.
 DEVICES_CURRENT = "edgek.dev/DevicesCurrent"  # Likewise: its /dev lacks a granted device.

@@ -1,11 +1,16 @@
-"""Puts probation in front of a workload's controller, and costs nothing without a policy."""
+"""Puts restarts and probation in front of a workload's controller, if they are asked for."""
 
 from __future__ import annotations
 
+from functools import partial
+
 from attrs import evolve
 
+from edgek.api.cluster import Member
+from edgek.api.core import ConfigMap, Secret
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.policies import WorkloadPolicy
+from edgek.api.restarts import is_concerned
 from edgek.api.updates import OFF, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
@@ -19,6 +24,18 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         workload = snapshot.get(cls, key.namespace, key.name)
+        if workload and (
+            is_concerned(workload) or policy_for(workload, "restart_on_change", snapshot)
+        ):
+            from edgek.controllers.workloads import restarts
+
+            return restarts.reconcile(
+                workload, snapshot, now, node_name, partial(roll, snapshot, key, now)
+            )
+        return roll(snapshot, key, now)
+
+    def roll(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        workload = snapshot.get(cls, key.namespace, key.name)
         if workload is None or not _is_tracked(workload, snapshot):
             return controller.reconcile(snapshot, key, now)
         from edgek.controllers.workloads import probation
@@ -31,7 +48,13 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
     def keys_beside(policy: Object, snapshot: Snapshot) -> list[ObjectKey]:
         return [workload.key for workload in snapshot.list(cls, policy.key.namespace)]
 
+    def keys_concerned(obj: Object, snapshot: Snapshot) -> list[ObjectKey]:
+        found = [w.key for w in snapshot.list(cls, obj.key.namespace or None) if is_concerned(w)]
+        own = controller.watches.get(type(obj))
+        return [*found, *(own(obj, snapshot) if own else ())]
+
     watches = {**controller.watches, WorkloadPolicy: keys_beside}
+    watches |= dict.fromkeys((ConfigMap, Secret, Member), keys_concerned)
     return evolve(controller, reconcile=reconcile, watches=watches)
 
 

@@ -7,12 +7,16 @@ import threading
 from pathlib import Path
 
 import pytest
+import trio
 
-from edgek.api.meta import ObjectKey
+from edgek.api.core import Secret
+from edgek.api.kinds.pod import CONFIG_CURRENT
+from edgek.api.meta import ObjectKey, get_condition
+from edgek.mounts import staleness
 from edgek.pods import actions
 from edgek.runtime.podman.payload import POD
 from edgek.store.api import Apply, Delete, Replace
-from tests.support.podman_rig import Rig, key, pod_document, running_rig
+from tests.support.podman_rig import Rig, key, make_pod, pod_document, running_rig
 
 OWN = {"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}
 
@@ -231,3 +235,66 @@ async def test_selinux_labels_go_to_all_that_edgek_makes_and_never_to_a_host_pat
     labelled = {m["destination"] for m in made if {"z", "Z"} & set(m["options"])}
     assert {m["destination"] for m in made} - labelled == {"/host", "/host-part"}
     assert labelled >= {"/empty", "/empty-part", "/own", "/etc/hosts", "/dev/termination-log"}
+
+
+def older(rig: Rig) -> str:
+    found = get_condition(rig.status("web").conditions, CONFIG_CURRENT)
+    return found.message if found else ""
+
+
+def reading(how: str) -> dict[str, object]:
+    """The fields of a pod that reads the key "a" of the Secret "s" once."""
+    if how == "env":
+        source = {"secretKeyRef": {"name": "s", "key": "a"}}
+        return {"container": {"env": [{"name": "A", "valueFrom": source}]}}
+    items = {"items": [{"key": "a", "path": "dir/file"}]} if how == "item" else {}
+    return {
+        "volumes": [{"name": "v", "secret": {"secretName": "s", **items}}],
+        "container": {
+            "volumeMounts": [{"name": "v", "mountPath": "/v", "subPath": "dir" if items else "a"}]
+        },
+    }
+
+
+@pytest.mark.parametrize("how", ["env", "subPath", "item"])
+def test_only_the_keys_that_a_container_reads_once_count(how):
+    def digests(pod, **data):
+        return staleness.digests(pod, pod.spec.containers[0], lambda _: Secret(data=data))
+
+    pod = make_pod(**reading(how))
+    assert digests(pod, a="1", b="1") == digests(pod, a="1", b="2") != digests(pod, a="2", b="1")
+    assert digests(make_pod(**volume({"secret": {"secretName": "s"}})), a="1") == {}
+
+
+async def test_a_pod_says_while_it_runs_on_older_values(tmp_path, autojump_clock):
+    rig, told = Rig(tmp_path), "container main runs on older values of Secret s than are stored"
+    async with trio.open_nursery() as nursery:
+        await rig.start(nursery)
+        put(rig, "Secret", "s", data={"a": "1"})
+        rig.create(pod_document("web", **reading("env")))
+        await rig.until_phase("web", "Running")
+        assert not older(rig)
+        put(rig, "Secret", "s", data={"a": "2"})
+        await rig.until(lambda: older(rig) == told)
+        put(rig, "Secret", "s", data={"a": "1"})
+        await rig.until(lambda: not older(rig))
+        rig.stop()
+        put(rig, "Secret", "s", data={"a": "3"})
+        await rig.start(nursery)  # Another agent knows what the container got.
+        await rig.until(lambda: older(rig) == told)
+        rig.runtime.finish(rig.runtime.find("main").id, 1)
+        await rig.until(lambda: rig.status("web").container_statuses[0].restart_count == 1)
+        await rig.until(lambda: rig.status("web").container_statuses[0].state.running)
+        assert not older(rig)
+        nursery.cancel_scope.cancel()
+
+
+async def test_an_immutable_object_that_is_created_again_is_newer(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        put(rig, "ConfigMap", "c", data={"a": "1"}, immutable=True)
+        rig.create(pod_document("web", container={"envFrom": [{"configMapRef": {"name": "c"}}]}))
+        await rig.until_phase("web", "Running")
+        assert not older(rig)
+        rig.store.commit_now([Delete(ObjectKey("ConfigMap", "default", "c"))])
+        put(rig, "ConfigMap", "c", data={"a": "2"}, immutable=True)
+        await rig.until(lambda: older(rig).endswith("ConfigMap c than are stored"))

@@ -8,10 +8,11 @@ from edgek.api.codec import structure, structure_as
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
+from edgek.api.podspec import references
 from edgek.api.quantity import Quantity
 from edgek.api.volume import Volume
 from edgek.errors import ConfigError
-from edgek.mounts.contents import Sources, contents, has_downward_api, references
+from edgek.mounts.contents import Sources, contents, has_downward_api
 from edgek.mounts.downward import format_map
 from edgek.mounts.pinned import Pinned
 
@@ -170,9 +171,8 @@ def test_references():
         {"name": "b", "configMap": {"name": "d"}},
         {"name": "c", "secret": {"secretName": "t"}},
     )
-    assert set(references(pod)) == {
-        ObjectKey("ConfigMap", "shop", "c"), ObjectKey("ConfigMap", "shop", "d"),
-        ObjectKey("Secret", "shop", "s"), ObjectKey("Secret", "shop", "t"),
+    assert {(ref.kind, ref.name) for ref in references.of_pod(pod.spec)} == {
+        ("ConfigMap", "c"), ("ConfigMap", "d"), ("Secret", "s"), ("Secret", "t"),
     }  # fmt: skip
     assert has_downward_api(pod)
     assert has_downward_api(make_pod({"name": "a", "downwardAPI": {}}))

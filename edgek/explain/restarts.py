@@ -1,0 +1,37 @@
+"""What the verdict and `edgek why` say of a workload that restarts for changed configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from edgek.api.apps import ReplicaSet
+from edgek.api.kinds.controllerrevision import ControllerRevision
+from edgek.api.restarts import STAMP, restarts_of
+from edgek.api.workload import Workload
+from edgek.cache.claims import older_members
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.workloads.restarts import compare
+from edgek.explain.settled import SETTLING, Settled, named
+
+
+def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled:
+    """A restart changes no generation, so the status cannot tell that one is about to begin."""
+    if older_members(snapshot):
+        return verdict
+    record, uid = restarts_of(workload), workload.metadata.uid or ""
+    if changed := compare(workload, record, snapshot)[1]:
+        return Settled(SETTLING, f"its pods will restart for a change of {' and '.join(changed)}")
+    templates = (
+        *(rs.template().metadata for rs in snapshot.owned(ReplicaSet, uid)),
+        *(r.data.spec.template.metadata for r in snapshot.owned(ControllerRevision, uid)),
+    )
+    if record.stamp and all(meta.annotations.get(STAMP) != record.stamp for meta in templates):
+        return Settled(SETTLING, "its pods will restart for changed configuration")
+    return verdict
+
+
+def why(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
+    if names := " or ".join(compare(workload, restarts_of(workload), snapshot)[0]):
+        older = older_members(snapshot)
+        unless = f", but only once edgek is upgraded on {named('host', older)}" if older else ""
+        yield f"its pods restart when {names} changes{unless}"
