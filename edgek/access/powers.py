@@ -105,11 +105,17 @@ def _of_policy(policy: WorkloadPolicy, rights: Rights) -> Powers:
         yield from _of_selected("spec.rollback", policy, rights)
     if policy.spec.restart_on_change:
         yield from _of_selected("spec.restartOnChange", policy, rights)
+    if policy.spec.rebalance:
+        yield from _of_selected("spec.rebalance", policy, rights)
 
 
 def _of_selected(at: str, policy: WorkloadPolicy, rights: Rights) -> Powers:
-    """The powers of the workloads whose updates the policy would decide about."""
-    for cls in (cls for cls in WORKLOADS.values() if cls.REVISIONED):
+    """The powers of the workloads whose updates or places the policy would decide about."""
+    for cls in (
+        cls
+        for cls in WORKLOADS.values()
+        if (cls.SCALES if at == "spec.rebalance" else cls.REVISIONED)
+    ):
         for workload in rights.snapshot.list(cls, policy.key.namespace):
             if policy.selects(cls.KIND, workload.template().metadata.labels):
                 for path, reason in of_object(workload, rights):

@@ -10,6 +10,7 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
 from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.kinds.networkpolicy import unused_rules
+from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.networkpolicy import NetworkPolicy
@@ -17,7 +18,7 @@ from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget, WorkloadPolicy
 from edgek.api.priority import PriorityClass
 from edgek.api.updates import update_of
-from edgek.api.workload import Workload
+from edgek.api.workload import Workload, scalable
 from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.types import DONE, Controller, Result
@@ -111,9 +112,25 @@ def _faults(host: Host) -> Controller:
     return Controller("faults", reconcile, dict.fromkeys(kinds, keys), local=True)
 
 
+def _rebalancing(host: Host) -> Controller:
+    """It has one key, which names no object, so one node runs it for the whole cluster."""
+
+    def keys(_: Object, snapshot: Snapshot) -> list[ObjectKey]:
+        is_on = any(policy.spec.rebalance for policy in snapshot.list(WorkloadPolicy))
+        return [ObjectKey(WorkloadPolicy.KIND, "", "rebalancing")] * is_on
+
+    def reconcile(snapshot: Snapshot, _: ObjectKey, now: float) -> Result:
+        from edgek.controllers.workloads import rebalancing
+
+        return rebalancing.reconcile(snapshot, now, host.config.node_name)
+
+    kinds = (Pod, Node, Member, WorkloadPolicy, PodDisruptionBudget, ResourceQuota)
+    return Controller("rebalancing", reconcile, dict.fromkeys((*kinds, *scalable().values()), keys))
+
+
 WORKLOAD_POLICY = Behaviour(
     kind=WorkloadPolicy,
-    controllers=lambda host: [_faults(host)],
+    controllers=lambda host: [_faults(host), _rebalancing(host)],
     settled=judged_by(of_policy),
     columns=(
         NAME,

@@ -21,6 +21,7 @@ from edgek.api.workload import Workload
 from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.lifecycle import gc
+from edgek.controllers.partition.policy import is_rebalanced
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.types import Controller
 from edgek.explain import dry_run, findings, why
@@ -197,6 +198,10 @@ def explain(obj: Object, snapshot: Snapshot, now: float) -> tuple[str, ...]:
         from edgek.explain import restarts
 
         lines = (*lines, *restarts.why(obj, snapshot))
+    if isinstance(obj, Workload) and is_rebalanced(obj, snapshot):
+        from edgek.controllers.workloads import rebalancing
+
+        lines = (*lines, f"rebalancing: {rebalancing.why(obj, snapshot, now)}")
     return (*findings.lines(found, obj.key), *lines)
 
 

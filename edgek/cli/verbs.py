@@ -70,6 +70,7 @@ SECTIONS = {
         "cordon": ("cluster.cordon:cordon", "Stop scheduling new pods on nodes"),
         "uncordon": ("cluster.cordon:uncordon", "Allow new pods on nodes again"),
         "drain": ("cluster.drain:drain", "Evict the pods of nodes before maintenance"),
+        "rebalance": ("cluster.rebalance:rebalance", "Spread pods over the nodes again"),
         "node": ("cluster.node:node", "Remove a host from the cluster"),
         "voters": ("cluster.voters:voters", "Show or set the hosts that grant fencing leases"),
         "keys": ("cluster.keys:keys", "List or rotate the keys that encrypt gossip"),

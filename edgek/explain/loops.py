@@ -19,6 +19,7 @@ from edgek.api.restarts import restarts_of
 from edgek.api.updates import PROBATION, ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition.policy import is_rebalanced
 from edgek.util.humanize import counted
 
 
@@ -52,6 +53,7 @@ def of_workload(workload: Workload, snapshot: Snapshot, _now: float) -> ControlL
     idle = f"its {owned[0].KIND}s" if owned else "its pods"
     desired = counted(workload.desired(), "ready pod")
     desired += " on current configuration" if restarts_of(workload).versions else ""
+    desired += ", rebalanced" if is_rebalanced(workload, snapshot) else ""
     return ControlLoop(desired, reading, ", ".join(in_use) or idle)
 
 

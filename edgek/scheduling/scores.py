@@ -83,13 +83,13 @@ def scores(
     scored = [
         Score(
             node=room.name,
-            room=_free_percent(pod, room),
+            room=free_percent(pod, room),
             spread=100 if not most else 100 - 100 * count // most,
             zone=None if zones is None else zones[n],
             images=None if images is None else images[n],
             previous_node=None if previous_node is None else previous_node[n],
             preference=None if preferences is None else preferences[n],
-            taints=-50 * min(_soft_taints(pod, room), 2) or None,
+            taints=-50 * min(soft_taints(pod, room), 2) or None,
             disk=disk.get(room.name) if disk else None,
         )
         for n, (room, count) in enumerate(zip(rooms, counts, strict=True))
@@ -110,7 +110,7 @@ def _zones(sibling_counts: Sequence[int], rooms: Sequence[NodeUsage]) -> list[in
     return [100 if not most else 100 - 100 * counts[name] // most for name in names]
 
 
-def _free_percent(pod: Pod, room: NodeUsage) -> int:
+def free_percent(pod: Pod, room: NodeUsage) -> int:
     """Return the mean percentage of CPU and memory that is free once the pod is on the node."""
     wanted = demand(pod)
     shares = []
@@ -121,6 +121,6 @@ def _free_percent(pod: Pod, room: NodeUsage) -> int:
     return int(100 * sum(shares) / len(shares))
 
 
-def _soft_taints(pod: Pod, room: NodeUsage) -> int:
+def soft_taints(pod: Pod, room: NodeUsage) -> int:
     taints = (*room.node.spec.taints, *condition_taints(room.node))
     return sum(t.effect == "PreferNoSchedule" and not tolerated(pod, t) for t in taints)

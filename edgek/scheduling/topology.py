@@ -143,19 +143,16 @@ class Topology:
 
     def preferences(self, rooms: Sequence[NodeUsage]) -> list[int] | None:
         """Score each node from 0 to 100. Return None if no preference applies."""
-        parts = [
-            part
-            for part in (
-                [affinity.preferred(self._pod, room.node) for room in rooms],
-                self._affinity_scores(rooms),
-                self._spread_scores(rooms),
-            )
-            if any(part)
-        ]
+        parts = [part for part in self.preference_parts(rooms) if any(part)]
         if not parts:
             return None
         scaled = [_scaled(part) for part in parts]
         return [sum(column) // len(scaled) for column in zip(*scaled, strict=True)]
+
+    def preference_parts(self, rooms: Sequence[NodeUsage]) -> list[list[int]]:
+        """Return each node's unscaled scores for node affinity, pod affinity and spread."""
+        nodes = [affinity.preferred(self._pod, room.node) for room in rooms]
+        return [nodes, self._affinity_scores(rooms), self._spread_scores(rooms)]
 
     def _affinity_scores(self, rooms: Sequence[NodeUsage]) -> list[int]:
         """Score by preferred pod affinity, with negative weights for anti-affinity."""

@@ -169,6 +169,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.native.cluster import serve
         case "images":
             from edgek.server.native.images import serve
+        case "rebalance":
+            from edgek.server.native.rebalance import serve
         case "devices":
             from edgek.server.native.devices import serve
         case "autoscaling":

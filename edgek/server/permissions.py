@@ -192,6 +192,7 @@ RULES: dict[str, Rule] = {
     "devices": _devices,
     "volumes": _volumes,
     "backup": _administrator,
+    "rebalance": _administrator,
     "notify": _administrator,
     "credentials": _administrator,
     "cluster": _administrator,

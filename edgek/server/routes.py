@@ -9,6 +9,7 @@
     /apis/edgek.dev/v1/{loops,notify}/...               control loops, and test messages
     /apis/edgek.dev/v1/{inspect,plan}/...               the dashboard's object view and actions
     /apis/edgek.dev/v1/{edit,drain}/...                 the dashboard's editor, and its drain
+    /apis/edgek.dev/v1/rebalance                        one step of `edgek rebalance`
     /apis/edgek.dev/v1/images                           this node's images
     /apis/edgek.dev/v1/volumes/...                      the files, status and trash of volumes
     /apis/edgek.dev/v1/autoscaling/...                  the readings and decisions of autoscalers
@@ -117,6 +118,9 @@ def parse(method: str, path: str) -> Route:
         case ("apis", group, "v1", "loops" | "notify" as verb, *rest) if group == NATIVE_GROUP:
             _allow(method, ("POST",) if verb == "notify" else ("GET", "HEAD"))
             return Route(verb, rest=tuple(rest))
+        case ("apis", "edgek.dev", "v1", "rebalance"):
+            _allow(method, ("POST",))
+            return Route("rebalance")
         case ("apis", "edgek.dev", "v1", "devices"):
             _allow(method, ("GET",))
             return Route("devices")

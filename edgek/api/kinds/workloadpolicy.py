@@ -16,7 +16,7 @@ from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, selector, show
 from edgek.api.meta import LabelSelector, Object, StrMap
 from edgek.api.selectors import matches
-from edgek.api.workload import WORKLOADS
+from edgek.api.workload import WORKLOADS, OnNodeLost
 
 ON_PARTITION = ("run", "stop", "witness")
 NEWEST_FIRST = "NewestFirst"
@@ -150,6 +150,9 @@ def _validate(found: Findings, policy: WorkloadPolicy) -> None:
             found.forbidden(
                 f"spec.{wire}", "applies only to a Deployment, StatefulSet or DaemonSet"
             )
+    is_movable = kind and kind.SCALES and kind.ON_NODE_LOST is OnNodeLost.REPLACE
+    if spec.rebalance and spec.targets.kind and not is_movable:
+        found.forbidden("spec.rebalance", f"the pods of a {spec.targets.kind} cannot move")
     if spec.rollback is not None:
         _validate_rollback(found, spec.rollback)
     if spec.lan is not None:

@@ -179,6 +179,12 @@ def policy_for(workload: Workload, setting: str, snapshot: Snapshot) -> Workload
     return min(found, key=_age, default=None)
 
 
+def is_rebalanced(workload: Workload, snapshot: Snapshot) -> bool:
+    policy = policy_for(workload, "rebalance", snapshot)
+    is_top = workload.SCALES and workload.metadata.controller_ref() is None
+    return bool(is_top and policy and policy.spec.rebalance)
+
+
 def maker(pod: Pod, snapshot: Snapshot) -> str:
     """Return the kind that a user wrote to get this pod, such as Deployment, or Pod itself."""
     owner = workload_of(pod, snapshot, by_name=True)

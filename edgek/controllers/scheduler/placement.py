@@ -60,9 +60,9 @@ class Placement:
         return summary(len(self.scores) + len(self.refused), self.refused)
 
 
-def place(pod: Pod, snapshot: Snapshot) -> Placement:
-    """Decide where the pod would run if it were not bound yet."""
-    rooms = tuple(room_of(n, snapshot, without=pod) for n in snapshot.list(Node))
+def place(pod: Pod, snapshot: Snapshot, rooms: Sequence[NodeUsage] = ()) -> Placement:
+    """Decide where the pod would run if it were not bound yet. `rooms` replaces today's usage."""
+    rooms = rooms or tuple(room_of(n, snapshot, without=pod) for n in snapshot.list(Node))
     wanted = tuple(needs(pod, snapshot))
     fit = _with_images(VolumePlanner(snapshot).fit(pod, rooms), pod, rooms, snapshot)
     return decide(pod, rooms, namespaces_of(snapshot), fit, wanted)

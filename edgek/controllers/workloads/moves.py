@@ -53,12 +53,18 @@ class Obstacle:
 
 def wait_s(rs: Workload, snapshot: Snapshot, now: float) -> float:
     """Return the seconds until the set may begin a move. It is infinite if time is not enough."""
-    presence, min_ready_s = snapshot.presence, rs.spec.min_ready_seconds or 0
-    pods = snapshot.owned(Pod, rs.metadata.uid or "")
-    available = (podstate.is_available(p, min_ready_s, now) for p in pods if podstate.is_active(p))
-    if presence.away or presence.cut_off or not all(available) or failed_moves(pods, presence, now):
+    presence = snapshot.presence
+    if presence.away or presence.cut_off or not is_steady(rs, snapshot, now):
         return math.inf
     return presence.stable_in_s(STABLE_S, now)
+
+
+def is_steady(rs: Workload, snapshot: Snapshot, now: float) -> bool:
+    """Return whether all of the set's pods are available, and no move of it has failed."""
+    min_ready_s = rs.spec.min_ready_seconds or 0
+    pods = snapshot.owned(Pod, rs.metadata.uid or "")
+    available = (podstate.is_available(p, min_ready_s, now) for p in pods if podstate.is_active(p))
+    return all(available) and not failed_moves(pods, snapshot.presence, now)
 
 
 def choose(
@@ -77,8 +83,8 @@ def choose(
     for pod in ranked_for_deletion(owner, pods, snapshot):
         if pod.spec.node_name in tried:
             continue
-        if obstacle := _obstacle(owner, pod, snapshot, now):
-            obstacles.append(obstacle)
+        if found := obstacle(owner, pod, snapshot, now):
+            obstacles.append(found)
             continue
         tried.add(pod.spec.node_name)
         placement = place(pod, snapshot)
@@ -99,7 +105,7 @@ def by_hand(pod: Pod, snapshot: Snapshot) -> str:
     return f"have it placed again: edgek delete pod {pod.metadata.name}{where}"
 
 
-def _obstacle(owner: Workload, pod: Pod, snapshot: Snapshot, now: float) -> Obstacle | None:
+def obstacle(owner: Workload, pod: Pod, snapshot: Snapshot, now: float) -> Obstacle | None:
     if why := _why_it_stays(owner, pod, snapshot, now):
         return Obstacle(f"pod {pod.metadata.name} stays because {why}", by_hand(pod, snapshot))
     budgets = disruption.budgets_of(pod, snapshot)

@@ -48,13 +48,13 @@ def broken_rule(workload: Workload, snapshot: Snapshot, now: float) -> Breach | 
     spec = workload.template().spec
     if not (spec.node_selector or spec.affinity or spec.topology_spread_constraints):
         return None
-    owner, pods = _at_rest(workload, snapshot)
+    owner, pods = at_rest(workload, snapshot)
     if not pods:
         return None
     return _spread(owner, pods, snapshot, now) or broken_affinity(pods, snapshot)
 
 
-def _at_rest(workload: Workload, snapshot: Snapshot) -> tuple[Workload, list[Pod]]:
+def at_rest(workload: Workload, snapshot: Snapshot) -> tuple[Workload, list[Pod]]:
     """Return the direct owner of the workload's pods, and those pods if they are all in place."""
     top = workload_of(workload, snapshot) or workload
     owners = {o.key: o for o in (workload, *snapshot.owned(ReplicaSet, top.metadata.uid or ""))}

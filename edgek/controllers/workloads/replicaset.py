@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
 
 import attrs
 
@@ -59,6 +60,9 @@ from edgek.controllers.workloads.disruption import may_evict
 from edgek.controllers.workloads.surplus import ranked_for_deletion
 from edgek.store.api import Write
 from edgek.util.backoff import backoff_s
+
+if TYPE_CHECKING:
+    from edgek.controllers.workloads.moves import Move
 
 SLOT = "edgek.dev/slot"
 ATTEMPT = "edgek.dev/attempt"
@@ -194,7 +198,7 @@ def _manage(
     elif missing < 0:
         _remove(rs, replica_pods, lost, snapshot, now, node_name, out)
     elif rs.template().spec.hard_spread:
-        _move(rs, mine, snapshot, now, node_name, out)
+        _move(rs, snapshot, now, node_name, out)
     if missing >= 0:  # with a surplus, wait until a deleted pod frees its lease slot
         out.writes += assign_slots(rs, replica_pods, out.made, snapshot)
     return out
@@ -227,6 +231,8 @@ def _create(
             annotations = {SLOT: str(slot), ATTEMPT: str(_attempt(rs, slot, mine, now))}
             if failed is not None:
                 annotations[FAILURES] = str(failures(failed))
+            elif any(surplus.REBALANCED in pod.metadata.annotations for pod in dead.values()):
+                annotations[FAILURES] = "1"  # A moved pod has another slot than its replacement.
             if unreplaced:
                 annotations[REPLACES] = unreplaced.pop(0).metadata.uid or ""
             pod = _new_pod(rs, annotations, node_name, snapshot)
@@ -278,15 +284,9 @@ def _remove(
 
 
 def _move(
-    rs: Workload,
-    mine: Sequence[Pod],
-    snapshot: Snapshot,
-    now: float,
-    node_name: str,
-    out: ReplicaChanges,
+    rs: Workload, snapshot: Snapshot, now: float, node_name: str, out: ReplicaChanges
 ) -> None:
-    """Begin a move if the spread needs one. The pod is created on its node, so it never waits for
-    room or preempts another."""
+    """Begin a move if the spread needs one."""
     from edgek.controllers.workloads import moves, placement_rules  # Few clusters need them.
 
     wait_s = moves.wait_s(rs, snapshot, now)
@@ -297,12 +297,20 @@ def _move(
         out.retry_s = wait_s or MOVE_RETRY_S
         return
     old, node = breach.move.pod.metadata, breach.move.node
-    slot = next(_free_slots({slot_of(pod) for pod in mine}, 1))
-    marks = {SLOT: str(slot), ATTEMPT: str(_attempt(rs, slot, mine, now))}
-    pod = _new_pod(rs, {**marks, MOVED_FROM: old.uid or ""}, node_name, snapshot)
-    out.made.append(attrs.evolve(pod, spec=attrs.evolve(pod.spec, node_name=node)))
+    out.made.append(pod := moved_pod(rs, breach.move, {}, snapshot, now, node_name))
     message = f"Created pod {pod.metadata.name} on {node} for {old.name}, to restore the spread"
     out.notices.append(Notice(rs, "Normal", "Moving", message))
+
+
+def moved_pod(
+    rs: Workload, move: Move, marks: dict[str, str], snapshot: Snapshot, now: float, node_name: str
+) -> Pod:
+    """Build a move's new pod. It has its node, so it never waits for room or preempts another."""
+    mine = snapshot.owned(Pod, rs.metadata.uid or "")
+    slot = next(_free_slots({slot_of(pod) for pod in mine}, 1))
+    marks = {**marks, SLOT: str(slot), ATTEMPT: str(_attempt(rs, slot, mine, now))}
+    pod = _new_pod(rs, {**marks, MOVED_FROM: move.pod.metadata.uid or ""}, node_name, snapshot)
+    return attrs.evolve(pod, spec=attrs.evolve(pod.spec, node_name=move.node))
 
 
 def pod_notices(rs: Workload, reason: str, verb: str, names: list[str]) -> list[Notice]:

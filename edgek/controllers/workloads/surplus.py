@@ -30,6 +30,7 @@ from edgek.controllers.partition.lease_slots import is_fenced
 from edgek.controllers.partition.policy import lan_policy
 
 DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
+REBALANCED = "edgek.dev/rebalanced"  # `rebalancing.py` began this move, and decides on a retry.
 # A returned pod that shows no error has this long to become available. Then its replacement stays.
 RETURN_S = 300.0
 
@@ -74,7 +75,10 @@ def has_just_moved(pod: Pod, presence: NodeLiveness, now: float) -> bool:
 
 def failed_moves(pods: Sequence[Pod], presence: NodeLiveness, now: float) -> list[Pod]:
     """Return the failed pods of moves. They are kept, so that the move is not repeated."""
-    failed = [p for p in pods if podstate.is_terminal(p) and has_just_moved(p, presence, now)]
+    ended = (p for p in pods if podstate.is_terminal(p) and MOVED_FROM in p.metadata.annotations)
+    failed = [
+        p for p in ended if REBALANCED in p.metadata.annotations or has_just_moved(p, presence, now)
+    ]
     active = {pod.metadata.uid for pod in pods if podstate.is_active(pod)} if failed else ()
     return [pod for pod in failed if pod.metadata.annotations[MOVED_FROM] in active]
 

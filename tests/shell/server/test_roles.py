@@ -148,6 +148,7 @@ ADMINISTRATION = [
         "images", "volumes/trash", "volumes/ls?volume=x", "volumes/chown?namespace=shop&pod=x",
         "volumes/ls?namespace=shop&claim=x&volume=y", "autoscaling/measurements/x", "members")),
     ("DELETE", f"{NATIVE}/images?name=x"),
+    ("POST", f"{NATIVE}/rebalance?namespace=shop"),
     ("GET", "/metrics"),
     ("GET", f"{NATIVE}/devices"),
 ]  # fmt: skip
@@ -202,6 +203,16 @@ async def test_a_rollback_gives_an_editor_no_powers():
         answer = await it.ask("ed", "PUT", path(web), web)
         assert answer.status == 403
         assert "its last good template has volumes[0].hostPath" in answer.json()["message"]
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "ReplicaSet"])
+async def test_an_editor_cannot_have_a_protected_workload_moved(kind):
+    policy = doc("WorkloadPolicy", spec={"targets": {"selector": {}}, "rebalance": True})
+    async with cluster() as it:
+        await it.put(workload(kind, "web", hostNetwork=True))
+        await it.refuses("ed", policy, "hostNetwork")
+        await it.put(workload(kind, "web"))
+        assert (await it.create("ed", policy)).status == 201
 
 
 async def test_view_reads_its_namespace_but_no_secret_and_enters_nothing():

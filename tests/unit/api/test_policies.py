@@ -84,6 +84,13 @@ def test_rollbacks_that_are_refused(fields, path, part):
     one_refusal(policy(rollback={"probation": "1m", **fields}), f"spec.rollback.{path}", part)
 
 
+@pytest.mark.parametrize("kind", ["Pod", "Job", "StatefulSet", "DaemonSet"])
+def test_only_kinds_whose_pods_can_move_are_rebalanced(kind):
+    one_refusal(
+        policy(rebalance=True, targets={**ANY, "kind": kind}), "spec.rebalance", "cannot move"
+    )
+
+
 @pytest.mark.parametrize("kind", ["Pod", "Job"])
 def test_only_kinds_with_rollouts_are_rolled_back(kind):
     doc = policy(rollback={"probation": "1m"}, targets={**ANY, "kind": kind})

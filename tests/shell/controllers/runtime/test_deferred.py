@@ -71,6 +71,7 @@ UNUSED = (
     "edgek.controllers.workloads.daemon",
     "edgek.controllers.workloads.history",
     "edgek.controllers.workloads.probation",
+    "edgek.controllers.workloads.rebalancing",
     "edgek.controllers.workloads.restarts",
     "edgek.controllers.workloads.statefulset",
     "edgek.gitsource",

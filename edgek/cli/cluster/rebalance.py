@@ -1,0 +1,50 @@
+"""`edgek rebalance`: asks the agent for one move after another, until none is left."""
+
+from __future__ import annotations
+
+import time
+from urllib.parse import urlencode
+
+import click
+
+from edgek.cli import options
+from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline, timed_out
+from edgek.cli.failure import Failure
+from edgek.cli.output import formats as output
+
+PATH = "/apis/edgek.dev/v1/rebalance"
+POLL_S = 1.0
+
+
+@click.command(epilog=options.examples("edgek rebalance --dry-run\nedgek rebalance -n shop"))
+@click.option("-n", "--namespace", metavar="NAME", default="", help="Only in this namespace.")
+@click.option("--dry-run", is_flag=True, help="Only list the moves.")
+@options.timeout_option("30m")
+def rebalance(namespace: str, dry_run: bool, timeout_s: float) -> None:
+    """Move pods to nodes that have fewer of them, or that they prefer.
+
+    One pod moves at a time, and stops only when its replacement is available.
+    """
+    client, deadline, said, moved = Client(), Deadline(timeout_s), "", False
+    query = urlencode({"namespace": namespace} | ({"dryRun": "All"} if dry_run else {}))
+    while True:
+        answer = client.request("POST", f"{PATH}?{query}").json()
+        moved |= bool(answer["moves"])
+        output.write(
+            "".join(f"{'would move' if dry_run else 'moving'} {m}\n" for m in answer["moves"])
+        )
+        if answer["waiting"] not in ("", said):
+            output.write(f"waiting: {answer['waiting']}\n")
+        said = answer["waiting"]
+        if dry_run or not (said or answer["moves"]):
+            break
+        if not deadline.left_s:
+            raise timed_out("the pods to move; a move that has begun goes on")
+        time.sleep(POLL_S)
+    output.write("".join(f"skipped {line}\n" for line in answer["staying"]))
+    if answer["unfinished"] and not dry_run:
+        pod = "pod/{name} -n {namespace}".format(**answer["unfinished"][0])
+        raise Failure("a move has not finished, so its old pod stays", f"edgek why {pod}")
+    if not moved:
+        output.write("no pod was moved\n" if not dry_run else "no pod would move\n")

@@ -1,0 +1,50 @@
+"""POST /apis/edgek.dev/v1/rebalance[?namespace=NAME&dryRun=All]: begins the next move, if it may.
+
+`edgek rebalance` repeats the request, so nothing is stored but the new pod.
+"""
+
+from __future__ import annotations
+
+import math
+from itertools import islice
+
+from edgek.admission import chain
+from edgek.controllers.runtime.writes import create
+from edgek.controllers.workloads import rebalancing
+from edgek.errors import Conflict
+from edgek.server.context import Context, dry_run
+from edgek.server.http.messages import Reply, Request
+from edgek.server.native.insight import caught_up
+from edgek.server.routes import Route
+from edgek.util.timeslice import TimeSlice
+
+
+async def serve(context: Context, _route: Route, request: Request) -> Reply:
+    await caught_up(context)
+    snapshot, now, is_dry = context.cache.snapshot, context.now(), dry_run(request)
+    waiting, wait_s = rebalancing.waiting(snapshot, now)
+    if math.isinf(wait_s) and not is_dry:
+        raise Conflict(f"no pod moves while {waiting}")
+    namespace = request.query.get("namespace") or None
+    found = rebalancing.workloads(snapshot, namespace)
+    plan = rebalancing.Plan(
+        [w for w in found if rebalancing.wish(w, snapshot) is not False], snapshot, now
+    )
+    moves, turn = [], TimeSlice()
+    for workload, move, text in islice(plan.moves(), None if is_dry else int(not waiting)):
+        moves.append(f"{workload.key}: {text}")
+        if is_dry:
+            await turn.rest()
+        elif rebalancing.wish(workload, snapshot):  # Two nodes must not both begin it.
+            waiting = f"its policy moves {moves.pop()}"
+        else:
+            pod = plan.new_pod(workload, move, context.config.node_name)
+            await context.store.commit(list(chain.controller_writes([create(pod)], snapshot)))
+    stuck = [
+        p.key for p in rebalancing.unfinished(snapshot) if namespace in (None, p.key.namespace)
+    ]
+    staying = [f"{key}: {reason}" for key, reason in plan.staying.items()]
+    unfinished = [{"namespace": key.namespace, "name": key.name} for key in stuck]
+    return Reply.json(
+        {"moves": moves, "waiting": waiting, "staying": staying, "unfinished": unfinished}
+    )
