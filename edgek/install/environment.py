@@ -4,7 +4,8 @@ The services must not depend on where `edgek install` was started from: a checko
 virtual environment or a single file. So the running edgek is copied with its dependencies, which
 needs no network. If the copy does not work with the system's Python (it was made for another
 version), pip fetches the dependencies instead. The new environment is built and tried beside the
-old one, and then takes its place by a rename.
+old one, and then takes its place by a rename. The old one stays until the new agent has proved
+itself, so that it can be put back.
 """
 
 from __future__ import annotations
@@ -78,20 +79,47 @@ def ensure(record: Record) -> bool:
             return False
     for path in (VENV, _FRESH, _OLD):
         record.own(path)
-    fresh, old = record.at(_FRESH), record.at(_OLD)
+    fresh = record.at(_FRESH)
+    if target.exists() and not record.restart_needed:  # or else only the old one has run
+        forget_previous(record)
     try:
         _build(python, fresh, site)
         (fresh / STAMP).write_text(stamp)
         run("sync", "--file-system", fresh)
-        record.need_restart()
-        remove(old)
-        if target.exists():
-            target.rename(old)
-        fresh.rename(target)
+        go_forward(record)
     finally:
         remove(fresh)
-    remove(old)
     return True
+
+
+def has_previous(record: Record) -> bool:
+    return (record.at(_OLD) / STAMP).is_file()
+
+
+def go_forward(record: Record) -> None:
+    """Install the environment that was built, or that `go_back` has put aside."""
+    target, old = record.at(VENV), record.at(_OLD)
+    record.need_restart()
+    if target.exists():
+        aside = old / "never-ran" if has_previous(record) else old
+        remove(aside)
+        target.rename(aside)
+    record.at(_FRESH).rename(target)
+    remove(old / "never-ran")
+
+
+def go_back(record: Record) -> None:
+    record.need_restart()
+    remove(record.at(_FRESH))
+    record.at(VENV).rename(record.at(_FRESH))
+    record.at(_OLD).rename(record.at(VENV))
+
+
+def forget_previous(record: Record) -> None:
+    """Remove all but the installed environment. The stamp goes first, in case this is cut short."""
+    (record.at(_OLD) / STAMP).unlink(missing_ok=True)
+    remove(record.at(_OLD))
+    remove(record.at(_FRESH))
 
 
 def _interpreter() -> tuple[Path, str]:

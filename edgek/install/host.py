@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pwd
 import sys
+import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from edgek.install import environment, packages, supervised, units
@@ -27,8 +30,12 @@ from edgek.install.system import (
 COMMAND = Path("/usr/local/bin/edgek")
 SHARE = PREFIX / "share"
 _SUPERVISED = supervised.Host(state_dir=STATE, run_dir=RUN, manifests_dir=MANIFESTS)
+# How long a new agent must keep running. It is longer than the watchdog's time, and by then the
+# Node's conditions are no longer those of the previous agent.
+STEADY_S = 10.0
 
 Report = Callable[[str], None]
+Units = dict[Path, bytes]
 
 
 def write_files(root: Path, report: Report) -> None:
@@ -37,11 +44,16 @@ def write_files(root: Path, report: Report) -> None:
     root.mkdir(parents=True, exist_ok=True)
     record, contents = Record(root), units.files()
     _install_program(record, report)
+    environment.forget_previous(record)
     units.write(record, contents)
 
 
-def install(report: Report, *, also_needed: tuple[packages.Package, ...] = ()) -> None:
-    """Install, upgrade or repair edgek on this host, and start it. No pod is restarted."""
+def install(
+    report: Report, ready: Callable[[], object], *, also_needed: tuple[packages.Package, ...] = ()
+) -> None:
+    """Install, upgrade or repair edgek on this host, and start it. No pod is restarted.
+
+    `ready` raises InstallError unless the node becomes ready. An upgrade is undone if it does."""
     if absent := packages.missing(also_needed):
         raise InstallError(
             f"This host lacks system packages that edgek needs. Nothing was changed. Run:\n"
@@ -57,21 +69,65 @@ def install(report: Report, *, also_needed: tuple[packages.Package, ...] = ()) -
         contents = units.files()  # Now: the next step may replace the directory that we run from.
         supervised.ensure_user(STATE)
         STATE.chmod(0o711)
+        before = units.installed()
         record.make_directory(MANIFESTS)
         _install_program(record, report)
         ledger.repair(report)
-        if has_systemd():
-            report("Starting edgek.service")
-            if (STATE / ".config").is_dir():  # `--root` and restored backups leave it to root.
-                run("chown", "-hR", f"{USER}:", STATE / ".config")
-            units.write(record, contents)
-            units.start(record)
+        if environment.has_previous(record):
+            _upgrade(record, contents, before, report, ready)
         else:
-            report("Starting the agent. This host has no systemd, so it will not start at boot.")
-            if record.restart_needed:
-                supervised.stop_agent(_SUPERVISED)
-            supervised.launch(_SUPERVISED)
-        record.need_restart(False)
+            _start(record, contents, report)
+
+
+def _start(record: Record, contents: Units, report: Report) -> None:
+    if has_systemd():
+        report("Starting edgek.service")
+        if (STATE / ".config").is_dir():  # `--root` and restored backups leave it to root.
+            run("chown", "-hR", f"{USER}:", STATE / ".config")
+        units.write(record, contents)
+        units.start(record)
+    else:
+        report("Starting the agent. This host has no systemd, so it will not start at boot.")
+        if record.restart_needed:
+            supervised.stop_agent(_SUPERVISED)
+        supervised.launch(_SUPERVISED)
+    record.need_restart(False)
+
+
+def _upgrade(
+    record: Record, contents: Units, before: Units, report: Report, ready: Callable[[], object]
+) -> None:
+    """Keep the new version only if its agent works, or if the previous one does not work either."""
+    if error := _attempt(record, contents, report, ready):
+        report("The new agent did not become ready. Putting the previous version back")
+        environment.go_back(record)
+        if again := _attempt(record, before, report, ready):
+            environment.go_forward(record)  # Only it may be able to open the store by now.
+            with contextlib.suppress(InstallError):
+                _start(record, contents, report)
+            error += f"\nThe previous version failed too, so the new one stays installed. {again}"
+        else:
+            error += "\nThe upgrade was undone, and the previous version is running again."
+    environment.forget_previous(record)
+    if error:
+        raise InstallError(error)
+
+
+def _attempt(record: Record, contents: Units, report: Report, ready: Callable[[], object]) -> str:
+    """Start the installed version and watch it. Return why it does not work, or ""."""
+    agent_pid = units.agent_pid if has_systemd() else partial(supervised.agent_pid, _SUPERVISED)
+    try:
+        _start(record, contents, report)
+        report(f"Checking that the agent keeps running for {STEADY_S:g} seconds")
+        first = agent_pid()
+        time.sleep(STEADY_S)
+        if first is None or agent_pid() != first:
+            log = units.log_end() if has_systemd() else supervised.tail(_SUPERVISED.log)
+            return f"The agent ended soon after its start. The end of its log:\n{log}"
+        ready()
+    except (InstallError, OSError) as error:
+        return str(error)
+    return ""
 
 
 def uninstall(report: Report, *, purge: bool) -> None:

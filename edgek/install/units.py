@@ -39,6 +39,25 @@ def files() -> dict[Path, bytes]:
     return found
 
 
+def installed() -> dict[Path, bytes]:
+    """Return what this host has now in the places of those files."""
+    found = {}
+    for path in files():
+        user = _as_user() if path.is_relative_to(STATE) else contextlib.nullcontext()
+        with user, contextlib.suppress(OSError):
+            found[path] = path.read_bytes()
+    return found
+
+
+def agent_pid() -> int | None:
+    shown = run("systemctl", "show", "--value", "--property=MainPID", "edgek.service")
+    return int(shown.stdout) or None
+
+
+def log_end(unit: str = "edgek.service") -> str:
+    return run("journalctl", "-u", unit, "-n", "25", "-o", "cat", check=False).stdout.rstrip()
+
+
 def claim(record: Record) -> None:
     """Record the files of an installation by 2026.12.0, which kept no record."""
     for path in (*files(), _ORDERING):
@@ -75,8 +94,7 @@ def start(record: Record) -> None:
     for unit in _ENABLED:
         verb = "restart" if record.restart_needed else "start"
         if run("systemctl", verb, unit, check=False).returncode != 0:
-            log = run("journalctl", "-u", unit, "-n", "15", "-o", "cat", check=False).stdout
-            raise InstallError(f"{unit} did not start. The end of its log:\n{log.rstrip()}")
+            raise InstallError(f"{unit} did not start. The end of its log:\n{log_end(unit)}")
 
 
 def stop() -> None:
@@ -92,7 +110,7 @@ def stop() -> None:
 
 @contextlib.contextmanager
 def _as_user() -> Iterator[None]:
-    """Drop root while writing into the user's home, where a link could lead anywhere."""
+    """Drop root while working in the user's home, where a link could lead anywhere."""
     entry = pwd.getpwnam(USER)
     os.setegid(entry.pw_gid)
     os.seteuid(entry.pw_uid)

@@ -30,6 +30,21 @@ def connections_opened(host) -> int:
     return int(values[names.index("ActiveOpens")])
 
 
+def fail_to_upgrade(host):
+    """The new agent opens the store and adopts the pods, and then crashes."""
+    daemon = "/root/v/lib/python3*/site-packages/edgek/agent/daemon.py"
+    files = "cat /opt/edgek/venv/.edgek-source /etc/systemd/system/edgek*.service; ls /opt/edgek"
+    before = host.run(files)
+    host.run(f"sed -i 's/agent.announce_ready(/planted_bug(/' {daemon}")
+    done = host.attempt("/root/v/bin/edgek install")
+    host.run(f"sed -i 's/planted_bug(/agent.announce_ready(/' {daemon}")
+    assert done.returncode == 1
+    assert "planted_bug" in done.stderr
+    assert "the previous version is running again" in done.stderr
+    assert host.run(files) == before
+    host.settle()
+
+
 @pytest.mark.parametrize("commit", release.COMMITS)
 def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, commit, tmp_path):
     checkout = f"/srv/{commit}"
@@ -47,6 +62,8 @@ def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, com
     with subprocess.Popen(command, stdout=subprocess.PIPE) as traffic:
         try:
             eventually(lambda: connections_opened(host) > before + 20, "the traffic")
+            if commit == release.COMMITS[-1]:
+                fail_to_upgrade(host)
             host.run("/root/v/bin/edgek install")
             host.settle()
             host.run("edgek exec deploy/hello -- wget -qO- http://hello/")

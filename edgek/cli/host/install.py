@@ -42,7 +42,7 @@ def install(token: str | None, with_sample: bool, root: Path | None) -> None:
 
     This creates the user edgek, copies the running program to /opt/edgek and installs the systemd
     units. It is safe to repeat. On a host that has edgek it upgrades or repairs the installation,
-    and restarts no pod.
+    and restarts no pod. If the new agent does not become ready, the previous version is put back.
     """
     if root is not None:
         if token or with_sample:
@@ -55,9 +55,10 @@ def install(token: str | None, with_sample: bool, root: Path | None) -> None:
     with as_failure():
         if with_sample and packages.locate(packages.BUSYBOX):
             image = sample.archive()  # Now: a repair replaces the directory that we run from.
-        host.install(_step, also_needed=(packages.BUSYBOX,) if with_sample else ())
+        host.install(_step, _wait_for_node, also_needed=(packages.BUSYBOX,) if with_sample else ())
         if token is not None:
             _join(token)
+        _step("Waiting until the node is ready")
         node = _wait_for_node()
         if with_sample:
             _run_sample(image)
@@ -131,12 +132,13 @@ def _wait_for_node() -> str:
     node: str = json.loads(run(_EDGEK, "init", "-o", "json").stdout)["node"]
     status = json.loads(run(_EDGEK, "status", "-o", "json", check=False).stdout or "{}")
     if status.get("role") != "witness":  # A witness has no Node.
-        _step("Waiting until the node is ready")
         ready = ("wait", "--for=condition=Ready", f"node/{node}", "--timeout=90s")
         if run(_EDGEK, *ready, check=False).returncode != 0:
+            path = 'jsonpath={.status.conditions[?(@.type=="Ready")].message}'
+            why = run(_EDGEK, "get", "node", node, "-o", path, check=False).stdout.strip()
             raise InstallError(
-                "edgek is installed, but the node is not ready. To find out why, run:\n"
-                "  sudo edgek doctor"
+                f"The node is not ready: {why or 'no answer'}\n"
+                "  To find out more, run: sudo edgek doctor"
             )
     return node
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.install import environment, packages, record, units
+from edgek.install import environment, host, packages, record, units
 from edgek.install.record import Record
 from edgek.install.system import VENV, InstallError
 
@@ -82,6 +82,82 @@ def test_a_failed_build_leaves_the_installed_program(tmp_path, monkeypatch):
         environment.ensure(Record(tmp_path))
     assert listing(venv.parent) == ["venv", f"venv/{environment.STAMP}"]
     assert not Record(tmp_path).restart_needed
+
+
+class Machine:
+    """Builds that hold only a name, and agents that work unless that name is in `broken`."""
+
+    def __init__(self, root, monkeypatch):
+        self.record, self.broken, self.starts = Record(root), {}, []
+        monkeypatch.setattr(environment, "_interpreter", lambda: (Path("python"), "3"))
+        monkeypatch.setattr(environment, "_build", lambda python, fresh, site: fresh.mkdir())
+        monkeypatch.setattr(environment, "_stamp", lambda python: self.version)
+        monkeypatch.setattr(environment, "run", lambda *argv: None)
+        monkeypatch.setattr(host, "_start", self.start)
+        monkeypatch.setattr(host, "STEADY_S", 0)
+        monkeypatch.setattr(host, "has_systemd", lambda: True)
+        monkeypatch.setattr(units, "log_end", lambda: "it crashes")
+        monkeypatch.setattr(units, "agent_pid", lambda: object() if self.does("crashes") else 7)
+        self.build("1")
+        self.record.need_restart(False)
+
+    def installed(self):
+        return (self.record.at(VENV) / environment.STAMP).read_text()
+
+    def does(self, what):
+        return self.broken.get(self.installed()) == what
+
+    def fail(self, what):
+        if self.does(what):
+            raise InstallError(f"it {what}")
+
+    def start(self, record, contents, report):
+        self.starts.append((self.installed(), contents))
+        self.fail("does not start")
+        record.need_restart(False)
+
+    def build(self, version):
+        self.version = version
+        environment.ensure(self.record)
+
+    def upgrade(self, version):
+        self.build(version)
+        try:
+            host._upgrade(self.record, "new", "old", print, lambda: self.fail("is not ready"))
+        except InstallError as error:
+            return str(error)
+        finally:
+            assert listing(self.record.at(VENV).parent) == ["venv", f"venv/{environment.STAMP}"]
+        return ""
+
+
+@pytest.mark.parametrize("fault", ["does not start", "crashes", "is not ready"])
+def test_a_failed_upgrade_puts_the_previous_program_and_units_back(tmp_path, monkeypatch, fault):
+    machine = Machine(tmp_path, monkeypatch)
+    machine.broken["2"] = fault
+    message = machine.upgrade("2")
+    assert f"it {fault}\nThe upgrade was undone" in message
+    assert machine.starts == [("2", "new"), ("1", "old")]
+    assert (machine.upgrade("3"), machine.installed()) == ("", "3")
+
+
+def test_the_new_version_stays_if_the_previous_one_fails_too(tmp_path, monkeypatch):
+    machine = Machine(tmp_path, monkeypatch)
+    machine.broken = {"1": "does not start", "2": "crashes"}
+    assert "the new one stays installed. it does not start" in machine.upgrade("2")
+    assert machine.starts == [("2", "new"), ("1", "old"), ("2", "new")]
+
+
+@pytest.mark.parametrize(("started", "previous"), [(False, "1"), (True, "2")])
+def test_after_an_interruption_the_previous_version_is_the_last_that_ran(
+    tmp_path, monkeypatch, started, previous
+):
+    machine = Machine(tmp_path, monkeypatch)
+    machine.build("2")
+    machine.record.need_restart(not started)
+    machine.broken["3"] = "crashes"
+    assert "undone" in machine.upgrade("3")
+    assert machine.installed() == previous
 
 
 def test_removal_does_not_follow_links(tmp_path):
