@@ -11,7 +11,15 @@ from edgek.api.meta import ObjectMeta, get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.behaviours.base import Behaviour
-from edgek.behaviours.pod import all_ready_s, because_of, if_placed, refused, waited_for, worst_pod
+from edgek.behaviours.pod import (
+    all_ready_s,
+    awaited_images,
+    because_of,
+    if_placed,
+    refused,
+    waited_for,
+    worst_pod,
+)
 from edgek.behaviours.replicaset import plan_pods
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.policy import is_lost
@@ -44,6 +52,8 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
         meta = ObjectMeta(name=d.metadata.name, namespace=d.metadata.namespace)
         if why := Room(snapshot).take(ReplicaSet(metadata=meta)):
             return refused(d.key, f"FailedCreate: {why}")
+    if waiting := awaited_images(d, _pods_of(d, snapshot), snapshot):
+        return waiting
     for type_, bad in ((progress.REPLICA_FAILURE, "True"), (progress.PROGRESSING, "False")):
         condition = get_condition(d.status.conditions, type_)
         if condition is not None and condition.status == bad:

@@ -27,7 +27,7 @@ from edgek.api.pod import (
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.devices import views_of_dev
 from edgek.api.selectors import matches
-from edgek.api.workload import Workload
+from edgek.api.workload import NEXT_IMAGES, Workload
 from edgek.behaviours.base import Behaviour, Host
 from edgek.behaviours.registry import settled
 from edgek.cache import claims
@@ -383,6 +383,26 @@ def because_of(key: ObjectKey, verdict: Settled) -> Settled:
     """Return the verdict of an owner that passes on that of what it owns."""
     reason, remedy = f"{key}: {verdict.reason}", verdict.remedy
     return Settled(verdict.state, reason, verdict.since_s, remedy=remedy, causes=verdict.causes)
+
+
+def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) -> Settled | None:
+    """Return the verdict of a workload whose old pods run until their nodes have the new images."""
+    asking = [pod for pod in pods if NEXT_IMAGES in pod.metadata.annotations]
+    if not asking:
+        return None
+    from edgek.controllers.workloads.next_images import pending
+
+    waits = [(error, pod) for pod in asking if (error := pending(pod, snapshot)) is not None]
+    if not waits:
+        return None
+    error, pod = max(waits, key=lambda wait: wait[0])
+    reason = f"{pod.key} keeps running until node {pod.spec.node_name} has the new images"
+    if not error:
+        return Settled(SETTLING, reason)
+    error, _, hint = error.partition(remedies.HINT)
+    remedy = hint.removesuffix(")") or "check the registry and imagePullSecrets"
+    remedy += f", or correct its name: {command('edit', workload.key)}"
+    return Settled(UNSETTLED, f"{reason}: {error[:MESSAGE_CHARS_MAX]}", remedy=remedy)
 
 
 def if_placed(

@@ -14,7 +14,15 @@ from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.volume import EphemeralVolumeSource, Volume
 from edgek.behaviours.base import Behaviour
-from edgek.behaviours.pod import all_ready_s, because_of, if_placed, refused, waited_for, worst_pod
+from edgek.behaviours.pod import (
+    all_ready_s,
+    awaited_images,
+    because_of,
+    if_placed,
+    refused,
+    waited_for,
+    worst_pod,
+)
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.workloads import statefulset
@@ -38,6 +46,8 @@ def _settled(sts: StatefulSet, snapshot: Snapshot, now: float) -> Settled:
     bad = worst_pod(state.pods.values(), snapshot, now)
     if bad is not None and bad[1].state == UNSETTLED:
         return because_of(*bad)
+    if waiting := awaited_images(sts, state.outdated(), snapshot):
+        return waiting
     if _is_complete(state) and sts.status == status_of(state):
         ready_s = all_ready_s(state.pods.values(), now)
         return if_placed(sts, _progress(state), ready_s, snapshot, now)

@@ -157,7 +157,7 @@ class Images:
         if (
             found
             and name not in self.imported.names
-            and not await self._allows(found, reference, known)
+            and not await self.allows(found, reference, known)
         ):
             found = None
         if policy != "Always" or name in self.imported.names:
@@ -200,7 +200,8 @@ class Images:
         event("Normal", "Pulled", _pulled_message(reference, pulled, waited_s))
         return pulled.image
 
-    async def _allows(self, image: Image, reference: str, known: Sequence[Credentials]) -> bool:
+    async def allows(self, image: Image, reference: str, known: Sequence[Credentials]) -> bool:
+        """Whether a pod with these credentials may use the local image."""
         if await self.access.allows(image.id, reference, known):
             return True
         sharing = self.sharing()

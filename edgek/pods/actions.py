@@ -27,6 +27,7 @@ from edgek.api.podspec import options, references
 from edgek.api.podspec.devices import classes
 from edgek.api.podspec.spec import HostAlias
 from edgek.api.podspec.state import is_evicted
+from edgek.api.workload import GOOD_IMAGES
 from edgek.errors import (
     ConfigError,
     EdgekError,
@@ -35,6 +36,8 @@ from edgek.errors import (
     StoreUnavailable,
     Unavailable,
 )
+from edgek.explain.findings import top_workload
+from edgek.images.architectures import OWN
 from edgek.images.manager import ImageUnavailable
 from edgek.mounts.cleanup import pause_pid
 from edgek.mounts.contents import Sources
@@ -249,7 +252,13 @@ class ActionRunner:
                 self._context.wake()
 
         first = action.target not in state.failures and not state.observed.containers
-        state.images[action.image] = await ensure(action.image, action.policy, event, known)
+        image, top = None, top_workload(state.pod, self._deps.snapshot)
+        if top is not None and GOOD_IMAGES + OWN in top.metadata.annotations:
+            from edgek.pods.updates import kept
+
+            image = await kept.ensure(state.pod, action, self._deps, event, known)
+        image = image or await ensure(action.image, action.policy, event, known)
+        state.images[action.image] = image
 
     def _pull_secrets(self) -> list[Secret]:
         """Return the pull secrets that exist. Missing ones only cause an Event, as in kubelet."""

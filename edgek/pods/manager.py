@@ -198,6 +198,7 @@ class _PodManager:
             imported=imported,
         )  # fmt: skip
         self._image_peers = peers
+        self._kept_images: Callable[[], Iterable[str]] = tuple  # the ids that rollbacks need
         pods.images = ImageStore(
             deps.runtime, imported, self._image_users, self._images_changed,
             deps.config.node_name, self._sharing,
@@ -243,6 +244,7 @@ class _PodManager:
             self._nursery.start_soon(self._collector.run)
             self._nursery.start_soon(self._await_sharing)
             self._nursery.start_soon(self._await_archives)
+            self._nursery.start_soon(self._await_rollbacks)
             self._nursery.start_soon(self._link_logs)
             self._nursery.start_soon(self._sweep)  # removing a large volume is slow
             self._pods.report_health()
@@ -511,8 +513,22 @@ class _PodManager:
         except OSError as error:
             log.warning("images.folder_not_watched path=%s error=%s", path, error)
 
+    async def _await_rollbacks(self) -> None:
+        """Keep the last good images, once a policy asks for rollbacks."""
+        deps = self._deps
+        with deps.cache.changes((WorkloadPolicy,)) as changes:
+            while not any(policy.spec.rollback for policy in deps.snapshot.list(WorkloadPolicy)):
+                await changes.wait()
+        from edgek.pods.updates import kept
+
+        self._kept_images = partial(kept.in_use, deps.snapshot)
+        await kept.run(deps, lambda: (worker.state for worker in self._pods.workers.values()))
+
     def _images_in_use(self) -> Iterator[str]:
-        return (id for id, _ in self._image_users())
+        yield from self._kept_images()
+        yield from (id for id, _ in self._image_users())
+        for worker in self._pods.workers.values():
+            yield from worker.state.next_images
 
     def _image_users(self) -> Iterator[tuple[str, str]]:
         """Yield (image id, pod) for each image that a container uses or is about to use."""
@@ -527,6 +543,7 @@ class _PodManager:
         """Make the pods that refer to these imported or removed images look them up again."""
         self._collector.changed(images=True)
         for worker in self._pods.workers.values():
+            worker.retry_fetch()
             for reference in {c.image or "" for c in worker.state.pod.spec.every_container}:
                 if not set(names).isdisjoint(image_names.meanings(reference)):
                     target = CheckImage(reference, "").target

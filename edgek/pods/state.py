@@ -61,6 +61,7 @@ class PodState:
     # Why each container that this agent has created cannot open a device, or "".
     closed_devices: dict[str, str] = field(factory=dict)
     unkept: dict[str, str] = field(factory=dict)  # likewise, which VOLUMEs it loses at a restart
+    next_images: set[str] = field(factory=set)  # the ids of those fetched for its successor
     fenced: bool = False  # it may run only under the fencing lease of `identity`
     identity: str = ""
     leased: bool = False  # it runs or will run under that lease, and is killed if it is lost

@@ -39,6 +39,7 @@ from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_con
 from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
 from edgek.api.podspec import references
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON
+from edgek.api.workload import NEXT_IMAGES
 from edgek.controllers.partition.policy import (
     CUT_OFF,
     cut_off_message,
@@ -118,6 +119,8 @@ class PodWorker:
         self.left = False  # it belongs to a cluster that this host left: treat it as deleted
         self.rivals: set[PodWorker] = set()  # pods with its name or some of its data
         self._obstacle = Obstacle()  # why it may not start because of a claim or a rival
+        self._fetching: str | None = None  # the request for its successor's images
+        self._fetch_scope = trio.CancelScope()
         self._was_active = False
         self._was_wanted = False  # this agent saw the pod before its deletion began
         self._deleting_since: float | None = None
@@ -152,6 +155,12 @@ class PodWorker:
             if waiting.retry_at is not None and not target.startswith("image "):
                 del self.state.blocked[target]
         self.wake()
+
+    def retry_fetch(self) -> None:
+        """End the back-off of a fetch for the pod's successor."""
+        if self._fetching:
+            self._fetching = ""
+            self.wake()
 
     def retry_claims(self) -> None:
         """Check the pod's persistent volumes again at once, if one of them had a problem."""
@@ -228,6 +237,7 @@ class PodWorker:
         if state.quarantined:
             return float("inf")
         self._find_obstacle()
+        self._fetch_next_images()
         if self.devices.look() and self.devices.message:
             self._event("Warning", "Failed", self.devices.message)
         now = trio.current_time()
@@ -258,6 +268,19 @@ class PodWorker:
             elif found.message:
                 self._event("Warning", "FailedMount", found.message)
         self._obstacle, state.admitted = found, not found.message
+
+    def _fetch_next_images(self) -> None:
+        request = self.state.pod.metadata.annotations.get(NEXT_IMAGES)
+        if request != self._fetching:
+            self._fetch_scope.cancel()
+            self._fetching, self._fetch_scope = request, trio.CancelScope()
+            self.state.next_images.clear()
+            if request:
+                from edgek.pods.updates.prefetch import run
+
+                self._background(
+                    run, request, self.state, self._deps, self._event, self._fetch_scope
+                )
 
     def _why_stopped(self) -> str:
         return self._obstacle.stop or "; ".join(self.devices.stale.values())

@@ -120,7 +120,7 @@ class FakeRuntime:
         self._check_name(str(payload["name"]))
         if payload["pod"] not in {c.sandbox for c in self.containers.values()}:
             raise RuntimeFailed(f"create container {payload['name']}: no such pod")
-        if payload["image"] not in {i.id for i in self.local.values()}:
+        if payload["image"] not in self._by_id():
             raise RuntimeFailed(f"create container {payload['name']}: image not known")
         id = next(self._ids)
         self._add(id, str(payload["pod"]), payload, payload, infra=False)

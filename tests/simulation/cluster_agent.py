@@ -270,7 +270,7 @@ class Agent:
             if loop.controller.wakes is not None:
                 loop.controller.wakes(partial(self._nudge, loop))
         for part in (RUNTIME, STORE, NETWORK):
-            board.report(part, ok=True)
+            board.report(part, ok=True, version="podman://5" * (part == RUNTIME))
 
     def _nudge(self, loop: Loop, key: ObjectKey) -> None:
         loop.queue.add(key, self.now)

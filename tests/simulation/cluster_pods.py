@@ -8,6 +8,7 @@ is concluded.
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING
 
@@ -28,7 +29,10 @@ from edgek.api.pod import (
     Pod,
 )
 from edgek.api.podspec import state as podstate
+from edgek.api.workload import FETCHED, NEXT_IMAGES
 from edgek.controllers.partition import lease_slots
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.workloads import next_images
 from edgek.errors import EdgekError
 from edgek.store.api import Allocate, Delete, PutStatus
 
@@ -38,6 +42,7 @@ if TYPE_CHECKING:
 
 START_S = (0.3, 2.0)  # creating a pod
 READY_S = (0.3, 2.0)  # until its probe passes
+FETCH_S = (0.3, 3.0)  # pulling the images of a pod's successor
 STOP_S = (0.1, 4.0)
 EXIT_S = (0.01, 0.3)  # until the agent has noticed that a container ended
 RETRY_S = 1.0
@@ -99,6 +104,16 @@ class Pods:
                 self._later(uid, READY_S, self._pass_probe)
             elif not podstate.is_ready(pod) or pod.status.pod_ip != box.address:
                 self._publish(pod, ready=True)
+            elif next_images.pending(pod, self.agent.snapshot) is not None:
+                self._later(uid, FETCH_S, self._fetch)
+
+    def _fetch(self, pod: Pod) -> None:
+        """Answer a request for the next images. Some attempts fail."""
+        if request := pod.metadata.annotations.get(NEXT_IMAGES):
+            error = " the registry is down" * (self.agent.world.rng.random() < FAILING)
+            answered = with_annotations(pod, {FETCHED: request.split()[0] + error})
+            with suppress(EdgekError):
+                self.agent.commit(*edit(pod, answered), who="pods")
 
     def close(self) -> None:
         """End the containers that have volumes in good order."""

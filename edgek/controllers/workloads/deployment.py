@@ -1,11 +1,12 @@
 """Rolls out a Deployment through ReplicaSets, one for each pod template.
 
-The controller manages the ReplicaSets and only reads pods. The new ReplicaSet is the one whose
+The controller manages the ReplicaSets, and they the pods. The new ReplicaSet is the one whose
 template equals the Deployment's, ignoring pod-template-hash. Restoring an old template makes its
 ReplicaSet the new one again, with the next revision: this is a rollback. A reconcile does one of:
 
     paused, or replicas changed   Scale the existing ReplicaSets proportionally.
-    Recreate                      Scale old to 0. When their pods are gone, scale new up.
+    Recreate                      Fetch the new images (`next_images.py`). Scale old to 0. When
+                                  their pods are gone, scale new up.
     RollingUpdate                 Scale new up within maxSurge and old down within
                                   maxUnavailable (`rollout.py`).
 
@@ -31,6 +32,7 @@ from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import defaults
 from edgek.api.podspec import state as podstate
 from edgek.api.updates import as_run
+from edgek.api.workload import NEXT_IMAGES
 from edgek.cache.node_liveness import away_since, concerns
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.policy import lost_in_s
@@ -70,8 +72,8 @@ keys_of_set = partial(owner_keys, Deployment)
 
 
 def keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    """A deleted pod may be the last one that a Recreate rollout was waiting for."""
-    if snapshot.find(pod.key) is None:
+    """A Recreate rollout waits for its pods' next images, and then until the pods are gone."""
+    if snapshot.find(pod.key) is None or NEXT_IMAGES in pod.metadata.annotations:
         yield from _keys_above(pod, snapshot)
 
 
@@ -133,7 +135,10 @@ def _advance(roll: Rollout) -> None:
         if d.spec.paused:
             _clean_up(roll)
         return
-    if d.spec.strategy is not None and d.spec.strategy.type == "Recreate":
+    recreates = d.spec.strategy is not None and d.spec.strategy.type == "Recreate"
+    if _awaits_images(roll, roll.old if recreates else ()):
+        return
+    if recreates:
         _recreate(roll)
     else:
         _rolling_update(roll)
@@ -159,6 +164,7 @@ class Rollout:
         self.stored = {rs.metadata.uid or "": rs for rs in sets}
         self.sets = dict(self.stored)  # the next state by uid, or by name if not created yet
         self.removed: list[ReplicaSet] = []
+        self.requests: list[Write] = []  # for images, on pods
         new = find_new(d, sets)
         self.new_uid = new.metadata.uid if new is not None else None
         if new is not None and not d.spec.paused:
@@ -228,6 +234,7 @@ class Rollout:
                 yield create(rs)
         for rs in self.removed:
             yield delete(rs, expected=True)
+        yield from self.requests
         yield from edit(self.d, with_annotations(self.d, self._annotations()))
 
     def _annotations(self) -> dict[str, str | None]:
@@ -298,6 +305,23 @@ def _recreate(roll: Rollout) -> None:
     if roll.new is None:
         roll.create_new()
     roll.resize(roll.new_uid or "", roll.replicas)
+
+
+def _awaits_images(roll: Rollout, stopping: Sequence[ReplicaSet]) -> bool:
+    """Return whether the pods of these sets must run on until their nodes have the new images."""
+    old, others = list[Pod](), list[Pod]()
+    for rs in roll.sets.values():
+        pods = roll.snapshot.owned(Pod, rs.metadata.uid or "") if rs.spec.replicas else ()
+        (old if rs in stopping else others).extend(pods)
+    if not old and not any(NEXT_IMAGES in pod.metadata.annotations for pod in others):
+        return False
+    from edgek.controllers.workloads import next_images
+
+    held, roll.requests = next_images.hold(roll.d, old, others, roll.snapshot)
+    roll.due_s = next_images.RECHECK_S if held else None
+    if held and roll.requests:
+        roll.conditions = progress.fetching(roll.conditions, roll.now)
+    return bool(held)
 
 
 def _old_pods_running(roll: Rollout) -> bool:

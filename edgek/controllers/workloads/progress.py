@@ -21,6 +21,7 @@ NEW_RS_CREATED = "NewReplicaSetCreated"
 NEW_RS_FOUND = "FoundNewReplicaSet"
 NEW_RS_AVAILABLE = "NewReplicaSetAvailable"
 RS_UPDATED = "ReplicaSetUpdated"
+FETCHING = "FetchingImages"
 TIMED_OUT = "ProgressDeadlineExceeded"
 PAUSED, RESUMED = "DeploymentPaused", "DeploymentResumed"
 MIN_AVAILABLE, MIN_UNAVAILABLE = "MinimumReplicasAvailable", "MinimumReplicasUnavailable"
@@ -181,6 +182,11 @@ def found(
     if get_condition(conditions, PROGRESSING) is None:
         return _mark(conditions, "True", NEW_RS_FOUND, f'Found new replica set "{name}"', now)
     return conditions
+
+
+def fetching(conditions: tuple[Condition, ...], now: float) -> tuple[Condition, ...]:
+    """Start the progress deadline for a rollout that waits for its images."""
+    return _touched(_mark(conditions, "True", FETCHING, "Fetching the new images.", now), now)
 
 
 def restarted(

@@ -44,7 +44,7 @@ from edgek.controllers.partition.policy import policies_of
 from edgek.controllers.runtime.adoption import claim, owner_keys
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import create, delete, put_status, with_annotations
-from edgek.controllers.workloads import history, replicaset
+from edgek.controllers.workloads import history, next_images, replicaset
 from edgek.controllers.workloads.statefulset_pods import (
     is_leaving,
     leaving_claim,
@@ -218,8 +218,14 @@ def plan(state: State, *, may_decide: bool) -> Plan:
         step.delays_s.append(BACK_S)  # A pod that looks ready may not be.
     elif may_decide:
         surplus = _next_surplus(state) if complete or not state.ordered else []
-        for pod in (*surplus, *_next_outdated(state, step))[:BURST]:
+        outdated = {pod.key: pod for pod in state.outdated()}
+        others = (pod for pod in state.pods.values() if pod.key not in outdated)
+        held, requests = next_images.hold(state.sts, outdated.values(), others, state.snapshot)
+        due = (pod for pod in _next_outdated(state, step) if pod.key not in held)
+        for pod in (*surplus, *due)[:BURST]:
             _delete(state, step, pod)
+        step.writes += [] if step.writes else requests[:BURST]
+        step.delays_s += [next_images.RECHECK_S] if held else []
     if not step.writes:
         step.writes += unmark(state.pods.values(), state.snapshot)
     return step

@@ -1,0 +1,78 @@
+"""Keeps an outdated pod running until its node has the images of the new template. Pure.
+
+The controller writes a request on the pod, and the node answers there (`pods/updates/prefetch.py`).
+A request is the template's hash, followed by entries like `secret=NAME` and `PULL_POLICY=IMAGE`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from edgek.access.accounts import pull_secret_names
+from edgek.api import levels
+from edgek.api.cluster import Member
+from edgek.api.core import Node
+from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
+from edgek.api.podspec import state as podstate
+from edgek.api.podspec.pinning import pinned
+from edgek.api.updates import ROLLED_BACK, update_of
+from edgek.api.workload import FETCHED, NEXT_IMAGES, Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.runtime.naming import template_hash
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.scheduling.affinity import admits
+from edgek.store.api import Write
+
+LEVEL = 3  # the feature level from which nodes answer
+RECHECK_S = 10.0  # while a pod waits, because its node may become unreachable
+
+
+def hold(
+    workload: Workload, outdated: Iterable[Pod], others: Iterable[Pod], snapshot: Snapshot
+) -> tuple[set[ObjectKey], list[Write]]:
+    """Return the outdated pods that must stay for now, and the writes that make the requests and
+    withdraw those of the other pods."""
+    held, writes = set[ObjectKey](), list[Write]()
+    for pod in filter(podstate.is_active, outdated):
+        asking = with_annotations(pod, {NEXT_IMAGES: _request(workload, pod, snapshot)})
+        writes += edit(pod, asking)
+        if pending(asking, snapshot) is not None:
+            held.add(pod.key)
+    for pod in filter(podstate.is_active, others):
+        writes += edit(pod, with_annotations(pod, {NEXT_IMAGES: None, FETCHED: None}))
+    return held, writes
+
+
+def pending(pod: Pod, snapshot: Snapshot) -> str | None:
+    """Return the error of the fetch that the pod waits for, "" while it has not failed, or None if
+    the pod does not wait. Only a pod that serves is worth waiting with."""
+    asked = pod.metadata.annotations.get(NEXT_IMAGES)
+    serves = podstate.is_active(pod) and podstate.is_ready(pod)
+    if not asked or not serves or pod.spec.node_name in snapshot.presence.away:
+        return None
+    revision, _, error = pod.metadata.annotations.get(FETCHED, "").partition(" ")
+    return (error or None) if revision == asked.partition(" ")[0] else ""
+
+
+def _request(workload: Workload, old: Pod, snapshot: Snapshot) -> str | None:
+    node, update = snapshot.get(Node, "", old.spec.node_name or ""), update_of(workload)
+    info = node and node.status.node_info
+    if not (node and info and info.container_runtime_version):
+        return None
+    if update is not None and update.state == ROLLED_BACK:  # The nodes have kept those images.
+        return None
+    new = Pod(metadata=old.metadata, spec=pinned(workload.template().spec))
+    older = levels.lacking(LEVEL, snapshot.list(Member))
+    if node.metadata.name in older or not admits(new, node):
+        return None
+    images = dict.fromkeys(_lacking(old, new))
+    secrets = (f"secret={name}" for name in pull_secret_names(new, snapshot))
+    return " ".join((template_hash(workload.template()), *secrets, *images)) if images else None
+
+
+def _lacking(old: Pod, new: Pod) -> Iterator[str]:
+    has = {container.image for container in old.spec.every_container}
+    for container in new.spec.every_container:
+        if container.image not in has or container.image_pull_policy == "Always":
+            yield f"{container.image_pull_policy or 'IfNotPresent'}={container.image}"

@@ -1,0 +1,114 @@
+"""The last good image is noted, kept and used again, over a fake runtime."""
+
+import pytest
+import trio
+from attrs import evolve
+
+from edgek.api import updates
+from edgek.api.apps import Deployment
+from edgek.api.meta import ObjectKey
+from edgek.api.workload import GOOD_IMAGES
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.images.architectures import OWN
+from edgek.images.gc_task import ImageCollector
+from edgek.runtime.model import Image
+from edgek.store.api import Create
+from tests.support.podman_rig import pod_document, running_rig
+
+NAME, DIGEST = "reg.example/app:latest", f"reg.example/app@sha256:{'d' * 64}"
+GOOD, BAD = Image("a" * 64), Image("b" * 64)
+SPEC = pod_document("", container={"image": NAME, "imagePullPolicy": "Always"})["spec"]
+
+
+def create(rig, api, kind, spec, owners=()):
+    meta = {"name": "web", "namespace": "default", "ownerReferences": [*owners]}
+    doc = {"apiVersion": api, "kind": kind, "metadata": meta, "spec": spec}
+    (made,) = rig.store.commit_now([Create(ObjectKey(kind, "default", "web"), doc)])
+    uid = made.doc["metadata"]["uid"]
+    return {"apiVersion": api, "kind": kind, "name": "web", "uid": uid, "controller": True}
+
+
+def web(rig):
+    return rig.cache.snapshot.get(Deployment, "default", "web")
+
+
+def record(rig, state, good):
+    """Write what the controller would. Unless it has passed, the spec has another template."""
+    update = updates.Update(number=1, state=state, since=0.0, good=good)
+    other = evolve(good, spec=evolve(good.spec, hostname="other"))
+    spec = evolve(web(rig).spec, template=good if state == updates.PASSED else other)
+    new = with_annotations(evolve(web(rig), spec=spec), {f"{updates.PREFIX}n": update.text()})
+    rig.store.commit_now(edit(web(rig), new))
+
+
+def start(rig, name, owner):
+    doc = pod_document(name) | {"spec": SPEC}
+    doc["metadata"]["ownerReferences"] = [owner]
+    rig.create(doc)
+
+
+async def image_of(rig, name, owner):
+    start(rig, name, owner)
+    await rig.until_phase(name, "Running")
+    id = rig.status(name).container_statuses[0].container_id.removeprefix("podman://")
+    return rig.runtime.containers[id].image_id
+
+
+async def noted(rig, image):
+    await rig.until(lambda: image.id in web(rig).metadata.annotations.get(GOOD_IMAGES + OWN, ""))
+
+
+async def passed(rig):
+    """Run a pod of a good template, and then move the tag. Return its owner and the template."""
+    rig.runtime.remote[NAME], rig.runtime.repo_digests[GOOD.id] = GOOD, (DIGEST,)
+    rule = {"targets": {"selector": {}}, "rollback": {"probation": "1m"}}
+    create(rig, "edgek.dev/v1", "WorkloadPolicy", rule)
+    spec = {"selector": {}, "template": {"spec": SPEC}}
+    owner = create(rig, "apps/v1", "ReplicaSet", spec, [create(rig, "apps/v1", "Deployment", spec)])
+    assert await image_of(rig, "first", owner) == GOOD.id
+    record(rig, updates.PASSED, good := web(rig).template())
+    await noted(rig, GOOD)
+    await rig.runtime.untag(NAME)
+    rig.runtime.local[NAME] = rig.runtime.remote[NAME] = BAD
+    return owner, good
+
+
+@pytest.mark.parametrize("state", [updates.PROBATION, updates.ROLLED_BACK])
+async def test_a_moved_tag_does_not_reach_the_good_template(
+    tmp_path, autojump_clock, monkeypatch, state
+):
+    spared, init = [], ImageCollector.__init__
+
+    def spy(self, *args, **more):
+        spared.append(args[3])
+        init(self, *args, **more)
+
+    monkeypatch.setattr(ImageCollector, "__init__", spy)
+    async with running_rig(tmp_path) as rig:
+        owner, good = await passed(rig)
+        record(rig, state, good)
+        rig.delete("first")
+        await rig.until(lambda: not rig.pods.workers)
+        assert set(spared[0]()) == {GOOD.id}
+        rig.runtime.calls.clear()
+        assert await image_of(rig, "second", owner) == GOOD.id
+        assert f"pull {NAME}" not in rig.runtime.calls
+
+
+async def test_the_tag_decides_while_the_spec_has_the_good_template(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        owner, _ = await passed(rig)
+        assert await image_of(rig, "second", owner) == BAD.id
+
+
+async def test_a_lost_image_is_pulled_by_its_digest_and_never_replaced(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        owner, good = await passed(rig)
+        record(rig, updates.ROLLED_BACK, good)
+        del rig.runtime.nameless[GOOD.id]
+        start(rig, "second", owner)
+        await trio.sleep(60)
+        await rig.until(lambda: "has the last good image" in str(rig.status("second")))
+        rig.runtime.remote[DIGEST] = GOOD
+        await rig.until_phase("second", "Running")
+        assert BAD.id not in {c.image_id for c in rig.runtime.containers.values()}
