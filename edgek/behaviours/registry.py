@@ -141,7 +141,7 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
         from edgek.explain import rollback
 
         verdict = rollback.verdict(obj, update, verdict, now)
-    if verdict.state == SETTLED and isinstance(obj, Workload) and is_concerned(obj):
+    if isinstance(obj, Workload) and is_concerned(obj):
         from edgek.explain import restarts
 
         verdict = restarts.settled(obj, snapshot, verdict)

@@ -7,16 +7,17 @@ from collections.abc import Iterator
 from edgek.api.apps import ReplicaSet
 from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.restarts import STAMP, restarts_of
+from edgek.api.updates import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cache.claims import older_members
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.workloads.restarts import compare
-from edgek.explain.settled import SETTLING, Settled, named
+from edgek.explain.settled import SETTLED, SETTLING, Settled, named
 
 
 def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled:
     """A restart changes no generation, so the status cannot tell that one is about to begin."""
-    if older_members(snapshot):
+    if workload.metadata.deletion_timestamp or older_members(snapshot):
         return verdict
     record, uid = restarts_of(workload), workload.metadata.uid or ""
     if changed := compare(workload, record, snapshot)[1]:
@@ -25,7 +26,8 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
         *(rs.template().metadata for rs in snapshot.owned(ReplicaSet, uid)),
         *(r.data.spec.template.metadata for r in snapshot.owned(ControllerRevision, uid)),
     )
-    if record.stamp and all(meta.annotations.get(STAMP) != record.stamp for meta in templates):
+    stamps = (meta.annotations.get(STAMP) for meta in templates)
+    if verdict.state == SETTLED and record.stamp and record.stamp not in stamps:
         return Settled(SETTLING, "its pods will restart for changed configuration")
     return verdict
 
@@ -35,3 +37,5 @@ def why(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
         older = older_members(snapshot)
         unless = f", but only once edgek is upgraded on {named('host', older)}" if older else ""
         yield f"its pods restart when {names} changes{unless}"
+        if (update := update_of(workload)) and update.state == ROLLED_BACK:
+            yield "a rollback does not undo their values; correcting one tries the template again"

@@ -12,6 +12,7 @@ D = TypeVar("D", bound=Document)
 REVISION = "deployment.kubernetes.io/revision"
 CAUSE = "kubernetes.io/change-cause"
 HASH = "pod-template-hash"
+STAMP = "edgek.dev/config-version"  # as in `api/restarts.py`; no spec has it
 BOOKKEEPING = frozenset((
     REVISION, "deployment.kubernetes.io/revision-history",
     "deployment.kubernetes.io/desired-replicas", "deployment.kubernetes.io/max-replicas",
@@ -39,8 +40,11 @@ def numbered(workload: Document, holders: Iterable[D]) -> list[tuple[int, D]]:
 def template(revision: Document) -> dict[str, Any]:
     found: dict[str, Any] = copy.deepcopy(revision.get("data", revision)["spec"]["template"])
     found.pop("$patch", None)
+    meta = found.get("metadata") or {}
     if "data" not in revision:
-        (found.get("metadata") or {}).get("labels", {}).pop(HASH, None)
+        meta.get("labels", {}).pop(HASH, None)
+    if meta.get("annotations", {}).pop(STAMP, None) and not meta["annotations"]:
+        del meta["annotations"]
     return found
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node
+from tests.e2e.test_many_hosts import until
 
 pytestmark = pytest.mark.timeout(180)
 PLAIN = "open-canary"
@@ -93,3 +94,51 @@ def test_a_secret_is_where_it_is_used_and_nowhere_else(node: Node) -> None:
     finally:
         node.edgek("delete", "pod,secret,configmap", "canary")
         node.settled()
+
+
+READER = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: reader}
+spec:
+  selector: {matchLabels: {app: reader}}
+  template:
+    metadata: {labels: {app: reader}}
+    spec:
+      terminationGracePeriodSeconds: 0
+      containers:
+      - {name: web, image: "localhost/edgek-hello:1", envFrom: [{secretRef: {name: reader}}]}
+"""
+READERS_SECRET = "{apiVersion: v1, kind: Secret, metadata: {name: reader}, stringData: {WORD: %s}}"
+RESTARTING = """
+apiVersion: edgek.dev/v1
+kind: WorkloadPolicy
+metadata: {name: reader}
+spec: {targets: {selector: {matchLabels: {app: reader}}}, restartOnChange: true}
+"""
+
+
+def test_a_changed_secret_is_reported_and_with_a_policy_takes_effect(node: Node) -> None:
+    def apply(word: str) -> None:
+        text = f"{READERS_SECRET % word}\n---{READER}"
+        node.edgek("apply", "--wait", "-f", "-", input=text)
+
+    def word() -> str:
+        return node.edgek("exec", "deploy/reader", "--", "sh", "-c", "echo $WORD").strip()
+
+    def says(text: str) -> bool:
+        return text in node.run("edgek", "why", "deploy/reader", check=False).stdout
+
+    try:
+        apply("one")
+        apply("two")
+        until(lambda: says("older values of Secret reader"), "why names the Secret", 60)
+        assert word() == "one"
+        node.apply(RESTARTING)
+        until(lambda: says("restart when Secret reader changes"), "the Secret is watched", 60)
+        apply("three")
+        assert word() == "three"
+        assert not says("older values")
+        assert node.json("get", "deploy/reader")["metadata"]["generation"] == 1
+    finally:
+        node.edgek("delete", "deploy/reader", "secret/reader", "wp/reader", "--ignore-not-found")

@@ -4,18 +4,19 @@ import pytest
 import yaml
 
 from edgek.api import levels
-from edgek.api.apps import Deployment
+from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.cluster import Member
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.kinds.pod import CONFIG_CURRENT
 from edgek.api.meta import ObjectKey
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.restarts import STAMP
-from edgek.api.updates import FAULT_PREFIX, PASSED, ROLLED_BACK, update_of
+from edgek.api.updates import FAULT_PREFIX, PASSED, ROLLED_BACK, update_of, wanted
 from edgek.behaviours.registry import explain, settled
 from edgek.controllers.workloads.restarts import QUIET_S, WAIT_MAX_S
 from edgek.explain.loops import of_workload
 from edgek.store.api import PutStatus
+from edgek.util import revisions
 from tests.support.controllerkit import Bench, deployment_yaml
 from tests.support.memberkit import member
 from tests.support.storagekit import manifest
@@ -155,6 +156,43 @@ def test_nothing_that_a_viewer_sees_depends_on_a_secrets_value():
     assert seen("hunter2") == seen("hunter3")
 
 
+def test_an_undo_puts_no_stamp_into_the_spec():
+    bench = started(settings(), secret(), policy(), web())
+    assert restarts(bench, secret("2"))
+    templates = [
+        revisions.template(bench.store.get(rs.key)) for rs in bench.snapshot.list(ReplicaSet)
+    ]
+    assert templates == [bench.doc(Deployment, "web")["spec"]["template"]] * 2
+
+
+def test_the_new_uids_of_a_restored_backup_are_no_change():
+    bench = started(settings(), secret(), policy(), web())
+    assert restarts(bench, secret("2"))
+    saved = bench.deployment()
+    for cls, name in ((Deployment, "web"), (Secret, "tls")):
+        bench.delete(cls, name)
+    rest(bench)
+    bench.apply(secret("2"), web())
+    bench.edit(
+        Deployment,
+        "web",
+        lambda doc: doc["metadata"].update(annotations=dict(saved.metadata.annotations)),
+    )
+    rest(bench)
+    assert bench.deployment().metadata.uid != saved.metadata.uid
+    assert wanted(bench.deployment()) == wanted(saved)
+    assert restarts(bench, secret("3"))
+
+
+def test_a_paused_deployment_restarts_when_it_is_resumed():
+    bench = started(settings(), secret(), policy(), web())
+    bench.edit(Deployment, "web", lambda doc: doc["spec"].update(paused=True))
+    assert not restarts(bench, secret("2"))
+    assert verdict(bench).reason == "paused in the middle of a rollout"
+    bench.edit(Deployment, "web", lambda doc: doc["spec"].pop("paused"))
+    assert restarts(bench)
+
+
 def test_no_restart_while_its_pods_could_not_start():
     bench = started(policy(), web(), settings())
     assert not restarts(bench, secret())
@@ -235,7 +273,11 @@ def test_a_bad_configuration_is_one_attempt_and_its_correction_the_next():
     assert update_of(bench.deployment()).state == ROLLED_BACK
     assert {pod.key for pod in bench.live()} == good
     assert len(bench.sets()) == 3
-    assert restarts(bench, settings("good"))
+    assert why(bench)[-1].startswith("a rollback does not undo their values")
+    assert verdict(bench).state == "Unsettled"
+    bench.apply(settings("good"))
+    assert verdict(bench).state == "Settling"  # `apply --wait` must not see the old failure.
+    assert restarts(bench)
     bench.advance(60)
     assert update_of(bench.deployment()).state == PASSED
 
