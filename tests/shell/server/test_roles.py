@@ -205,9 +205,12 @@ async def test_a_rollback_gives_an_editor_no_powers():
         assert "its last good template has volumes[0].hostPath" in answer.json()["message"]
 
 
-@pytest.mark.parametrize("kind", ["Deployment", "ReplicaSet"])
-async def test_an_editor_cannot_have_a_protected_workload_moved(kind):
-    policy = doc("WorkloadPolicy", spec={"targets": {"selector": {}}, "rebalance": True})
+@pytest.mark.parametrize(
+    ("kind", "field"),
+    [("Deployment", "rebalance"), ("ReplicaSet", "rebalance"), ("Deployment", "restartOnChange")],
+)
+async def test_an_editor_cannot_have_a_protected_workload_moved_or_restarted(kind, field):
+    policy = doc("WorkloadPolicy", spec={"targets": {"selector": {}}, field: True})
     async with cluster() as it:
         await it.put(workload(kind, "web", hostNetwork=True))
         await it.refuses("ed", policy, "hostNetwork")
