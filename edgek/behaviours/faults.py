@@ -16,6 +16,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.updates import FAULT_PREFIX, update_of
 from edgek.api.workload import Workload
 from edgek.behaviours.base import Host
+from edgek.behaviours.pod import last_exit
 from edgek.behaviours.registry import settled
 from edgek.cache.history import CYCLES, Finding
 from edgek.cache.node_liveness import is_unsure
@@ -66,6 +67,8 @@ def _fault(
     for finding in verdict.findings:
         if finding.type == "ReadinessFlapping" or _has_crashed_twice(pod, finding, snapshot):
             return 0.0, findings.evidence(finding)
+    if (slow := next(filter(_crashes_slowly, statuses), None)) is not None:
+        return 0.0, f"container {slow.name} restarted {slow.restart_count} times, {last_exit(slow)}"
     unready = [c.name for c in statuses if c.state.running and not c.ready]
     if podstate.is_ready(pod) or not (stuck or unready):
         return math.inf, ""
@@ -103,9 +106,18 @@ def _is_held_up(container: ContainerStatus) -> bool:
 def _has_crashed_twice(pod: Pod, finding: Finding, snapshot: Snapshot) -> bool:
     """A reboot adds to the restart count, so up to CYCLES only the crashes that were seen count."""
     seen = snapshot.history.of(pod.key).series.get(findings.CRASHES)
-    is_down = any(c.restart_count and not c.state.running for c in podstate.container_statuses(pod))
+    is_down = any(
+        c.restart_count and podstate.has_exited(c) for c in podstate.container_statuses(pod)
+    )
     crashes = (seen.count if seen else 0) + is_down
     return finding.type == "CrashLoop" and (crashes >= 2 or finding.count >= CYCLES)
+
+
+def _crashes_slowly(container: ContainerStatus) -> bool:
+    """After long runs, the verdict sees no crash loop, but a longer probation would never end."""
+    ended = container.state.terminated or container.last_state.terminated
+    has_crashed = ended and ended.exit_code and ended.reason not in findings.NOT_A_CRASH
+    return bool(has_crashed) and container.restart_count >= CYCLES
 
 
 def _log_end(pod: Pod, host: Host) -> str:

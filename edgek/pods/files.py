@@ -10,6 +10,7 @@ from pathlib import Path
 
 from edgek.api.container import Container
 from edgek.api.pod import ContainerStatus, Pod
+from edgek.api.podspec.state import has_exited
 from edgek.config import Config
 from edgek.mounts.prepare import pod_dir, run_pod_dir
 from edgek.pods.logs import rotation
@@ -119,7 +120,7 @@ class PodFiles:
 
 def log_end(config: Config, pod: Pod, container: ContainerStatus) -> str:
     """Return the end of the container's log. If it runs again, that of the run that ended."""
-    before = container.state.running is not None and container.last_state.terminated is not None
+    before = container.last_state.terminated is not None and not has_exited(container)
     files = PodFiles(config, pod.metadata.uid or "")
     return files.log_end(container.name, container.restart_count - before)
 

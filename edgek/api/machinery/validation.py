@@ -22,6 +22,7 @@ from edgek.api.machinery.rules import (
 )
 from edgek.api.meta import Object, ObjectMeta
 from edgek.api.podspec.replicated import REPLICAS_MAX as REPLICAS_MAX
+from edgek.api.records import records_in
 from edgek.api.registry import KINDS
 from edgek.errors import FieldError
 
@@ -108,7 +109,9 @@ def _labels_and_owners(found: Findings, meta: ObjectMeta) -> None:
                       reason="FieldValueTooMany")  # fmt: skip
             return
     labels(found, "metadata.labels", meta.labels)
-    annotation_map(found, "metadata.annotations", meta.annotations)
+    # Records do not count towards the size, or they could keep a user from changing the object.
+    stated = {**meta.annotations, **dict.fromkeys(records_in(meta.annotations), "")}
+    annotation_map(found, "metadata.annotations", stated)
     _finalizers_and_owners(found, meta)
 
 

@@ -82,6 +82,14 @@ def container_statuses(pod: Pod) -> tuple[ContainerStatus, ...]:
     return (*pod.status.init_container_statuses, *pod.status.container_statuses)
 
 
+def has_exited(container: ContainerStatus) -> bool:
+    """Returns whether its latest attempt has ended. It also waits while the next one starts."""
+    state, last = container.state, container.last_state.terminated
+    if state.waiting is None or last is None:
+        return state.terminated is not None
+    return last.container_id in (None, container.container_id)
+
+
 def ended_at(pod: Pod) -> float:
     """When the last container of a terminal pod ended; the best known bound if none ever ran."""
     ends = [

@@ -669,17 +669,17 @@ async def test_logs_of_more_than_two_attempts_are_not_kept(tmp_path, autojump_cl
     assert sorted(p.name for p in words.parent.iterdir()) == ["2", "3"]
 
 
-@pytest.mark.parametrize(("runs_again", "text"), [(False, "run 1"), (True, "run 0")])
-def test_the_end_of_the_log_is_that_of_the_run_that_ended(tmp_path, runs_again, text):
+@pytest.mark.parametrize(("state", "ended"), [("waiting", 1), ("waiting", 0), ("running", 0)])
+def test_the_end_of_the_log_is_that_of_the_run_that_ended(tmp_path, state, ended):
     config = Config(node_name="n1", state_dir=tmp_path)
     for attempt in range(2):
         log, _ = PodFiles(config, "uid").make("main", attempt)
         log.write_text(f"2027-01-04T10:00:00Z stderr F run {attempt}\n")
-    status = {"restartCount": 1, "name": "main", "lastState": {"terminated": {"exitCode": 1}}}
-    status["state"] = {"running": {}} if runs_again else {"waiting": {}}
+    status = {"restartCount": 1, "name": "main", "containerID": "id1", "state": {state: {}}}
+    status["lastState"] = {"terminated": {"exitCode": 1, "containerID": f"id{ended}"}}
     doc = {"kind": "Pod", "metadata": {"uid": "uid"}, "status": {"containerStatuses": [status]}}
     pod = structure_lenient(doc)
-    assert log_end(config, pod, pod.status.container_statuses[0]) == text
+    assert log_end(config, pod, pod.status.container_statuses[0]) == f"run {ended}"
 
 
 async def test_leftovers_of_a_killed_removal_are_swept(tmp_path, autojump_clock):

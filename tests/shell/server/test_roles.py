@@ -190,7 +190,8 @@ async def test_a_rollback_gives_an_editor_no_powers():
     record = Update(number=1, state=PROBATION, since=0, good=structure(powerful).template())
 
     def marked(update):
-        return web | {"metadata": web["metadata"] | {"annotations": {PREFIX: update.text()}}}
+        marks = {f"{PREFIX}n1": update.text()}
+        return web | {"metadata": web["metadata"] | {"annotations": marks}}
 
     async with cluster() as it:
         made = await it.create("ed", marked(evolve(record, state=ROLLED_BACK)))

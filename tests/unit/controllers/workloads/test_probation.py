@@ -4,6 +4,13 @@ import pytest
 from attrs import evolve
 
 from edgek.api.codec import unstructure
+from edgek.api.machinery.validation import validate
+from edgek.api.pod import (
+    ContainerState,
+    ContainerStateTerminated,
+    ContainerStateWaiting,
+    ContainerStatus,
+)
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.updates import OFF, PASSED, PREFIX, PROBATION, RETRY, ROLLED_BACK, Update, merged
 from edgek.cli.failure import Failure
@@ -175,6 +182,48 @@ def test_the_trouble_of_a_host_is_not_blamed(trouble):
     trouble(bench)
     bench.advance(3600)
     assert bench.update.state == PROBATION
+
+
+def test_one_exit_is_not_counted_again_while_the_next_container_starts():
+    bench = Rollouts()
+    pod = bench.start(2)
+    bench.run_pod(pod)
+    first = ContainerStateTerminated(exit_code=3, reason="Error", container_id="podman://0")
+    starting = ContainerStatus(
+        name="c", restart_count=1, container_id="podman://1",
+        state=ContainerState(waiting=ContainerStateWaiting(reason="ContainerCreating")),
+        last_state=ContainerState(terminated=first),
+    )  # fmt: skip
+    bench._status(pod, ready=False, phase="Running", container_statuses=(starting,))
+    bench.settle()
+    assert bench.update.state == PROBATION
+    second = evolve(starting, container_id="podman://0")
+    bench._status(pod, ready=False, phase="Running", container_statuses=(second,))
+    bench.settle()
+    assert bench.update.state == ROLLED_BACK
+
+
+@pytest.mark.parametrize(
+    ("reason", "state"), [("OOMKilled", ROLLED_BACK), ("ContainerStatusUnknown", PROBATION)]
+)
+def test_crashes_that_are_an_hour_apart_end_a_long_probation(reason, state):
+    bench = Rollouts()
+    bench.apply(rollback_policy(probation="24h"))
+    pod = bench.start(2)
+    bench.run_pod(pod)
+    for restarts in (1, 2, 3):
+        assert bench.update.state == PROBATION
+        bench.advance(3600)
+        bench.start_again(pod, restarts, ran_s=3600, reason=reason)
+        bench.settle()
+    assert bench.update.state == state
+
+
+def test_large_records_do_not_make_a_workload_invalid():
+    web = Rollouts().web
+    for key, errors in ((f"{PREFIX}n2", 0), ("note", 1)):
+        large = evolve(web.metadata, annotations={key: "x" * 300_000})
+        assert len(validate(evolve(web, metadata=large))) == errors
 
 
 def test_a_reboot_and_one_exit_are_no_crash_loop():
