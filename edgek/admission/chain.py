@@ -177,6 +177,7 @@ def resource_quota(request: Request) -> Request:
 # `validate` must stay first. It may run in a thread, so it must not use the view.
 STEPS: tuple[Step, ...] = (
     validate,
+    records.keep,  # Later steps read records, and must not see any that a user wrote.
     limit_privileges,
     record_approval,
     feature_level.check,
@@ -189,7 +190,6 @@ STEPS: tuple[Step, ...] = (
     storage.keep_binding,
     storage.await_retention,
     home.record,
-    records.keep,
     autoscaled.keep_scale,
     autoscaled.warn_of_undoing,
     one_pod_on_lan,

@@ -7,6 +7,7 @@ reports nothing. `controllers/workloads/probation.py` decides what follows.
 from __future__ import annotations
 
 import math
+import re
 
 from edgek.api.core import Node
 from edgek.api.machinery import times
@@ -29,6 +30,7 @@ from edgek.explain import findings, remedies
 
 # Together they fit into an Event and into a line of a Notifier's message.
 FAULT_CHARS_MAX, LOG_CHARS_MAX, LOG_LINES_MAX = 300, 500, 10
+_COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Result:
@@ -130,4 +132,4 @@ def _log_end(pod: Pod, host: Host) -> str:
 
 
 def _plain(text: str) -> str:
-    return "".join(c if c.isprintable() else " " for c in text).strip()
+    return "".join(c if c.isprintable() else " " for c in _COLOUR.sub("", text)).strip()

@@ -194,6 +194,9 @@ async def test_a_rollback_gives_an_editor_no_powers():
         return web | {"metadata": web["metadata"] | {"annotations": marks}}
 
     async with cluster() as it:
+        junk = {"name": "junk", "annotations": {f"{PREFIX}n1": "{"}}
+        made = await it.create("ed", web | {"metadata": web["metadata"] | junk})
+        assert (made.status, made.json()["metadata"].get("annotations")) == (201, None)
         made = await it.create("ed", marked(evolve(record, state=ROLLED_BACK)))
         assert (made.status, made.json()["metadata"].get("annotations")) == (201, None)
         await it.put(powerful)

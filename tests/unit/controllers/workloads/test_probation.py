@@ -42,7 +42,7 @@ CLAIM = {"claims": ("data",)}
 
 def rolled_back(kind="Deployment", **spec):
     bench = Rollouts(kind, **spec)
-    bench.output = "starting\n\nFATAL: \x1b[2Jno such column\n"
+    bench.output = "starting\n\n\x1b[1;31mFATAL:\x1b[0m \x1b[2Jno such column\n"
     bench.crash(bench.start(2))
     bench.run_all()
     return bench
