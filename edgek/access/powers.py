@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import chain
 
-from edgek.access.authorizer import Rights, account
+from edgek.access.authorizer import Access, Rights, account
 from edgek.api.autoscalers import AnyAutoscaler
 from edgek.api.claimspec import PersistentVolumeClaimSpec
 from edgek.api.container import Container, SeccompProfile
@@ -23,7 +23,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.service import NETWORKS, held_addresses, requested_addresses, sharing_key
 from edgek.api.kinds.statefulset import StatefulSet
-from edgek.api.kinds.workloadpolicy import WorkloadPolicy
+from edgek.api.kinds.workloadpolicy import RESTORE, WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
 from edgek.api.podspec import references, sysctls
@@ -103,6 +103,10 @@ def _of_policy(policy: WorkloadPolicy, rights: Rights) -> Powers:
         yield "spec.lan", "it puts a pod on the LAN, past every firewall"
     if policy.spec.rollback:
         yield from _of_selected("spec.rollback", policy, rights)
+        any_claim = ObjectKey("PersistentVolumeClaim", policy.key.namespace, "")
+        files = Access.to("update", any_claim, "files")
+        if policy.spec.rollback.data == RESTORE and not rights.allows(files):
+            yield "spec.rollback.data", f"it replaces the data of claims, and you may not {files}"
     if policy.spec.restart_on_change:
         yield from _of_selected("spec.restartOnChange", policy, rights)
     if policy.spec.rebalance:

@@ -34,6 +34,7 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.workload import WORKLOADS
 from edgek.errors import EdgekError, FieldError
 from edgek.store.api import Create, Delete, Write
+from edgek.util.revisions import RESTORE_DATA
 
 Step = Callable[[Request], Request]
 # A change of a quota's status wakes the workloads that wait for room. They also retry this often,
@@ -145,6 +146,15 @@ def one_pod_on_lan(request: Request) -> Request:
     return request
 
 
+def undo_with_data(request: Request) -> Request:
+    """Turns a request to restore a workload's data into a record."""
+    if request.delete or RESTORE_DATA not in (request.doc["metadata"].get("annotations") or ()):
+        return request
+    from edgek.admission import undo
+
+    return undo.record(request)
+
+
 def limit_range(request: Request) -> Request:
     """Applies the namespace's LimitRanges to a pod or a claim."""
     key = request.key
@@ -190,6 +200,7 @@ STEPS: tuple[Step, ...] = (
     storage.keep_binding,
     storage.await_retention,
     home.record,
+    undo_with_data,
     autoscaled.keep_scale,
     autoscaled.warn_of_undoing,
     one_pod_on_lan,

@@ -140,7 +140,7 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
     if isinstance(obj, Workload) and (update := update_of(obj)):
         from edgek.explain import rollback
 
-        verdict = rollback.verdict(obj, update, verdict, now)
+        verdict = rollback.verdict(obj, update, verdict, snapshot, now)
     if isinstance(obj, Workload) and is_concerned(obj):
         from edgek.explain import restarts
 

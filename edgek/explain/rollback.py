@@ -11,15 +11,19 @@ from edgek.api.machinery import times
 from edgek.api.updates import PASSED, ROLLED_BACK, Update
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.workloads import probation
+from edgek.controllers.workloads import probation, snapshots
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
 
 
-def verdict(workload: Workload, update: Update, running: Settled, now: float) -> Settled:
+def verdict(
+    workload: Workload, update: Update, running: Settled, snapshot: Snapshot, now: float
+) -> Settled:
     """`running` is the verdict on the template that the controller runs."""
     if workload.metadata.deletion_timestamp is not None:
         return running
     since_s = max(0.0, now - update.since)
+    if problem := snapshots.problem(workload, snapshot):
+        return Settled(UNSETTLED, problem, since_s, warnings=running.warnings)
     if update.state == ROLLED_BACK:
         if not probation.is_current(update, workload):
             waits = Settled(SETTLING, "the controller has not processed the change yet")
@@ -53,3 +57,5 @@ def lines(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[st
             "it is rolled back if one crashes, flaps or is not ready after "
             f"{probation.deadline_s(workload, rule):.0f}s"
         )
+        if update.data:
+            yield "its claims get a snapshot before the new pods start, which a rollback restores"

@@ -13,12 +13,14 @@ from typing import TYPE_CHECKING
 import trio
 
 from edgek.api.kinds.node import Node, NodeStorage
-from edgek.api.kinds.persistentvolume import STOPPED, PersistentVolume
+from edgek.api.kinds.persistentvolume import STOPPED, UPDATES_PREFIX, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import BUILT_IN
 from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.kinds.workloadpolicy import RESTORE, WorkloadPolicy
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.cache import claims
 from edgek.mounts.model import Mount
 from edgek.mounts.prepare import Source
 from edgek.node.disk import read_room
@@ -31,6 +33,7 @@ from edgek.util.on_demand import OnDemand
 if TYPE_CHECKING:
     from edgek.mounts.protected import Protected
     from edgek.storage.replicas.task import Replicas
+    from edgek.storage.updates.task import Updates
     from edgek.storage.volumes.volumes import NodeVolumes
 
 
@@ -41,6 +44,7 @@ class Storage:
         self._context = context
         self.volumes = OnDemand(self._build_volumes)
         self.replicas = OnDemand(self._build_replicas)
+        self._updates = OnDemand(self._build_updates)
         self._started = False
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -56,6 +60,7 @@ class Storage:
             self._use_shares()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run_volumes)
+            nursery.start_soon(self._run_updates)
             task_status.started()
             replicas = await self.replicas.wait(context.cache.wait_for_any, (VolumeReplica,))
             await replicas.run()
@@ -63,7 +68,18 @@ class Storage:
     def obstacle(self, pod: Pod, rivals: Iterable[Pod]) -> Obstacle:
         context, replicas = self._context, self.replicas.built
         found = obstacles.find(pod, rivals, context.snapshot, context.config.node_name)
-        return found if replicas is None else replicas.boot.obstacle(pod, found)
+        found = found if replicas is None else replicas.boot.obstacle(pod, found)
+        return self._updates.get().obstacle(pod, found) if self._has_updates(pod) else found
+
+    def _has_updates(self, pod: Pod) -> bool:
+        """Return whether a snapshot or a restore might be due before the pod may run."""
+        snapshot = self._context.snapshot
+        found = [claim for claim in claims.claims_of(pod, snapshot).values() if claim]
+        policies = snapshot.list(WorkloadPolicy, pod.key.namespace) if found else ()
+        volumes = (volume for claim in found for volume in claims.volumes_of(claim, snapshot))
+        return any(p.spec.rollback and p.spec.rollback.data == RESTORE for p in policies) or any(
+            name.startswith(UPDATES_PREFIX) for v in volumes for name in v.metadata.annotations
+        )
 
     async def sources(
         self, pod: Pod, protected: Callable[[], Awaitable[Protected]], *, first: bool
@@ -104,6 +120,9 @@ class Storage:
         await self._context.pods.adopted.wait()  # Podman's namespaces exist by then.
         await monitor.run()
 
+    async def _run_updates(self) -> None:
+        await (await self._updates.wait(trio.sleep_forever)).run()
+
     async def _until_used(self) -> None:
         context = self._context
         if not self._has_file(VOLUMES_FILE) and not any(map(context.snapshot.list, KINDS)):
@@ -118,6 +137,11 @@ class Storage:
         from edgek.storage.volumes.volumes import NodeVolumes
 
         return NodeVolumes(self._context)
+
+    def _build_updates(self) -> Updates:
+        from edgek.storage.updates.task import Updates
+
+        return Updates(self._context, self.volumes.get())
 
     def _build_replicas(self) -> Replicas:
         from edgek.storage.replicas.task import Replicas

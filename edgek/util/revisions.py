@@ -13,6 +13,7 @@ REVISION = "deployment.kubernetes.io/revision"
 CAUSE = "kubernetes.io/change-cause"
 HASH = "pod-template-hash"
 STAMP = "edgek.dev/config-version"  # as in `api/restarts.py`; no spec has it
+RESTORE_DATA = "edgek.dev/restore-data"  # asks for the data of this revision: `admission/undo.py`
 BOOKKEEPING = frozenset((
     REVISION, "deployment.kubernetes.io/revision-history",
     "deployment.kubernetes.io/desired-replicas", "deployment.kubernetes.io/max-replicas",
@@ -48,9 +49,11 @@ def template(revision: Document) -> dict[str, Any]:
     return found
 
 
-def undo_patch(workload: Document, revision: Document) -> list[Document]:
+def undo_patch(workload: Document, revision: Document, *, data: bool = False) -> list[Document]:
     """The JSON patch that takes the workload back to the revision."""
-    notes = _notes(workload["metadata"], revision)
+    notes, meta = _notes(workload["metadata"], revision), revision["metadata"]
+    if data:
+        notes[RESTORE_DATA] = meta["name"] if "data" in revision else meta["labels"][HASH]
     return [
         {"op": "replace", "path": "/spec/template", "value": template(revision)},
         {"op": "add", "path": "/metadata/annotations", "value": notes},

@@ -44,6 +44,7 @@ MOVE = "edgek.dev/move"  # the request to move it, as JSON
 MOVED = "edgek.dev/moved"  # "2-3": the last move made the epoch 3 from all the data of the epoch 2
 MOVE_CANCELLED = "edgek.dev/move-cancelled"  # the id of a move that a user has cancelled
 MOVE_FAILED = "edgek.dev/move-failed"  # why its last move was given up
+UPDATES_PREFIX = "edgek.dev/updates-"  # and a workload's uid: see `cache/update_marks.py`
 RESTORED_WITHOUT_DATA = "edgek.dev/restored-without-data"  # "true" if its backup lacked its files
 
 

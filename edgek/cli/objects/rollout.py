@@ -123,11 +123,13 @@ def history(args: tuple[str, ...], revision: int | None, namespace: str) -> None
 @rollout.command(epilog=options.examples("""
 edgek rollout undo deploy/web
 edgek rollout undo deploy/web --to-revision 2
+edgek rollout undo sts/db --with-data
 """))  # fmt: skip
 @_object_argument
 @click.option("--to-revision", type=int, default=0, metavar="N", help="[default: the previous one]")
+@click.option("--with-data", is_flag=True, help="Restore the snapshot of that revision's claims.")
 @options.namespace_option
-def undo(args: tuple[str, ...], to_revision: int, namespace: str) -> None:
+def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: str) -> None:
     """Roll back to an earlier revision."""
     target, client = _with_history(args), Client()
     known = _revisions(client, target, namespace)
@@ -144,11 +146,16 @@ def undo(args: tuple[str, ...], to_revision: int, namespace: str) -> None:
     if doc["spec"].get("paused"):
         raise Failure(f"{target} is paused", f"edgek rollout resume {target}, then undo")
     if template == doc["spec"]["template"]:
-        output.write(f"{target} already has the template of revision {to_revision}\n")
+        same = f"{target} already has the template of revision {to_revision}"
+        if with_data:
+            raise Failure(same, "to take only its data back, use `edgek volume restore`")
+        output.write(same + "\n")
         return
-    patch = revisions.undo_patch(doc, earlier)
+    patch = revisions.undo_patch(doc, earlier, data=with_data)
     _patch(client, target, namespace, patch, "application/json-patch+json")
     output.write(f"{target} rolled back to revision {to_revision}\n")
+    if with_data:
+        output.write("its claims are being restored, and their present data goes to the trash\n")
 
 
 @rollout.command(epilog=options.examples("edgek rollout retry deploy/web"))

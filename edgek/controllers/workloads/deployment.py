@@ -26,13 +26,15 @@ import attrs
 from edgek.api import records
 from edgek.api.apps import TEMPLATE_HASH, Deployment, DeploymentStatus, ReplicaSet, ReplicaSetSpec
 from edgek.api.core import Node
+from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
 from edgek.api.machinery import times
 from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta, StrMap
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import defaults
 from edgek.api.podspec import state as podstate
-from edgek.api.updates import as_run
+from edgek.api.updates import as_run, update_of
 from edgek.api.workload import NEXT_IMAGES
+from edgek.cache.claims import claim_named_by, users_of
 from edgek.cache.node_liveness import away_since, concerns
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.policy import lost_in_s
@@ -85,6 +87,14 @@ def keys_of_node(node: Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
                 yield from _keys_above(pod, snapshot)
 
 
+def keys_of_volume(volume: PersistentVolume, snapshot: Snapshot) -> Iterator[ObjectKey]:
+    """A Recreate rollout may wait for a snapshot, which the volume records."""
+    is_marked = any(name.startswith(UPDATES_PREFIX) for name in volume.metadata.annotations)
+    if is_marked and (named := claim_named_by(volume, snapshot)):
+        for pod in users_of(named, snapshot):
+            yield from _keys_above(pod, snapshot)
+
+
 def _keys_above(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     ref = pod.metadata.controller_ref()
     rs = snapshot.get(ReplicaSet, pod.metadata.namespace or "", ref.name) if ref else None
@@ -100,6 +110,7 @@ CONTROLLER = Controller(
         ReplicaSet: keys_of_set,
         Pod: keys_of_pod,
         Node: keys_of_node,
+        PersistentVolume: keys_of_volume,
     },
     workers=4,
 )
@@ -164,7 +175,7 @@ class Rollout:
         self.stored = {rs.metadata.uid or "": rs for rs in sets}
         self.sets = dict(self.stored)  # the next state by uid, or by name if not created yet
         self.removed: list[ReplicaSet] = []
-        self.requests: list[Write] = []  # for images, on pods
+        self.requests: list[Write] = []  # for images and snapshots, on pods
         new = find_new(d, sets)
         self.new_uid = new.metadata.uid if new is not None else None
         if new is not None and not d.spec.paused:
@@ -297,6 +308,8 @@ def _rolling_update(roll: Rollout) -> None:
 
 
 def _recreate(roll: Rollout) -> None:
+    if _awaits_snapshots(roll):
+        return
     for rs in roll.old:
         if rs.spec.replicas:
             roll.resize(rs.metadata.uid or "", 0)
@@ -322,6 +335,19 @@ def _awaits_images(roll: Rollout, stopping: Sequence[ReplicaSet]) -> bool:
     if held and roll.requests:
         roll.conditions = progress.fetching(roll.conditions, roll.now)
     return bool(held)
+
+
+def _awaits_snapshots(roll: Rollout) -> bool:
+    """Return whether the old pods must stay until their node has taken a snapshot of the claims."""
+    if not ((update := update_of(roll.d)) and update.data):
+        return False
+    from edgek.controllers.workloads import snapshots
+
+    sets = (rs for rs in roll.old if rs.spec.replicas)
+    pods = (pod for rs in sets for pod in roll.snapshot.owned(Pod, rs.metadata.uid or ""))
+    asked = [w for pod in pods if (w := snapshots.ask(roll.d, pod, roll.snapshot)) is not None]
+    roll.requests += [write for writes in asked for write in writes]
+    return bool(asked)
 
 
 def _old_pods_running(roll: Rollout) -> bool:

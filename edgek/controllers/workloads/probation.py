@@ -43,7 +43,7 @@ from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.workloads import history, progress
+from edgek.controllers.workloads import history, progress, snapshots
 
 DEADLINE_S = progress.PROGRESS_DEADLINE_S
 UNDONE_MAX = 10
@@ -101,6 +101,9 @@ def why_not(workload: Workload, update: Update, snapshot: Snapshot) -> str:
         )
     if update.good is None:
         return "no earlier template was ready"
+    new = pods_of(workload, snapshot)[0]
+    if update.data and (why := snapshots.why_not_restorable(workload, update, new, snapshot)):
+        return why
     return "it is paused" if isinstance(workload, Deployment) and workload.spec.paused else ""
 
 

@@ -34,7 +34,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import LabelSelector, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.updates import as_run
+from edgek.api.updates import as_run, update_of
 from edgek.cache.claims import pinned_node
 from edgek.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
@@ -222,6 +222,7 @@ def plan(state: State, *, may_decide: bool) -> Plan:
         others = (pod for pod in state.pods.values() if pod.key not in outdated)
         held, requests = next_images.hold(state.sts, outdated.values(), others, state.snapshot)
         due = (pod for pod in _next_outdated(state, step) if pod.key not in held)
+        due = (pod for pod in due if not _awaits_snapshot(state, step, pod))
         for pod in (*surplus, *due)[:BURST]:
             _delete(state, step, pod)
         step.writes += [] if step.writes else requests[:BURST]
@@ -342,6 +343,17 @@ def _next_outdated(state: State, step: Plan) -> Sequence[Pod]:
     if state.ordered and (unhealthy or state.surplus()):
         return ()
     return [p for p in outdated if state.is_reachable(p)][: max(0, most - len(unhealthy))]
+
+
+def _awaits_snapshot(state: State, step: Plan, pod: Pod) -> bool:
+    """Return whether the pod must stay until its node has taken a snapshot of its claims."""
+    if not ((update := update_of(state.sts)) and update.data):
+        return False
+    from edgek.controllers.workloads import snapshots
+
+    asked = snapshots.ask(state.sts, pod, state.snapshot)
+    step.writes += asked or ()
+    return asked is not None
 
 
 def _broken_in_s(pod: Pod, state: State) -> float:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -20,7 +20,8 @@ from attrs import evolve
 from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, MOVE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.volume import HostPathVolumeSource
-from edgek.cache import claims
+from edgek.cache import claims, update_marks
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import move, switch
 from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable
@@ -28,16 +29,20 @@ from edgek.storage.context import Context
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copies, Copy, Progress
 from edgek.storage.layout import checks, records
 from edgek.storage.layout.on_disk import MARKER
+from edgek.storage.volumes import room
 from edgek.storage.volumes.directories import Directories, directory_of
 from edgek.store.api import Write
 
 log = logging.getLogger(__name__)
 
 HOLD_REASON = "its data is being replaced"
+SNAPSHOT_REASON = "a snapshot is being taken before an update"
 TEMPORARY = "tmp."  # starts the name of the snapshot behind an export or a clone
 LINGER_S = 600.0  # for which an interrupted export or snapshot can be resumed
 UNCLAIMED_S = 24 * 3600.0  # of uptime, for a move or a claim that is absent without a tombstone
 COMMITS_MAX = 10
+
+Fill = Callable[[PersistentVolume], Awaitable[None]]
 
 
 class Snapshots:
@@ -93,6 +98,56 @@ class Snapshots:
                 await self.note(key, uid)
         return name, copy
 
+    async def take_stopped(
+        self,
+        volumes: Sequence[PersistentVolume],
+        names: Mapping[str, str],
+        record: Callable[[], Sequence[Write]],
+    ) -> None:
+        """Take or renew a snapshot of each volume, named by its claim's uid, all in one stop of
+        their pods. `record` is committed before that ends, and may raise to give up. There must be
+        room to restore them too."""
+        me = self._context.config.node_name
+        keys = [_copy_name(volume.claim_uid(), names[volume.claim_uid()]) for volume in volumes]
+
+        @asynccontextmanager
+        async def paused(index: int) -> AsyncIterator[None]:
+            """Every volume is copied ahead before the pods stop."""
+            if index < len(volumes):
+                await send(index)
+            else:
+                for volume in volumes:
+                    data, what = Path(self._volumes.locate(volume)), "keep room for a rollback"
+                    await room.require(
+                        self._volumes, directory_of(volume), data, what, trashes=True
+                    )
+                record()
+                await stop()
+            yield
+
+        async def send(index: int) -> None:
+            await self.note(keys[index], "")
+            pause = partial(paused, index + 1)
+            if not (await self._copies.send(volumes[index], me, keys[index], pause=pause)).atomic:
+                raise Conflict("its files changed although its pods were stopped")
+
+        def checked() -> Sequence[Write]:
+            if not all(_is_held(self._current(volume)) for volume in volumes):
+                raise Conflict("the hold on its pods was removed")
+            return record()
+
+        with self._using(*keys):
+            try:
+                async with self._holding(volumes, SNAPSHOT_REASON) as stop:
+                    await send(0)
+                    for key, volume in zip(keys, volumes, strict=True):
+                        await self.note(key, volume.claim_uid())
+                    await self.commit(checked)
+            except EdgekError:
+                for key in keys:
+                    await self._discard(key)
+                raise
+
     @asynccontextmanager
     async def opened(self, uid: str, name: str) -> AsyncIterator[Copy]:
         """Keep a snapshot from being removed. Raises NotFound."""
@@ -102,11 +157,23 @@ class Snapshots:
             yield await self._find(uid, name)
 
     async def remove(self, uid: str, name: str) -> None:
-        copy = await self._find(uid, name)
-        if copy.name in self._busy:
+        """Its volume forgets it first, so that no rollback counts on a snapshot that is gone."""
+        key = _copy_name(uid, name)
+
+        def forget() -> Sequence[Write]:
+            own = (v for v in self._volumes.here() if v.claim_uid() == uid)
+            pairs = ((v, with_annotations(v, update_marks.without(v, name))) for v in own)
+            writes = [write for old, new in pairs for write in edit(old, new, expected=True)]
+            return () if key in self._busy else writes
+
+        with suppress(EdgekError):  # A full disk may take no commit yet.
+            await self.commit(forget)
+        await self._find(uid, name)
+        if key in self._busy:
             raise Conflict(f"the snapshot {name} is being read", hint="try again afterwards")
-        with self._using(copy.name):
-            await self._remove(copy.name)
+        with self._using(key):
+            await self._remove(key)
+        await self.commit(forget)
 
     async def drop_temporary(self, uid: str, name: str) -> None:
         if name.startswith(TEMPORARY) and _copy_name(uid, name) not in self._busy:
@@ -158,48 +225,72 @@ class Snapshots:
             hint = "try again when that has ended"
             raise Conflict(f"the volume {name} is being moved or replaced", hint=hint)
 
-    async def replace(
-        self, volume: PersistentVolume, fill: Callable[[PersistentVolume], Awaitable[None]]
-    ) -> None:
+    async def replace(self, volume: PersistentVolume, fill: Fill) -> None:
         """Switch the claim to a new volume, whose directory `fill` makes while the pods still run.
         The old volume goes to the trash. After a failure the new directory is removed, so `fill`
         must not move the only copy of anything there."""
-        self.check_replaceable(volume)
-        context = self._context
-        new = _with_unique_name(
-            switch.successor(volume, context.config.node_name, context.snapshot)
+        await self.replace_all(
+            [volume], fill, lambda new: switch.switch(new, self._context.snapshot, keep=False)
         )
 
-        def hold() -> Sequence[Write]:
-            current = self._current(volume)
-            if HOLD in current.metadata.annotations or MOVE in current.metadata.annotations:
-                raise Conflict(f"the volume {volume.metadata.name} is being moved")
-            return switch.hold(current, HOLD_REASON, context.snapshot)
-
-        path, may_be_stored = f"{directory_of(new)}/{new.metadata.name}", False
-        with self._using(volume.claim_uid()):
+    async def replace_all(
+        self,
+        volumes: Sequence[PersistentVolume],
+        fill: Fill,
+        finish: Callable[[Sequence[PersistentVolume]], Sequence[Write]],
+    ) -> None:
+        """Replace all or none. `finish` returns the commit that switches to the successors."""
+        me, snapshot = self._context.config.node_name, self._context.snapshot
+        async with self._holding(volumes, HOLD_REASON) as stop:
+            successors = [_with_unique_name(switch.successor(v, me, snapshot)) for v in volumes]
             try:
-                with trio.CancelScope(shield=True):
-                    await fill(new)
-                await self._commit(hold)
+                for new in successors:
+                    with trio.CancelScope(shield=True):
+                        await fill(new)
+                await stop()
+            except BaseException:
+                with trio.CancelScope(shield=True), suppress(EdgekError):
+                    await self._release(volumes)
+                    for new in successors:
+                        await self._remove(f"{directory_of(new)}/{new.key.name}")
+                        await self._remove(f"{directory_of(new)}/{MARKER}/{new.key.name}.json")
+                raise
+            await self.commit(lambda: finish(successors))
+
+    @asynccontextmanager
+    async def _holding(
+        self, volumes: Sequence[PersistentVolume], reason: str
+    ) -> AsyncIterator[Callable[[], Awaitable[None]]]:
+        """Yield a function that stops the volumes' pods until the end of the block."""
+
+        def hold() -> Sequence[Write]:
+            current = [self._current(volume) for volume in volumes]
+            for volume in current:
+                if volume.metadata.annotations.keys() & {HOLD, MOVE}:
+                    raise Conflict(f"the volume {volume.metadata.name} is being moved")
+            return switch.hold(current, reason, self._context.snapshot)
+
+        async def stop() -> None:
+            await self.commit(hold)
+            for volume in volumes:
                 await self._volumes.wait_stopped(volume)
-                may_be_stored = True
-                await self._commit(lambda: switch.switch([new], context.snapshot, keep=False))
+
+        for volume in volumes:
+            self.check_replaceable(volume)
+        with self._using(*(volume.claim_uid() for volume in volumes)):
+            try:
+                yield stop
             finally:
                 with trio.CancelScope(shield=True), suppress(EdgekError):
-                    await self._release(volume)
-                    if not may_be_stored:
-                        await self._remove(path)
-                        await self._remove(f"{directory_of(new)}/{MARKER}/{new.key.name}.json")
+                    await self._release(volumes)
 
-    async def _release(self, volume: PersistentVolume) -> None:
+    async def _release(self, volumes: Sequence[PersistentVolume]) -> None:
         def release() -> Sequence[Write]:
-            found = self._context.snapshot.get(PersistentVolume, "", volume.metadata.name)
-            if found is None or found.metadata.annotations.get(HOLD) != HOLD_REASON:
-                return ()
-            return switch.release(found, self._context.snapshot)
+            snapshot = self._context.snapshot
+            found = (snapshot.get(PersistentVolume, "", volume.key.name) for volume in volumes)
+            return switch.release([v for v in found if v and _is_held(v)], snapshot)
 
-        await self._commit(release)
+        await self.commit(release)
 
     def _current(self, volume: PersistentVolume) -> PersistentVolume:
         found = self._context.snapshot.get(PersistentVolume, "", volume.metadata.name)
@@ -207,7 +298,8 @@ class Snapshots:
             raise NotFound(f"the volume {volume.metadata.name} has lost its claim meanwhile")
         return found
 
-    async def _commit(self, plan: Callable[[], Sequence[Write]]) -> None:
+    async def commit(self, plan: Callable[[], Sequence[Write]]) -> None:
+        """Commit what `plan` makes of the newest objects, and wait until the cache has it."""
         store, cache = self._context.store, self._context.cache
         with trio.CancelScope(shield=True):
             for left in reversed(range(COMMITS_MAX)):
@@ -229,9 +321,8 @@ class Snapshots:
         """End holds that a crash has left, and remove what no claim or command needs any more."""
         snapshot, now = self._context.snapshot, trio.current_time()
         for volume in self._volumes.here():
-            is_held = volume.metadata.annotations.get(HOLD) == HOLD_REASON
-            if is_held and volume.claim_uid() not in self._busy:
-                await self._release(volume)
+            if _is_held(volume) and volume.claim_uid() not in self._busy:
+                await self._release([volume])
         live = {claim.metadata.uid for claim in snapshot.list(PersistentVolumeClaim)}
         every = snapshot.list(PersistentVolume)
         live |= {moving.id for moving in map(move.move_of, every) if moving}
@@ -287,13 +378,18 @@ class Snapshots:
         return is_snapshot and self._noted.get(copy.name) != ""
 
     @contextmanager
-    def _using(self, key: str) -> Iterator[None]:
-        self._busy.append(key)
+    def _using(self, *keys: str) -> Iterator[None]:
+        self._busy += keys
         try:
             yield
         finally:
-            self._busy.remove(key)
-            self._unwanted_since.pop(key, None)
+            for key in keys:
+                self._busy.remove(key)
+                self._unwanted_since.pop(key, None)
+
+
+def _is_held(volume: PersistentVolume) -> bool:
+    return volume.metadata.annotations.get(HOLD) in (HOLD_REASON, SNAPSHOT_REASON)
 
 
 def _copy_name(uid: str, name: str) -> str:

@@ -181,7 +181,7 @@ class Mover:
                 return "the hold on its pods was removed"
             await self._commit(partial(checked, steps.finish))
         except (EdgekError, OSError) as error:
-            return _text(error)
+            return with_hint(error)
         self._failures.pop(move, None)
         return ""
 
@@ -259,7 +259,7 @@ class Mover:
         try:
             await self._volumes.copies.activate(copy, volume)
         except EdgekError as error:
-            await self._report([name], steps.PROBLEM, _text(error))
+            await self._report([name], steps.PROBLEM, with_hint(error))
             raise
         await self._commit(lambda: [w for v in self._named([name]) for w in steps.confirm(v)])
         self._incoming.pop(copy, None)
@@ -333,7 +333,7 @@ def _progress_text(now: Progress, among_others: PersistentVolume | None) -> str:
     return f"{what} ({binary_size(now.done_bytes)}{total})" if now.done_bytes else what
 
 
-def _text(error: EdgekError | OSError) -> str:
+def with_hint(error: EdgekError | OSError) -> str:
     if isinstance(error, OSError):
         return str(error)
     return f"{error.message} ({error.hint})" if error.hint else error.message

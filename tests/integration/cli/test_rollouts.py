@@ -128,6 +128,17 @@ async def test_status_retry_and_undo_after_a_rollback(world, tmp_path):
     assert structure_lenient(world.store.get(key)).template() == good
 
 
+async def test_an_undo_with_data_that_has_no_snapshots_changes_nothing(world, tmp_path):
+    edgek = Edgek(world, tmp_path)
+    for version in (1, 2):
+        await edgek("apply", "-f", "-", stdin=manifest("sts", version))
+        await edgek("rollout", "status", "sts/app")
+    assert "it has no snapshots" in await edgek("rollout", "undo", "sts/app", "--with-data", code=1)
+    assert "img:2" in await edgek("get", "sts/app", "-o", "yaml")
+    same = await edgek("rollout", "undo", "sts/app", "--with-data", "--to-revision=2", code=1)
+    assert "edgek volume restore" in same
+
+
 async def test_a_partition_ends_the_rollout_early_and_on_delete_has_none(world, tmp_path):
     edgek = Edgek(world, tmp_path)
     await edgek("apply", "-f", "-", stdin=manifest("sts", 1))

@@ -222,6 +222,23 @@ async def test_an_editor_cannot_have_a_protected_workload_moved_or_restarted(kin
         assert (await it.create("ed", policy)).status == 201
 
 
+async def test_a_policy_restores_data_only_for_those_who_may_write_files():
+    def policy(data):
+        rollback = {"probation": "1m", "data": data}
+        return doc(
+            "WorkloadPolicy", data.lower(), spec={"targets": {"selector": {}}, "rollback": rollback}
+        )
+
+    async with cluster() as it:
+        role = doc(
+            "Role", "policies", rules=[rule("get create patch", "workloadpolicies", "edgek.dev")]
+        )
+        await it.put(role, binding("pat", "policies", of="Role"))
+        await it.refuses("pat", policy("Restore"), "persistentvolumeclaims/files")
+        assert (await it.create("pat", policy("Keep"))).status == 201
+        assert (await it.create("ed", policy("Restore"))).status == 201
+
+
 async def test_view_reads_its_namespace_but_no_secret_and_enters_nothing():
     async with cluster() as it:
         await it.put(pod(), doc("PersistentVolumeClaim", spec=SIZE))

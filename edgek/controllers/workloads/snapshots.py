@@ -1,0 +1,93 @@
+"""A controller's part in the snapshots of an update. The functions are pure.
+
+It asks an old pod's node to stop the pod for the snapshot, and deletes the pod only afterwards. So
+the old version goes on if the snapshot fails. The data's safety does not depend on this, because
+the node also takes the snapshot before a new pod that comes unannounced (`storage/updates`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from edgek.api.apps import Deployment
+from edgek.api.kinds.statefulset import ROLLING, StatefulSet
+from edgek.api.kinds.workloadpolicy import RESTORE, PolicyRollback
+from edgek.api.pod import Pod
+from edgek.api.podspec import state as podstate
+from edgek.api.updates import OFF, ROLLED_BACK, Update, as_run, update_of
+from edgek.api.workload import Workload
+from edgek.cache import update_marks
+from edgek.cache.snapshot import Snapshot
+from edgek.cache.update_marks import is_replaceable, marks_of, written_by
+from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.store.api import Write
+
+STOP_FOR = "edgek.dev/stop-for-snapshot"  # on an old pod: the number of the update that asks
+
+
+def restoring(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
+    """Return the workload's rules for rollbacks, if they ask for snapshots and its strategy stops
+    an old pod before it starts the new one."""
+    if isinstance(workload, Deployment):
+        stops = workload.spec.strategy is not None and workload.spec.strategy.type == "Recreate"
+    else:
+        stops = isinstance(workload, StatefulSet) and workload.spec.update_strategy.type == ROLLING
+    policy = policy_for(workload, "rollback", snapshot) if stops else None
+    rules = policy.spec.rollback if policy is not None else None
+    return rules if rules is not None and rules.data == RESTORE else None
+
+
+def guarded(workload: Workload, snapshot: Snapshot) -> Update | None:
+    """Return the workload's update, if its pods get their data only after a snapshot."""
+    update = update_of(workload)
+    if update is None or not update.data or update.state in (ROLLED_BACK, OFF):
+        return None
+    return update if restoring(workload, snapshot) else None
+
+
+def ask(workload: Workload, pod: Pod, snapshot: Snapshot) -> tuple[Write, ...] | None:
+    """Return the writes with which an outdated pod waits for a snapshot, or None if it may go."""
+    update, revision = guarded(workload, snapshot), update_marks.revision_of(pod)
+    if update is None or not (revision and pod.spec.node_name and podstate.is_active(pod)):
+        return None
+    volumes = written_by(pod.spec, pod.key.namespace, snapshot.find).values()
+    if not all(map(is_replaceable, volumes)):
+        return ()
+    marks = (marks_of(volume, workload.metadata.uid or "") for volume in volumes)
+    own = (m for m in marks if m.node == pod.spec.node_name and m.revision in ("", revision))
+    if all(each.before(update.first) for each in own):
+        return None
+    return edit(pod, with_annotations(pod, {STOP_FOR: str(update.number)}))
+
+
+def problem(workload: Workload, snapshot: Snapshot) -> str:
+    """Return what keeps a snapshot or a restore of the workload from succeeding, or ""."""
+    update = guarded(workload, snapshot)
+    old = update.good if update and update.is_open else None
+    for template in filter(None, (old, as_run(workload).template())):
+        for name, volume in update_marks.volumes_of(workload, template.spec, snapshot.find):
+            if template is old and not is_replaceable(volume):
+                return (
+                    f"the update waits: the claim {name} is static or shared, so edgek could not "
+                    "restore it; give the workload a policy with `data: Keep`"
+                )
+            if found := marks_of(volume, workload.metadata.uid or "").problem:
+                return found
+    return ""
+
+
+def why_not_restorable(
+    workload: Workload, update: Update, new: Iterable[Pod], snapshot: Snapshot
+) -> str:
+    """Return why the good revision could not get its data back from the `new` pods, or ""."""
+    assert update.good is not None
+    revisions = set(map(update_marks.revision_of, new))
+    for name, volume in update_marks.volumes_of(workload, update.good.spec, snapshot.find):
+        marks = marks_of(volume, workload.metadata.uid or "")
+        taken = marks.before(update.first)
+        is_touched = marks.revision in revisions or (taken is not None and marks.has_left(taken))
+        why = update_marks.why_not_restorable(name, volume, taken)
+        if why and (is_touched or not is_replaceable(volume)):
+            return why
+    return ""

@@ -1,0 +1,239 @@
+"""Decides what must happen to a pod's volumes before it may run. The functions are pure.
+
+A volume names the one revision that may run on it (`cache/update_marks.py`). Its own node changes
+that name in the commit that records the snapshot or switches to the restored data. So a version
+never starts on another's data, wherever the power is cut and in whichever order news arrives.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import Enum
+
+from attrs import evolve, frozen
+
+from edgek.api.advice import command
+from edgek.api.apps import Deployment, ReplicaSet
+from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
+from edgek.api.kinds.statefulset import StatefulSet
+from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS
+from edgek.api.pod import Pod
+from edgek.api.podspec import state as podstate
+from edgek.api.updates import OFF, ROLLED_BACK, Update, as_run, update_of, wanted
+from edgek.api.workload import Workload
+from edgek.cache import update_marks
+from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.cache.update_marks import (
+    Marks,
+    Taken,
+    marks_of,
+    revision_of,
+    why_not_restorable,
+    written_by,
+)
+from edgek.controllers.runtime.naming import short_hash, template_hash
+from edgek.controllers.runtime.writes import delete, edit, with_annotations
+from edgek.controllers.storage import switch
+from edgek.controllers.storage.losses import Gap
+from edgek.controllers.workloads import probation, snapshots
+from edgek.store.api import Write
+
+Top = Deployment | StatefulSet
+
+
+class Do(Enum):
+    WAIT = "wait"
+    NOTE = "update the record"
+    SNAPSHOT = "take a snapshot"
+    RESTORE = "restore the snapshot"
+    PRUNE = "remove an old snapshot"
+
+
+@frozen
+class Item:
+    claim: str
+    volume: PersistentVolume
+    marks: Marks  # as they are, or for NOTE as they are to be
+    taken: Taken | None = None  # the snapshot to take, restore or remove
+
+
+@frozen
+class Step:
+    do: Do
+    workload: Workload | None = None
+    items: Sequence[Item] = ()
+    why: str = ""  # why the pod may not start meanwhile; "" if it may
+
+    @property
+    def annotation(self) -> str:
+        assert self.workload is not None
+        return f"{UPDATES_PREFIX}{self.workload.metadata.uid}"
+
+
+def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
+    owner = workload_of(pod, snapshot)
+    top = workload_of(owner, snapshot) if isinstance(owner, ReplicaSet) else owner
+    if not isinstance(top, Deployment | StatefulSet):
+        is_unknown = top is None and (owner or pod).metadata.controller_ref() is not None
+        waits = is_unknown and revision_of(pod)
+        return Step(Do.WAIT, why="this node does not know its workload yet") if waits else None
+    uid, rules = top.metadata.uid or "", snapshots.restoring(top, snapshot)
+    revision, volumes = revision_of(pod), written_by(pod.spec, pod.key.namespace, snapshot.find)
+    items = [
+        Item(name, volume, marks_of(volume, uid))
+        for name, volume in volumes.items()
+        if update_marks.is_replaceable(volume) and volume.node() == pod.spec.node_name
+        if rules or UPDATES_PREFIX + uid in volume.metadata.annotations
+    ]
+    if unmarked := [item for item in items if not item.marks.revision]:
+        if rules:
+            return _note(pod, top, unmarked, revision)
+        items = [item for item in items if item not in unmarked]
+    if not items or not podstate.is_active(pod):
+        return None
+    update = update_of(top) or Update(number=0, state=OFF, since=0)
+    if step := _to_restore(revision, top, update, items):
+        return step
+    foreign = [item for item in items if item.marks.revision != revision]
+    if foreign and not rules:  # Nothing keeps two revisions apart any more.
+        return _note(pod, top, foreign, "")
+    if foreign and not _is_wanted(pod, top, update, snapshot):
+        return Step(Do.WAIT, why=f"the claim {foreign[0].claim} has another revision's data")
+    if snapshots.guarded(top, snapshot) and (step := _to_take(pod, top, update, items, foreign)):
+        return step
+    if step := _note(pod, top, items, revision, update.undone):
+        return step
+    keep = rules.keep_snapshots or KEEP_SNAPSHOTS if rules else 0
+    surplus = [evolve(i, taken=t) for i in items for t in i.marks.snapshots[:-keep]]
+    return Step(Do.PRUNE, top, surplus) if surplus else None
+
+
+def _to_restore(revision: str, top: Top, update: Update, items: list[Item]) -> Step | None:
+    """A restore comes before anything else, even if the workload has moved on since."""
+    by_hand, names = _undone_to(top, update)
+    is_undone = update.state == ROLLED_BACK and update.data
+    owed = {
+        item.claim: evolve(
+            item, taken=evolve(t, served=t.served or (is_undone and update.was_ready))
+        )
+        for item in items
+        for t in reversed(item.marks.snapshots)
+        if item.marks.has_left(t) and (t.attempt in update.undone or t.name in names)
+    }
+    lost = (why_not_restorable(item.claim, item.volume, item.taken) for item in owed.values())
+    why = next(filter(None, lost), "")
+    if owed and not why:
+        return Step(Do.RESTORE, top, [*owed.values()], "its data is being restored")
+    foreign = next((item for item in items if item.marks.revision != revision), None)
+    if foreign is None or not (is_undone or by_hand == revision):
+        return None
+    why = why or why_not_restorable(foreign.claim, foreign.volume, None)
+    return Step(Do.WAIT, why=(
+        f"its data is another revision's, and {why}; choose the data with `edgek volume restore`, "
+        f"or run the pod on it as it is: {command('rollout undo', top.key)}"
+    ))  # fmt: skip
+
+
+def _to_take(
+    pod: Pod, top: Top, update: Update, items: list[Item], foreign: list[Item]
+) -> Step | None:
+    """A snapshot is due when the controller asks an old pod, or at the latest before a new one."""
+    asked = pod.metadata.annotations.get(snapshots.STOP_FOR) == str(update.number)
+    asked = asked and not (isinstance(top, Deployment) and top.spec.paused)
+    if lacking := [i for i in (items if asked else foreign) if not i.marks.before(update.first)]:
+        planned = [evolve(item, taken=_planned(item, top, update)) for item in lacking]
+        return Step(Do.SNAPSHOT, top, planned, "a snapshot of its data is due" if foreign else "")
+    return Step(Do.WAIT, why="it has been stopped for an update") if asked else None
+
+
+def _undone_to(top: Top, update: Update) -> tuple[str, list[str]]:
+    """Return the revision and the snapshots that a person has asked for. The undo itself is the
+    next update. Later snapshots have other names, so the request is carried out once."""
+    revision, number, *names = top.metadata.annotations.get(
+        update_marks.RESTORE_RECORD, " 0"
+    ).split(" ")
+    is_current = update.number <= int(number) + 1 and update.state != OFF
+    return (revision, names) if is_current else ("", [])
+
+
+def _is_wanted(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
+    """A pod can arrive before the record that says what to do with its data."""
+    is_recorded = update.revision == template_hash(wanted(top))
+    return is_recorded and any(
+        p.key == pod.key for p in probation.pods_of(as_run(top), snapshot)[0]
+    )
+
+
+def _planned(item: Item, top: Top, update: Update) -> Taken:
+    """A repetition after a crash gets the same name, and so resumes the copy."""
+    revision, epoch = item.marks.revision, item.marks.epoch
+    name = (
+        f"update-{update.number}-{short_hash(f'{top.metadata.uid} {revision} {epoch}', length=8)}"
+    )
+    return Taken(name=name, epoch=epoch, at=0, revision=revision, attempt=update.first)
+
+
+def _note(
+    pod: Pod, top: Top, items: list[Item], revision: str, undone: Sequence[int] = ()
+) -> Step | None:
+    """Give the volumes to a revision. The pod must wait if that changes what a restore does."""
+    key, ready = f"{UPDATES_PREFIX}{top.metadata.uid}", podstate.is_ready(pod)
+    changed, waits = [], False
+    for item in items:
+        marks = _given(item.marks, revision, undone)
+        waits = waits or evolve(item.marks, problem="") != marks
+        served = (evolve(t, served=t.served or ready) for t in marks.snapshots)
+        marks = evolve(marks, snapshots=tuple(served))
+        if marks.encoded() != item.volume.metadata.annotations.get(key):
+            changed.append(evolve(item, marks=marks))
+    why = "its revision is being recorded on its volumes" if waits else ""
+    return Step(Do.NOTE, top, changed, why) if changed else None
+
+
+def _given(marks: Marks, revision: str, undone: Sequence[int] = ()) -> Marks:
+    """Once a revision runs again, its earlier snapshot must never be restored unasked."""
+    stale = {t for t in marks.snapshots if revision in ("", t.revision) or t.attempt in undone}
+    kept = (evolve(t, revision="", attempt=0) if t in stale else t for t in marks.snapshots)
+    return evolve(marks, revision=revision, snapshots=tuple(kept), problem="")
+
+
+# --- commits -----------------------------------------------------------------------------------
+
+
+def noted(step: Step, problem: str = "") -> list[Write]:
+    return [w for i in step.items for w in _put(step, i, evolve(i.marks, problem=problem))]
+
+
+def snapshotted(step: Step, pod: Pod, now: float) -> list[Write]:
+    """Return the commit that records the snapshots of all of the pod's volumes."""
+    writes = list[Write]()
+    for item in step.items:
+        assert item.taken is not None
+        marks = _given(item.marks, item.marks.revision)
+        earlier = (each for each in marks.snapshots if each.name != item.taken.name)
+        taken = (*earlier, evolve(item.taken, at=now))
+        marks = evolve(marks, snapshots=taken)
+        writes += _put(step, item, _given(marks, revision_of(pod)) if step.why else marks)
+    owner = pod.metadata.controller_ref()
+    if not step.why and owner is not None and owner.kind == StatefulSet.KIND:
+        writes.append(delete(pod))  # Its home node may be out of reach by now.
+    return writes
+
+
+def restored(
+    step: Step, successors: Sequence[PersistentVolume], snapshot: Snapshot, now: float
+) -> Sequence[Write]:
+    """Return the commit that switches all of the pod's claims to the restored data."""
+    marked, gap = [], None
+    for item, new in zip(step.items, successors, strict=True):
+        assert item.taken is not None
+        marks = evolve(_given(item.marks, item.taken.revision), epoch=new.epoch())
+        marked.append(with_annotations(new, {step.annotation: marks.encoded()}))
+        if item.taken.served:  # A loss keeps the replaced data in the trash until it is dismissed.
+            gap = Gap("an update was rolled back with its data", item.taken.at, now)
+    return switch.switch(marked, snapshot, keep=False, gap=gap)
+
+
+def _put(step: Step, item: Item, marks: Marks) -> tuple[Write, ...]:
+    marked = with_annotations(item.volume, {step.annotation: marks.encoded()})
+    return edit(item.volume, marked, expected=True)

@@ -1,0 +1,112 @@
+"""Updates on three real hosts. All tests share one cluster, and each removes what it has made."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+
+import pytest
+
+from tests.e2e.conftest import Node, hosts
+from tests.e2e.test_many_hosts import Trio, until
+from tests.e2e.test_postgres import APPS, import_image, ready_on, sql
+from tests.installed import cache
+
+NAME = "updates"
+ROWS = 1000
+WAIT_S = 180
+RESTORING = """\
+apiVersion: edgek.dev/v1
+kind: WorkloadPolicy
+metadata: {name: postgres}
+spec:
+  targets: {selector: {matchLabels: {app: postgres}}}
+  rollback: {probation: 5m, data: Restore}
+"""
+SECOND_CLAIM = """\
+            - {name: more, mountPath: /more}
+  volumeClaimTemplates:
+    - metadata: {name: more}
+      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+"""
+BAD_MIGRATION = """\
+echo 'delete from numbers where n % 2 = 0' | /entrypoint postgres --single postgres > /dev/null
+echo "migration failed after $(echo 'select count(*) from numbers' |
+  /entrypoint postgres --single postgres | grep -o 'count = "[0-9]*"')"
+touch /more/damage
+exit 1
+"""
+pytestmark = [
+    pytest.mark.timeout(420),
+    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
+]
+
+
+@pytest.fixture(scope="module")
+def three() -> Iterator[Trio]:
+    with hosts(3, NAME) as nodes:
+        yield nodes
+
+
+@pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image")
+def test_an_update_that_damages_a_table_and_crashes_is_undone_with_every_row(three: Trio) -> None:
+    first, second, third = three
+    start_postgres(second)
+    sql(first, "postgres", "insert into numbers values (0)")  # just before the update
+    damage(first)
+    until(lambda: is_restored(third), "the old version runs on the restored data", WAIT_S)
+    assert sql(third, "postgres", "select count(distinct n) from numbers") == f"{ROWS + 1}\n"
+    assert third.edgek("exec", "postgres-0", "--", "ls", "/more") == ""
+    assert "rolled back" in why(third)
+    assert f'migration failed after count = "{ROWS // 2}"' in why(third)
+    until(lambda: "data-postgres-0" in third.edgek("volume", "trash"), "it is in the trash", WAIT_S)
+
+    # An update that works is undone by hand, and so are its writes.
+    first.edgek("rollout", "undo", "sts/postgres")
+    set_args(first, "postgres", "-c", "max_connections=37")
+    until(lambda: serves(second, "37"), "the next version runs", WAIT_S)
+    sql(second, "postgres", "delete from numbers")
+    second.edgek("rollout", "undo", "sts/postgres", "--with-data")
+    until(lambda: serves(second, "100"), "the old version runs again", WAIT_S)
+    assert sql(second, "postgres", "select count(*) from numbers") == f"{ROWS + 1}\n"
+    first.edgek("delete", "sts/postgres", "svc/postgres", "wp/postgres")
+    first.edgek("delete", "pvc", "data-postgres-0", "more-postgres-0")
+
+
+def start_postgres(node: Node) -> None:
+    """Run PostgreSQL on this host, with a table and a policy."""
+    import_image(node, cache.postgres())
+    node.edgek("create", "secret", "generic", "postgres", "--from-literal=password=sesame")
+    pinned = f"      nodeSelector: {{kubernetes.io/hostname: {node.name}}}\n      containers:"
+    manifest = (APPS / "postgres.yaml").read_text().replace("      containers:", pinned)
+    node.apply(manifest.replace("  volumeClaimTemplates:\n", SECOND_CLAIM))
+    until(lambda: ready_on(node, "postgres"), "PostgreSQL is ready", WAIT_S)
+    sql(node, "postgres", f"create table numbers as select generate_series(1, {ROWS}) n")
+    node.apply(RESTORING.replace("5m", "1s"))
+    until(lambda: "passed its probation" in why(node), "the first template is good", WAIT_S)
+    node.apply(RESTORING)
+
+
+def why(node: Node) -> str:
+    return node.run("edgek", "why", "sts/postgres", check=False).stdout
+
+
+def damage(node: Node) -> None:
+    set_args(node, "sh", "-c", BAD_MIGRATION)
+
+
+def set_args(node: Node, *args: str) -> None:
+    spec = {"containers": [{"name": "postgres", "args": args}]}
+    node.edgek("patch", "sts/postgres", "-p", json.dumps({"spec": {"template": {"spec": spec}}}))
+
+
+def is_restored(node: Node) -> bool:
+    volume = node.json("get", "pvc/data-postgres-0")["spec"]["volumeName"]
+    return "-e2-" in volume and serves(node, "100")
+
+
+def serves(node: Node, max_connections: str) -> bool:
+    psql = ("psql", "-h", "127.0.0.1", "-U", "postgres", "-qAtc", "show max_connections")
+    asked = node.run("edgek", "exec", "postgres-0", "--", *psql, check=False)
+    return asked.stdout == f"{max_connections}\n"
