@@ -72,6 +72,8 @@ class Selection:
         """
         if self.namespace and event.key.namespace != self.namespace:
             return None
+        if self.name and event.key.name != self.name:
+            return None
         if self.everything:
             return event.type.value, event.doc
         is_in = self.selects(event.doc)

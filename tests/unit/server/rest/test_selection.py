@@ -52,6 +52,12 @@ def test_transitions_in_and_out_of_a_selection(type_, doc, prev, told):
     assert (found and found[0]) == told
 
 
+def test_a_watch_by_name_takes_no_change_of_another_object_for_a_deletion():
+    replayed = event(EventType.MODIFIED, IN, None)
+    assert selection("fieldSelector=metadata.name%3Dy").translate(replayed) is None
+    assert selection("fieldSelector=metadata.name%3Dx").translate(replayed) == ("MODIFIED", IN)
+
+
 def test_other_namespaces_are_not_told():
     assert selection("", "b").translate(event(EventType.ADDED, IN, None)) is None
     assert selection("", "").translate(event(EventType.ADDED, IN, None)) == ("ADDED", IN)
