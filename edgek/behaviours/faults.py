@@ -11,7 +11,6 @@ import re
 
 from edgek.api.core import Node
 from edgek.api.machinery import times
-from edgek.api.meta import get_condition
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.updates import FAULT_PREFIX, update_of
@@ -85,9 +84,9 @@ def _fault(
 
 def _host_works(pod: Pod, snapshot: Snapshot) -> bool:
     node, presence = snapshot.get(Node, "", pod.spec.node_name or ""), snapshot.presence
-    ready = get_condition(node.status.conditions, "Ready") if node else None
-    is_ready = ready is not None and ready.status == "True"
-    return is_ready and presence.cut_off is None and not is_unsure(pod, presence)
+    holds = {c.type for c in node.status.conditions if c.status == "True"} if node else set()
+    is_well = "Ready" in holds and "DiskPressure" not in holds
+    return is_well and presence.cut_off is None and not is_unsure(pod, presence)
 
 
 def _can_never_start(container: ContainerStatus) -> bool:

@@ -16,7 +16,7 @@ from edgek.api.updates import OFF, PASSED, PREFIX, PROBATION, RETRY, ROLLED_BACK
 from edgek.cli.failure import Failure
 from edgek.cli.objects.rollout_progress import progress
 from edgek.explain.loops import of_workload
-from edgek.node.health import RUNTIME
+from edgek.node.health import DISK, RUNTIME
 from tests.support.controllerkit import Bench
 from tests.support.rollbackkit import (
     DEADLINE_S,
@@ -173,8 +173,12 @@ def test_a_pod_that_cannot_start_is_blamed_only_for_its_template(reason, message
 
 @pytest.mark.parametrize(
     "trouble",
-    [lambda b: b.board.report(RUNTIME, ok=False), lambda b: b.see_away(cut_off=True)],
-    ids=["not ready", "cut off"],
+    [
+        lambda b: b.board.report(RUNTIME, ok=False),
+        lambda b: b.board.report(DISK, ok=False),
+        lambda b: b.see_away(cut_off=True),
+    ],
+    ids=["not ready", "full disk", "cut off"],
 )
 def test_the_trouble_of_a_host_is_not_blamed(trouble):
     bench = Rollouts()
