@@ -12,6 +12,8 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from functools import cache
+from itertools import compress
 
 from attrs import evolve
 
@@ -34,13 +36,10 @@ from edgek.scheduling import affinity, filters, scores
 from edgek.scheduling.demand import NodeUsage
 from edgek.scheduling.topology import Topology, required
 
+Rooms = dict[str, NodeUsage]
+
 STUCK_S = 300.0  # A move that takes longer holds up only its own workload.
-_GAINS = (
-    "that it prefers",
-    "with fewer replicas",
-    "in a zone with fewer replicas",
-    "with fewer pods",
-)
+_GAINS = "that it prefers", "with fewer replicas", "in an emptier zone", "with fewer pods"
 
 
 def reconcile(snapshot: Snapshot, now: float, node_name: str) -> Result:
@@ -115,19 +114,15 @@ class Plan:
         self.flapping_s = {node: finding.until - now for node, finding in found}
         for workload in chosen:
             owner, pods = placement_rules.at_rest(workload, snapshot)
-            breach = workload.template().spec.hard_spread and placement_rules.broken_rule(
-                workload, snapshot, now
-            )
+            key, has_rule = str(workload.key), owner.template().spec.hard_spread
+            breach = has_rule and placement_rules.broken_rule(workload, snapshot, now)
             if (update := update_of(workload)) and update.is_open:
-                self.staying[str(workload.key)] = "its template is on probation"
+                self.staying[key] = "its template is on probation"
             elif pods and moves.is_steady(owner, snapshot, now) and not (breach and breach.move):
-                self._sets[str(workload.key)] = (
-                    workload,
-                    owner,
-                    surplus.ranked_for_deletion(owner, pods, snapshot),
-                )
+                ranked = surplus.ranked_for_deletion(owner, pods, snapshot)
+                self._sets[key] = workload, owner, ranked
             elif workload.desired():
-                self.staying[str(workload.key)] = "its pods are changing, or not all available"
+                self.staying[key] = "its pods are changing, or not all available"
 
     def moves(self) -> Iterator[tuple[Workload, Move, str]]:
         while found := self._best():
@@ -150,18 +145,14 @@ class Plan:
         for key, (_, _, pods) in self._sets.items():
             self.staying.pop(key, None)
             options += [(*better, key) for better in self._better(pods, load)]
-        for gains, source, node, key in sorted(options, key=lambda option: option[0], reverse=True):
-            for pod in (pod for pod in self._sets[key][2] if pod.spec.node_name == source):
-                if pod.metadata.uid in self._moved:
-                    continue
-                if reason := self._obstacle(self._sets[key][1], pod, node):
-                    self.staying.setdefault(key, reason)
-                    continue
-                return (
-                    key,
-                    Move(pod, node),
-                    next(t for t, n in zip(_GAINS, gains, strict=True) if n),
-                )
+        options.sort(key=lambda option: option[0], reverse=True)
+        mover = cache(self._mover)  # It runs the scheduler, whose answer holds for all targets.
+        for gains, source, node, key in options:
+            pod, rooms, refused = mover(key, source)
+            if pod and self._suits(pod, rooms[source], rooms[node], by_count=not any(gains[:3])):
+                if not (reason := refused.get(node) or self._breaks_spread(pod, rooms, node)):
+                    return key, Move(pod, node), next(compress(_GAINS, gains))
+                self.staying.setdefault(key, reason)
         return None
 
     def _better(
@@ -171,36 +162,37 @@ class Plan:
         zone = {n: r.node.metadata.labels.get(scores.ZONE) for n, r in self._rooms.items()}
         on_node = Counter(pod.spec.node_name or "" for pod in pods)
         in_zone = Counter(zone.get(node) for node in on_node.elements())
-        for source, pod in {pod.spec.node_name or "": pod for pod in pods}.items():
-            if source not in zone:
-                continue
-            has_wishes = pod.spec.affinity or pod.spec.topology_spread_constraints
-            rooms = self._without(pod) if has_wishes else list(self._rooms.values())
-            parts = (
-                Topology(pod, rooms, self._namespaces).preference_parts(rooms) if has_wishes else []
-            )
-            here = list(self._rooms).index(source)
-            for there, room in enumerate(rooms):
-                node, liked = room.name, [part[there] - part[here] for part in parts]
-                zones = (
-                    in_zone[zone[source]] - 1 - in_zone[zone[node]]
-                    if zone[source] != zone[node]
-                    else 0
-                )
-                gains = (
-                    sum(liked),
-                    on_node[source] - 1 - on_node[node],
-                    zones,
-                    load[source] - 1 - load[node],
-                )
-                if node == source or gains <= (0, 0, 0, 0) or min(liked, default=0) < 0:
-                    continue
-                if self._suits(pod, room, by_count=not any(gains[:3])):
+        samples = {node: pod for pod in pods if (node := pod.spec.node_name or "") in zone}
+        for source, pod in samples.items():
+            parts = []
+            if pod.spec.affinity or pod.spec.topology_spread_constraints:
+                rooms = list(self._without(pod).values())
+                parts = Topology(pod, rooms, self._namespaces).preference_parts(rooms)
+            here = list(zone).index(source)
+            for there, node in enumerate(zone):
+                liked = [part[there] - part[here] for part in parts]
+                replicas, crowd = on_node[source] - 1 - on_node[node], load[source] - 1 - load[node]
+                zones = in_zone[zone[source]] - 1 - in_zone[zone[node]]
+                gains = sum(liked), replicas, zones * (zone[source] != zone[node]), crowd
+                if gains > (0, 0, 0, 0) and min(liked, default=0) >= 0:
                     yield gains, source, node
 
-    def _suits(self, pod: Pod, room: NodeUsage, *, by_count: bool) -> bool:
+    def _mover(self, key: str, source: str) -> tuple[Pod | None, Rooms, dict[str, str]]:
+        """Return the pod that would leave a node, the rooms without it, and why nodes refuse it."""
+        _, owner, pods = self._sets[key]
+        here = [p for p in pods if p.spec.node_name == source and p.metadata.uid not in self._moved]
+        if not here:
+            return None, {}, {}
+        pod = next((pod for pod in here if not self._obstacle(owner, pod)), here[0])
+        rooms, stays = self._without(pod), f"pod {pod.key.name} stays because node"
+        if reason := self._obstacle(owner, pod):
+            return pod, rooms, dict.fromkeys(rooms, reason)
+        found = place(pod, self._snapshot, list(rooms.values())).refused
+        refused = {node: f"{stays} {node} cannot take it: {why[0]}" for node, why in found.items()}
+        return pod, rooms, refused | {n: f"{stays} {n} comes and goes" for n in self.flapping_s}
+
+    def _suits(self, pod: Pod, own: NodeUsage, room: NodeUsage, *, by_count: bool) -> bool:
         """Return whether the node is meant for the pod, and in no way worse than its own."""
-        own = self._rooms[pod.spec.node_name or ""].without({pod.metadata.uid})
         return (
             filters.is_open(pod, room)
             and affinity.admits(pod, room.node)
@@ -209,35 +201,28 @@ class Plan:
             and not (by_count and scores.free_percent(pod, room) < scores.free_percent(pod, own))
         )
 
-    def _obstacle(self, owner: Workload, pod: Pod, node: str) -> str:
-        stays = f"pod {pod.key.name} stays because"
+    def _obstacle(self, owner: Workload, pod: Pod) -> str:
         if found := moves.obstacle(owner, pod, self._snapshot, self._now):
             return found.reason
         # Otherwise a node that evicts pods would get them back again and again.
         is_new = podstate.created_at(pod) >= self._snapshot.presence.changed
         if is_new and replicaset.FAILURES in pod.metadata.annotations:
-            return f"{stays} it replaces a pod that failed"
+            return f"pod {pod.key.name} stays because it replaces a pod that failed"
         others = (p for room in self._rooms.values() for p in room.pods if p.spec.affinity)
-        for other in (
-            p for p in others if p.metadata.controller_ref() != pod.metadata.controller_ref()
-        ):
-            terms = required(other, anti=False)
-            if any(
-                t.label_selector and matches(t.label_selector, pod.metadata.labels) for t in terms
-            ):
-                return f"{stays} another pod must run near it"
-        if node in self.flapping_s:
-            return f"{stays} node {node} comes and goes"
-        rooms = self._without(pod)
-        if refused := place(pod, self._snapshot, rooms).refused.get(node):
-            return f"{stays} node {node} cannot take it: {refused[0]}"
-        after = [room.with_pod(pod) if room.name == node else room for room in rooms]
-        before = Topology(pod, list(self._rooms.values()), self._namespaces).excess()
-        is_worse = Topology(pod, after, self._namespaces).excess() > before
-        return f"{stays} a move would break its spread constraint" if is_worse else ""
+        others = (p for p in others if p.metadata.controller_ref() != pod.metadata.controller_ref())
+        wanted = (term.label_selector for p in others for term in required(p, anti=False))
+        is_needed = any(selector and matches(selector, pod.metadata.labels) for selector in wanted)
+        return f"pod {pod.key.name} stays because another pod must run near it" * is_needed
 
-    def _without(self, pod: Pod) -> list[NodeUsage]:
-        return [room.without({pod.metadata.uid}) for room in self._rooms.values()]
+    def _breaks_spread(self, pod: Pod, rooms: Rooms, node: str) -> str:
+        moved = {**rooms, node: rooms[node].with_pod(pod)}
+        before = Topology(pod, list(self._rooms.values()), self._namespaces).excess()
+        is_worse = Topology(pod, list(moved.values()), self._namespaces).excess() > before
+        return f"pod {pod.key.name} stays because of its spread constraint" * is_worse
+
+    def _without(self, pod: Pod) -> Rooms:
+        node = pod.spec.node_name or ""
+        return {**self._rooms, node: self._rooms[node].without({pod.metadata.uid})}
 
 
 def _is_lasting(pod: Pod) -> bool:

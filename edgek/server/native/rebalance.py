@@ -9,9 +9,10 @@ import math
 from itertools import islice
 
 from edgek.admission import chain
+from edgek.api.core import Namespace
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.workloads import rebalancing
-from edgek.errors import Conflict
+from edgek.errors import Conflict, NotFound
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Reply, Request
 from edgek.server.native.insight import caught_up
@@ -27,10 +28,10 @@ async def serve(context: Context, _route: Route, request: Request) -> Reply:
         raise Conflict(f"no pod moves while {waiting}")
     namespace = request.query.get("namespace") or None
     found = rebalancing.workloads(snapshot, namespace)
-    plan = rebalancing.Plan(
-        [w for w in found if rebalancing.wish(w, snapshot) is not False], snapshot, now
-    )
-    moves, turn = [], TimeSlice()
+    if namespace and not (snapshot.get(Namespace, "", namespace) or found):
+        raise NotFound(f'there is no namespace "{namespace}"; edgek get namespaces lists them')
+    chosen = [w for w in found if rebalancing.wish(w, snapshot) is not False]
+    plan, moves, turn = rebalancing.Plan(chosen, snapshot, now), [], TimeSlice()
     for workload, move, text in islice(plan.moves(), None if is_dry else int(not waiting)):
         moves.append(f"{workload.key}: {text}")
         if is_dry:
@@ -45,6 +46,5 @@ async def serve(context: Context, _route: Route, request: Request) -> Reply:
     ]
     staying = [f"{key}: {reason}" for key, reason in plan.staying.items()]
     unfinished = [{"namespace": key.namespace, "name": key.name} for key in stuck]
-    return Reply.json(
-        {"moves": moves, "waiting": waiting, "staying": staying, "unfinished": unfinished}
-    )
+    report = {"moves": moves, "waiting": waiting, "staying": staying, "unfinished": unfinished}
+    return Reply.json(report)

@@ -45,7 +45,9 @@ async def test_it_lists_the_moves_and_makes_them_once(world, tmp_path):
     plan = await edgek("rebalance", "--dry-run")
     assert plan.count("would move ") == plan.count("from n1 to n2") == 2
     assert "it has data on its node" in plan
-    assert await edgek("rebalance", "-n", "kube-system") == "no pod was moved\n"
+    assert 'no namespace "other"' in await edgek("rebalance", "-n", "other", code=1)
+    await edgek("create", "namespace", "other")
+    assert await edgek("rebalance", "-n", "other") == "no pod was moved\n"
     assert places(world) == before
 
     assert (await edgek("rebalance")).count("from n1 to n2") == 2

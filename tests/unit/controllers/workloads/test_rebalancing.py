@@ -2,6 +2,7 @@
 
 from collections import Counter
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 import yaml
@@ -172,6 +173,27 @@ def test_a_pod_that_must_not_move_stays_and_why_says_so(manifests, words):
     cluster = on_n1(*manifests, policy())
     assert finish(cluster) == []
     assert words in why(cluster)
+
+
+def test_the_scheduler_is_asked_once_for_all_nodes_that_refuse_a_workload(monkeypatch):
+    requests = {"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cpu": 1}}}]}
+    cluster = on_n1(web(**requests), policy())
+    for name in ("n2", "n3"):
+        set_spec(cluster, name, unschedulable=True)
+    for name in ("n4", "n5"):
+        cluster.commit(member(name), node(name, cpu="500m"))
+        set_level(cluster, name)
+    assert finish(cluster) == []
+    assert "node n4 cannot take it" in why(cluster)
+    monkeypatch.setattr(rebalancing, "place", place := Mock(wraps=rebalancing.place))
+    assert (planned(cluster), place.call_count) == ([], 1)
+
+
+def test_no_move_breaks_a_spread_constraint():
+    rule = {**RULE, "labelSelector": WEB}
+    cluster = on_n1(web(3, topologySpreadConstraints=[rule], **prefers("n3")), policy())
+    finish(cluster)
+    assert places(cluster) == ["n1", "n2", "n3"]
 
 
 def test_a_stateful_set_stays():
