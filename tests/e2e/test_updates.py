@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
 from collections.abc import Iterator
 
 import pytest
 
+from edgek.api.workload import GOOD_IMAGES
 from tests.e2e.conftest import Node, hosts
 from tests.e2e.test_many_hosts import Trio, until
 from tests.e2e.test_postgres import APPS, import_image, ready_on, sql
 from tests.installed import cache
+from tests.support import archives
 
 NAME = "updates"
 ROWS = 1000
@@ -110,3 +113,69 @@ def serves(node: Node, max_connections: str) -> bool:
     psql = ("psql", "-h", "127.0.0.1", "-U", "postgres", "-qAtc", "show max_connections")
     asked = node.run("edgek", "exec", "postgres-0", "--", *psql, check=False)
     return asked.stdout == f"{max_connections}\n"
+
+
+MOVING = """\
+apiVersion: edgek.dev/v1
+kind: WorkloadPolicy
+metadata: {name: moving}
+spec:
+  targets: {selector: {matchLabels: {app: moving}}}
+  rollback: {probation: 1s}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: moving}
+spec:
+  strategy: {type: Recreate}
+  selector: {matchLabels: {app: moving}}
+  template:
+    metadata: {labels: {app: moving}}
+    spec:
+      terminationGracePeriodSeconds: 0
+      containers:
+      - name: main
+        image: moving:1
+        imagePullPolicy: Never
+        command: [/bin/sh, -c, 'test $MARK = good && exec /bin/sleep 1000']
+        readinessProbe: {exec: {command: [/bin/sh, -c, 'test $MARK = good']}, periodSeconds: 1}
+"""
+
+
+def test_an_update_waits_for_its_image_and_a_rollback_ignores_a_moved_tag(three: Trio) -> None:
+    node = three[0]
+
+    def load(mark: str, *names: str) -> None:
+        command = [*node.prefix, "edgek", "image", "import", "-"]
+        subprocess.run(command, input=archives.docker(*names, mark=mark), check=True)
+
+    def says(text: str) -> bool:
+        return text in node.run("edgek", "why", "deploy/moving", check=False).stdout
+
+    def ready() -> set[tuple[str, str]]:
+        pods = node.json("get", "pods", "-l", "app=moving")["items"]
+        return {
+            (pod["metadata"]["name"], pod["spec"]["nodeName"])
+            for pod in pods
+            if any(c["ready"] for c in pod["status"].get("containerStatuses", ()))
+        }
+
+    load("good", "moving:1")
+    node.apply(MOVING)
+    until(lambda: GOOD_IMAGES in str(node.json("get", "deploy/moving")), "it is noted", WAIT_S)
+    until(ready, "the first pod is ready", WAIT_S)
+    before = ready()
+    node.edgek("set", "image", "deploy/moving", "main=moving:2")
+    until(lambda: says("has the new images: moving:2"), "the fetch fails", WAIT_S)
+    assert ready() == before
+
+    load("bad", "moving:1", "moving:2")
+    until(lambda: says("was rolled back") and ready() - before, "the good image runs", WAIT_S)
+
+    # Another host can only get it from this one, where it no longer has a name.
+    ((pod, host),) = ready() - before
+    node.edgek("cordon", host)
+    node.edgek("delete", "pod", pod)
+    until(lambda: any(other != host for _, other in ready()), "it runs elsewhere", WAIT_S)
+    node.edgek("uncordon", host)
+    node.edgek("delete", "deploy/moving", "wp/moving")
