@@ -76,7 +76,8 @@ def _fault(
     ready = podstate.ready_condition(pod)
     moments = [c.state.running.started_at for c in statuses if c.state.running]
     moments.append(ready.last_transition_time if ready else None)
-    since = max(since, snapshot.presence.changed, *map(times.to_epoch, filter(None, moments)))
+    since = max(since, snapshot.presence.changed, snapshot.presence.clock_set)
+    since = max([since, *map(times.to_epoch, filter(None, moments))])
     what = verdict.reason if stuck else f"container {unready[0]} runs, but is not ready"
     left_s = deadline_s - (now - since)  # A clock that was set back blames nothing.
     return max(0.0, left_s), f"a pod missed its deadline of {deadline_s:.0f}s: {what}"

@@ -73,6 +73,7 @@ class NodeLiveness:
     # When a member last became reachable or unreachable, or else when this agent started.
     changed: float = field(default=0.0, eq=False)
     removed: bool = False  # a member has said that this host was removed
+    clock_set: float = field(default=0.0, eq=False)  # when the wall clock was last set, or 0
 
     def stable_in_s(self, wait_s: float, now: float) -> float:
         """Return the seconds until the reachable members have been the same for `wait_s`."""
@@ -111,11 +112,12 @@ class LivenessTracker:
         self._cut_off: Away | None = None
         self._heard_most = False
         self._offset_s: float | None = None  # of the wall clock from the monotonic one
+        self._clock_set = 0.0
         self._due: float | None = None
 
     def look(self, view: View, members: Iterable[str], *, wall: float, mono: float) -> NodeLiveness:
         """`members`: names of Member objects. `wall`, `mono`: now, on the two clocks."""
-        self._follow_clock(wall - mono)
+        self._follow_clock(wall, mono)
         self._heard |= view.live
         if view.live != self._live:
             self._live, self._changed = view.live, mono
@@ -152,21 +154,23 @@ class LivenessTracker:
         me = self._me if starting else ""
         unheard_of, changed = not self._heard_most, wall - (mono - self._changed)
         away, removed = dict(self._away), bool(view.removed_by)
-        return NodeLiveness(away, back, self._cut_off, restarting, unheard_of, me, changed, removed)
+        return NodeLiveness(
+            away, back, self._cut_off, restarting, unheard_of, me, changed, removed, self._clock_set
+        )
 
     def due(self) -> float | None:
         """Return when `look` must be called again even if nothing changes, or None."""
         return self._due
 
-    def _follow_clock(self, offset_s: float) -> None:
+    def _follow_clock(self, wall: float, mono: float) -> None:
         """Shift the recorded times when the wall clock is set, so that durations stay the same.
 
         This happens, for example, when a board without a battery-backed clock learns the time.
         """
-        before = self._offset_s
+        before, offset_s = self._offset_s, wall - mono
         if before is not None and abs(offset_s - before) < STEP_S:
             return
-        self._offset_s = offset_s
+        self._offset_s, self._clock_set = offset_s, 0.0 if before is None else wall
         step = 0.0 if before is None else offset_s - before
         self._away = {n: evolve(a, since=a.since + step) for n, a in self._away.items()}
         self._back = {

@@ -214,7 +214,8 @@ def _passes_in_s(
     if len(started) < to_update(workload) or sum(map(counts, old)) > held_back:
         needed_s += math.ceil(max(DEADLINE_S, rule.deadline.seconds if rule.deadline else 0))
     waits_s = (podstate.available_in_s(pod, needed_s, now) or 0.0 for pod in started)
-    return max(times.left_s(update.since, needed_s, now), *waits_s)
+    begun = (update.since, snapshot.presence.clock_set)
+    return max(*(times.left_s(since, needed_s, now) for since in begun), *waits_s)
 
 
 def _may_roll_back(
