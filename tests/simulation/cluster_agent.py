@@ -57,7 +57,7 @@ from edgek.store.layout import TOMBSTONES
 from edgek.testing.store import MemoryStore, MemoryTxn
 from tests.simulation.cluster_disk import Disk
 from tests.simulation.cluster_links import Links
-from tests.simulation.cluster_pods import Container, Pods
+from tests.simulation.cluster_pods import Container
 from tests.simulation.cluster_volumes import Volumes
 from tests.simulation.host import Broken
 from tests.simulation.storage.drive import STATE, Drive
@@ -175,7 +175,7 @@ class Agent:
         self._open_cache()
         self._join_gossip()
         self._open_controllers()
-        self.pods = Pods(self)
+        self.pods = world.PODS(self)
         self.volumes = Volumes(self, partial(Alarm, self)) if world.stateful else None
         if self.volumes is not None:
             self.waking = self.volumes.tasks
@@ -454,6 +454,12 @@ class Agent:
             self.cache.present(self.lookout.look(self.view, members, wall=self.wall(), mono=now))
         self._drift()
         self._shun()
+
+    def clock_was_set(self) -> None:
+        """As `edgek.cache.liveness_task`, which the kernel tells."""
+        self._looked = ()
+        self.look()
+        self.wake()
 
     def _drift(self) -> None:
         """As `Replication.watch_drift`."""

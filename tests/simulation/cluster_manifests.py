@@ -38,14 +38,18 @@ def replica(name: str, app: str, **spec: Any) -> Doc:
     return _doc("edgek.dev/v1", "VolumeReplica", name, app, spec)
 
 
-def fence(app: str) -> Doc:
-    spec = {"targets": {"selector": {"matchLabels": {"app": app}}}, "onPartition": "witness"}
+def policy(app: str, **spec: Any) -> Doc:
+    spec["targets"] = {"selector": {"matchLabels": {"app": app}}}
     return _doc("edgek.dev/v1", "WorkloadPolicy", app, app, spec)
 
 
+def fence(app: str) -> Doc:
+    return policy(app, onPartition="witness")
+
+
 def replicated(app: str, image: str = "img:1", *, automatic: bool = False) -> list[Doc]:
-    policy = {"autoPromote": {"maxAge": "10m"}} if automatic else {}
-    docs = [claim(app, app), deployment(app, app, image), replica(app, app, **policy)]
+    rule = {"autoPromote": {"maxAge": "10m"}} if automatic else {}
+    docs = [claim(app, app), deployment(app, app, image), replica(app, app, **rule)]
     return [fence(app), *docs] if automatic else docs
 
 

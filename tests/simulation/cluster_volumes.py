@@ -137,7 +137,8 @@ class Volumes:
             return Obstacle(message="the host is shutting down")
         boxes = self.agent.machine.containers.values()
         others = (box.pod for box in boxes if box.uid != pod.metadata.uid)
-        return self.storage.obstacle(pod, [o for o in others if obstacles.are_rivals(pod, o)])
+        with self.tasks:  # It may begin a snapshot or a restore.
+            return self.storage.obstacle(pod, [o for o in others if obstacles.are_rivals(pod, o)])
 
     def prepare(self, pod: Pod, then: Callable[[tuple[Mount, ...] | None], None]) -> None:
         """Call `then` with the pod's mounts, or with None if a volume cannot be used."""

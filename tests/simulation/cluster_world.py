@@ -52,6 +52,7 @@ from tests.simulation.cluster_leases import Leases
 from tests.simulation.cluster_ledger import Ledger
 from tests.simulation.cluster_operators import Operators
 from tests.simulation.cluster_people import People
+from tests.simulation.cluster_pods import Pods
 from tests.simulation.cluster_rest import at_rest, equal, positions
 from tests.simulation.host import Broken
 from tests.simulation.net import SimNetwork, Weather
@@ -72,6 +73,8 @@ _CLOSING = list[ExitStack]()  # of `small_limits`, in which every stateful world
 
 
 class ClusterWorld:
+    PODS, LEDGER, DATA = Pods, Ledger, data.Data  # `updates/world.py` extends them.
+
     def __init__(self, seed: int, size: int, *, stateful: bool = False) -> None:
         """With `stateful`, people also use volumes, StatefulSets, DaemonSets and Jobs."""
         self.stateful = stateful
@@ -101,8 +104,8 @@ class ClusterWorld:
         self._born = 0
         self.people = People(self)
         self.leases = Leases(self)
-        self.ledger = Ledger(self)
-        self.data = data.Data(self)
+        self.ledger = self.LEDGER(self)
+        self.data = self.DATA(self)
         self.operators = Operators(self) if stateful else None
         self.found()
         while len(self.machines) < size:

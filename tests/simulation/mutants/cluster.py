@@ -37,7 +37,7 @@ from edgek.store.reading import ReadSide
 from edgek.store.replica import ReplicaSide
 from edgek.testing.store import MemoryStore
 from tests.simulation import cluster_agent
-from tests.simulation.mutants import recovery, stateful
+from tests.simulation.mutants import recovery, stateful, updates
 
 Change = tuple[Any, Any, Any]
 
@@ -224,6 +224,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
     "nobody is ever away": ((cluster_agent.LivenessTracker, "look", _nobody_is_away),),
     **stateful.MUTANTS,
     **recovery.MUTANTS,
+    **updates.MUTANTS,
 }
 
 
@@ -261,6 +262,10 @@ def hunt(name: str, seeds_max: int = SEEDS_MAX) -> tuple[int, str] | None:
     trials = cluster_stateful_trials if is_stateful else cluster_trials
     with planted(name):
         for seed in range(seeds_max):
+            if name in updates.BUGS:
+                if broken := updates.trials.run(seed, *updates.BUGS[name][1][1:]):
+                    return seed, broken.partition("\n")[0]
+                continue
             broken = trials.run(seed, of_data.TRIALS if name in recovery.MUTANTS else trials.TRIALS)
             if broken:
                 return seed, broken

@@ -1,0 +1,58 @@
+"""Simulated updates to healthy and broken versions. `updates/world.py` lists the checks."""
+
+from random import Random
+
+import pytest
+
+from tests.simulation.mutants.cluster import planted
+from tests.simulation.mutants.updates import BUGS
+from tests.simulation.seeds import seeds
+from tests.simulation.updates import trials
+from tests.simulation.updates.world import SHAPES
+
+pytestmark = pytest.mark.slow
+
+
+def name_of(value):
+    return getattr(value, "__name__", None)
+
+
+@pytest.mark.parametrize(
+    ("shape", "program", "accident"),
+    [
+        ("deployment", "flaps", trials.partition),
+        ("daemonset", "stumbles", trials.power_cut),
+        ("statefulset", "hangs", trials.crash),
+        ("deployment-with-data", "sound", trials.power_cut),
+        ("deployment-with-data", "crashes", trials.power_cut),
+        ("statefulset-with-data", "serves-and-crashes", trials.blackout),
+    ],
+    ids=name_of,
+)
+def test_an_update_survives_an_accident_at_any_step(shape, program, accident):
+    """Each seed picks another step, so EDGEK_SEEDS=0..299 tries them all."""
+    counts = []
+    assert trials.run(0, shape, lambda world: counts.append(trials.steps(world, program))) == ""
+    order = Random(0).sample(range(counts[0]), counts[0])
+    chosen = seeds(1)
+    for step in order[chosen.start : chosen.stop]:
+        assert trials.run(0, shape, trials.steps, program, accident, step) == "", step
+
+
+@pytest.mark.parametrize("trial", trials.TRIALS, ids=name_of)
+def test_a_single_accident_ends_well(trial):
+    for seed in seeds(1):
+        assert trials.run(seed, [*SHAPES][-1 - seed % len(SHAPES)], trial) == "", seed
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_updates_survive_a_storm(shape):
+    for seed in seeds(1):
+        assert trials.run(seed, shape, trials.storm) == "", seed
+
+
+@pytest.mark.parametrize("name", BUGS)
+def test_the_right_checker_finds_a_planted_bug(name):
+    checker, *trial = BUGS[name][1]
+    with planted(name):
+        assert trials.run(0, *trial).startswith(f"{checker}: ")

@@ -1,0 +1,240 @@
+"""Updates that meet one accident at a chosen step, or a storm. Each raises Broken."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+from contextlib import suppress
+
+from edgek.api import updates
+from edgek.api.pod import Pod
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.errors import EdgekError
+from tests.simulation.cluster_agent import Agent, Machine
+from tests.simulation.cluster_people import SYNCS_S, UPGRADES_S
+from tests.simulation.cluster_stateful_trials import expect, isolate
+from tests.simulation.cluster_world import small_limits
+from tests.simulation.host import Broken
+from tests.simulation.updates.programs import DEADLINE_S, PROBATION_S, PROGRAMS, image_of, is_broken
+from tests.simulation.updates.world import FIRST, UpdateWorld
+
+AWAY_S = (1.0, 15.0, 2.0 * DEADLINE_S)
+STORM_S, ACT_S = 240.0, 10.0
+
+
+def power_cut(world: UpdateWorld, machine: Machine) -> None:
+    world.stop(machine, power=True)
+    world.start_later(machine, world.rng.choice(AWAY_S))
+
+
+def blackout(world: UpdateWorld, _: Machine) -> None:
+    for machine in world.staying:
+        power_cut(world, machine)
+
+
+def crash(world: UpdateWorld, machine: Machine) -> None:
+    world.stop(machine, power=False)
+    world.start_later(machine, world.rng.choice(AWAY_S))
+
+
+def partition(world: UpdateWorld, machine: Machine) -> None:
+    world.people.part([machine])
+    world.net.after(world.rng.choice(AWAY_S), world.heal_links)
+
+
+ACCIDENTS = (power_cut, blackout, crash, partition)
+
+
+def steps(world: UpdateWorld, program: str, accident: Callable | None = None, at: int = 0) -> int:
+    """Update to the program. The host that takes the step `at` has the accident just after it.
+
+    A step is a commit, an operation on files, or a container's start or end. Return their number.
+    """
+    image, taken = f"{program}:2", []
+
+    def step(line: str) -> None:
+        if machine := world.machines.get(line.partition(" ")[0]):
+            if accident and len(taken) == at:
+                world.net.after(0.0, lambda: accident(world, machine))
+            taken.append(line)
+
+    for machine in world.staying:
+        machine.sync_s = SYNCS_S[0]  # Otherwise many commits would be made in one instant.
+    world.on_step = step
+    world.apply(world.rng.choice(world.agents), image)
+    _await_outcome(world, image)
+    world.on_step = None
+    world.calm()
+    expect(len(world.ledger.failed) == is_broken(image), f"rolled back: {world.ledger.failed}")
+    return len(taken)
+
+
+def _await_outcome(world: UpdateWorld, image: str) -> None:
+    ledger, end = world.ledger, [FIRST if is_broken(image) else image] * world.shape.pods
+    world.await_(
+        lambda: image in {*ledger.passed, *ledger.failed.values()} and world.running() == end,
+        f"the update to {image} does not end with {end[0]}",
+    )
+
+
+def registry_down(world: UpdateWorld) -> None:
+    world.is_offline = True
+    world.apply(world.rng.choice(world.agents), "sound:2")
+    world.net.run(3.0 * DEADLINE_S)
+    world.is_offline = False
+    _await_outcome(world, "sound:2")
+    world.calm()
+
+
+def reboots(world: UpdateWorld) -> None:
+    """A host loses its power again and again while its new pod starts."""
+    world.apply(world.agents[0], "slow:2")
+    world.await_(lambda: bool(_hosts_of(world, "slow:2")), "it does not start")
+    machine = _hosts_of(world, "slow:2")[0]
+    for _ in range(4):
+        world.stop(machine, power=True)
+        world.start_later(machine, 1.0)
+        world.net.run(12.0)
+    _await_outcome(world, "slow:2")
+    world.calm()
+
+
+def _hosts_of(world: UpdateWorld, image: str) -> list[Machine]:
+    return [m for m in world.staying if image in (image_of(b.pod) for b in m.containers.values())]
+
+
+def crashes_after_probation(world: UpdateWorld) -> None:
+    world.apply(world.rng.choice(world.agents), "sound:2")
+    _await_outcome(world, "sound:2")
+    _crash_for_a_while(world)
+
+
+def crashes_after_a_pass_behind_a_partition(world: UpdateWorld) -> None:
+    """A host is cut off during the probation, and so does not hear that it has ended."""
+    world.apply(world.agents[0], "sound:2")
+    world.await_(lambda: world.running() == ["sound:2"] * world.shape.pods, "it does not start")
+    isolate(world, world.rng.choice([a for a in world.agents if a.machine.containers]))
+    world.net.run(3.0 * PROBATION_S)
+    if "sound:2" not in world.ledger.passed:
+        world.heal_links()
+        _await_outcome(world, "sound:2")
+    _crash_for_a_while(world)
+
+
+def _crash_for_a_while(world: UpdateWorld) -> None:
+    world.behaves_as = "crashes"
+    for agent in world.agents:
+        agent.wake()
+    world.net.run(DEADLINE_S)
+    world.behaves_as = ""
+    for agent in world.agents:  # Otherwise the pods would be Unsettled for ten more minutes.
+        for pod in agent.snapshot.on_node(agent.name):
+            world.operators.delete(agent, pod)
+    world.calm()
+
+
+def clock_set_forward(world: UpdateWorld) -> None:
+    """The hosts learn the time while a pod starts, on a cluster that has long been up."""
+    world.net.run(DEADLINE_S)
+    world.apply(world.agents[0], "slow:2")
+    world.net.run(DEADLINE_S / 2)
+    _set_clocks(world, 3600.0)
+    workload = world.agents[0].snapshot.find(world.key)  # Any change makes the nodes look again.
+    touched = with_annotations(workload, {"note": "seen"})
+    world.agents[0].commit(*edit(workload, touched), who="person")
+    _await_outcome(world, "slow:2")
+
+
+def clock_set_forward_while_ready(world: UpdateWorld) -> None:
+    world.apply(world.agents[0], "serves-and-crashes:2")
+    world.await_(lambda: "serves-and-crashes:2" in world.running(), "it does not start")
+    _set_clocks(world, 3600.0)
+    _await_outcome(world, "serves-and-crashes:2")
+
+
+def _set_clocks(world: UpdateWorld, by_s: float) -> None:
+    for machine in world.staying:
+        machine.clock_s = by_s
+        machine.agent.clock_was_set()
+
+
+def fixed_at_once(world: UpdateWorld) -> None:
+    """The next version is applied in the instant of the rollback, before any data is restored."""
+    world.apply(world.agents[0], "crashes:2")
+    world.net.run(10.0 * DEADLINE_S, until=lambda: bool(world.ledger.failed))
+    world.apply(world.rng.choice(world.agents), "sound:3")
+    _await_outcome(world, "sound:3")
+    world.calm()
+
+
+def two_broken_versions(world: UpdateWorld) -> None:
+    """The second replaces the first during its probation, and is tried again after its rollback."""
+    world.apply(world.agents[0], "hangs:2")
+    world.net.run(DEADLINE_S / 2)
+    world.apply(world.agents[1], "serves-and-crashes:3")
+    _await_outcome(world, "serves-and-crashes:3")
+    _retry(world, world.agents[2])
+    world.calm()
+    expect(len(world.ledger.failed) == 2, f"not two rollbacks, but {world.ledger.failed}")
+    expect(set(world.running()) == {FIRST}, f"{world.running()} run")
+
+
+def _retry(world: UpdateWorld, agent: Agent) -> None:
+    agent.pump()
+    workload = agent.snapshot.find(world.key)
+    if (update := updates.update_of(workload)).state == updates.ROLLED_BACK:
+        marked = with_annotations(workload, {updates.RETRY: str(update.number)})
+        agent.commit(*edit(workload, marked), who="person")
+
+
+def storm(world: UpdateWorld) -> None:
+    """People apply versions, retry and delete pods on any host, while hosts and links fail."""
+    rng, numbers, end = world.rng, itertools.count(2), world.net.now + STORM_S
+    world.net.weather = world.stormy
+    while world.net.now < end:
+        machine, roll = rng.choice(world.staying), rng.random()
+        with suppress(EdgekError):
+            if (agent := machine.agent) is None:
+                pass
+            elif roll < 0.25:
+                world.apply(agent, f"{rng.choice([*PROGRAMS])}:{next(numbers)}")
+            elif roll < 0.45:
+                _retry(world, agent)
+            elif roll < 0.52 and (pods := agent.snapshot.list(Pod)):
+                world.operators.delete(agent, rng.choice(pods))
+            elif roll < 0.60:
+                machine.sync_s = rng.choice(SYNCS_S)
+            elif roll < 0.66:
+                world.net.pause(machine.place, rng.choice((0.5, 3.0, 12.0)))
+            elif roll < 0.72:
+                world.upgrade(machine, rng.choice(UPGRADES_S))
+            elif roll < 0.76:
+                world.is_offline = not world.is_offline
+            else:
+                rng.choice((*ACCIDENTS, partition))(world, machine)
+        world.net.run(rng.expovariate(1 / ACT_S))
+    world.is_offline = False
+    world.calm()
+
+
+TRIALS = (
+    registry_down,
+    reboots,
+    crashes_after_probation,
+    crashes_after_a_pass_behind_a_partition,
+    fixed_at_once,
+    two_broken_versions,
+    clock_set_forward,
+    clock_set_forward_while_ready,
+)
+
+
+def run(seed: int, shape: str, trial: Callable, *arguments: object) -> str:
+    """Return the violation and the end of the trace, or "" if there is none."""
+    with small_limits():
+        world = UpdateWorld(seed, shape)
+        try:
+            trial(world, *arguments)
+        except Broken as error:
+            return "\n".join((str(error), *world.log))
+    return ""

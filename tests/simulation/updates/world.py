@@ -1,0 +1,237 @@
+"""A simulated cluster with one workload under a rollback policy, whose versions may be broken.
+
+    healthy     no version is rolled back that works, or that has passed its probation
+    broken      no broken version passes
+    old data    no version starts on data that another one has changed since it had them, nor on
+                what a version wrote whose rollback its node knows
+    new data    a version starts on all writes, but for those that a rollback has undone, which are
+                never those of a version that has passed
+    undone      at rest after a rollback, all pods run the good version, the spec is the person's,
+                and every node says so
+
+All checks of `cluster_world.py` apply too. So a broken version that is never rolled back breaks
+"rest", and a restore that drops what clients wrote without a report breaks "silent".
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from functools import partial
+
+from attrs import frozen
+
+from edgek.api import updates
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.meta import Object, ObjectKey
+from edgek.api.pod import Pod
+from edgek.behaviours import registry as behaviours
+from edgek.controllers.runtime.naming import template_hash
+from edgek.explain.settled import UNSETTLED
+from edgek.store.api import Write
+from tests.simulation import cluster_manifests as manifests
+from tests.simulation.cluster_agent import Agent, Machine
+from tests.simulation.cluster_ledger import Ledger
+from tests.simulation.cluster_manifests import Doc
+from tests.simulation.cluster_pods import Container
+from tests.simulation.cluster_world import ClusterWorld
+from tests.simulation.host import Broken
+from tests.simulation.storage import drive
+from tests.simulation.storage.data import Data, Mount
+from tests.simulation.updates.programs import (
+    DEADLINE_S,
+    PROBATION_S,
+    Programs,
+    Run,
+    image_of,
+    is_broken,
+)
+
+APP, FIRST = "forum", "sound:1"
+CLAIMS = ("tables", "uploads")
+
+
+@frozen
+class Shape:
+    kind: str
+    pods: int
+    has_data: bool = False
+
+    def manifest(self, image: str) -> Doc:
+        if self.kind == "DaemonSet":
+            return manifests.daemon_set(APP, image)
+        if self.kind == "StatefulSet":
+            doc = manifests.stateful_set(APP, self.pods, image, claims=self.has_data)
+            names = ("data",) * self.has_data
+        else:
+            doc, names = manifests.deployment(APP, APP, image), CLAIMS * self.has_data
+            doc["spec"]["replicas"] = self.pods
+            doc["spec"]["strategy"]["type"] = "Recreate" if self.has_data else "RollingUpdate"
+            volumes = [{"name": n, "persistentVolumeClaim": {"claimName": n}} for n in names]
+            doc["spec"]["template"]["spec"]["volumes"] = volumes
+        mounts = [{"name": name, "mountPath": f"/{name}"} for name in names]
+        doc["spec"]["template"]["spec"]["containers"][0]["volumeMounts"] = mounts
+        return doc
+
+
+SHAPES = {
+    "deployment": Shape("Deployment", 3),
+    "daemonset": Shape("DaemonSet", 3),
+    "statefulset": Shape("StatefulSet", 2),
+    "deployment-with-data": Shape("Deployment", 1, has_data=True),
+    "statefulset-with-data": Shape("StatefulSet", 2, has_data=True),
+}
+
+
+class Decisions(Ledger):
+    def __init__(self, world: UpdateWorld) -> None:
+        super().__init__(world)
+        self.images: dict[str, str] = {}  # by the hash of the template
+        self.passed: set[str] = set()  # images
+        self.failed: dict[int, str] = {}  # the images of the attempts that were rolled back
+        self.doomed: set[str] = set()  # images that were applied before one of those
+        self.latest = defaultdict[str, int](int)  # by image: its last attempt
+        self._read: set[str] = set()
+
+    def committed(self, agent: Agent, write: Write) -> None:
+        super().committed(agent, write)
+        doc = agent.store.get(write.key) if write.key == self.world.key else None
+        for key, text in ((doc or {}).get("metadata", {}).get("annotations") or {}).items():
+            if key.startswith(updates.PREFIX) and text not in self._read:
+                self._read.add(text)
+                self._decided(agent, updates.merged({key: text}))
+
+    def _decided(self, agent: Agent, update: updates.Update) -> None:
+        image = self.images.get(update.revision)
+        self.world.note(f"{agent.name} records {update.state} for {image} as {update.number}")
+        self.latest[image] = max(self.latest[image], update.number)
+        if update.state == updates.PASSED:
+            if is_broken(image):
+                raise Broken(f"broken: {agent.name} lets {image} pass")
+            self.passed.add(image)
+        elif update.state == updates.ROLLED_BACK:
+            if not is_broken(image):
+                raise Broken(f"healthy: {agent.name} rolls back {image}: {update.fault}")
+            self.failed[update.number] = image
+            self.doomed |= set(self.images.values())
+
+
+class VersionedData(Data):
+    def __init__(self, world: UpdateWorld) -> None:
+        super().__init__(world)
+        self.writers: list[str] = []  # the image that made each write
+        self.undone: set[int] = set()
+
+    def write(self, machine: Machine, box: Container) -> None:
+        run, first = self.world.runs.get((machine.name, box.uid)), len(self.writes)
+        if run is None or run.box is not box or run.down_until is None:
+            super().write(machine, box)
+        for number in range(first, len(self.writes)):
+            self.writers.append(image_of(box.pod))
+            if is_broken(image_of(box.pod)) and not (run and run.has_served):
+                self._open[self.writes[number].claim_uid].discard(number)  # No client made it.
+
+    def mounted(self, agent: Agent, mount: Mount, volume: PersistentVolume) -> None:
+        ledger, image = self.world.ledger, image_of(self.world.starting)
+        found = drive.read(agent.machine.drive.real(mount.path))
+        writers = [self.writers[number] for number in sorted(found)]
+        starts = f"{agent.name} starts {image} on {mount.claim.name}"
+        if image in writers and writers[-1] != image:
+            raise Broken(f"old data: {starts}, which {writers[-1]} has changed since")
+        heard = self.world.heard[agent.name]
+        failed = {w for w in writers if w != image and (w, ledger.latest[w]) in heard}
+        if failed and image not in ledger.passed:
+            raise Broken(f"old data: {starts}, which still has the writes of {min(failed)}")
+        made = {n for n, each in enumerate(self.writes) if each.claim_uid == mount.claim_uid}
+        for number in sorted(made - found - self.undone):
+            if (writer := self.writers[number]) not in ledger.doomed - ledger.passed:
+                raise Broken(f"new data: {starts}, which lacks a write of {writer}")
+            self.undone.add(number)
+        self._expected[mount.volume] -= self.undone
+        super().mounted(agent, mount, volume)
+
+
+class UpdateWorld(ClusterWorld):
+    """Three hosts in fair weather, on which the first version has passed its probation."""
+
+    PODS, LEDGER, DATA = Programs, Decisions, VersionedData
+
+    def __init__(self, seed: int | str, shape: str) -> None:
+        self.shape = SHAPES[shape]
+        self.key = ObjectKey(self.shape.kind, "default", APP)
+        self.runs: dict[tuple[str, str], Run] = {}  # by node and pod uid
+        self.pulled: set[tuple[str, str]] = set()  # nodes and their images
+        self.heard = defaultdict[str, set](set)  # by node: each rollback's image and attempt
+        self.is_offline = False  # The registry does not answer.
+        self.behaves_as = ""  # the program that all containers run, whatever their image
+        self.starting: Pod | None = None
+        self.on_step: Callable[[str], None] | None = None  # It gets each line of the trace.
+        super().__init__(seed, 3, stateful=True)
+        self.net.weather = self.fair
+        for machine in self.staying:
+            machine.drive.work = partial(self._work, machine, machine.drive.work)
+        rules = {"probation": f"{PROBATION_S}s", "deadline": f"{DEADLINE_S}s"}
+        rules |= {"data": "Restore", "keepSnapshots": 1} if self.shape.has_data else {}
+        names = CLAIMS if self.shape.has_data and self.shape.kind == "Deployment" else ()
+        agent = self.rng.choice(self.agents)
+        self.operators.apply(agent, manifests.policy(APP, rollback=rules))
+        self.operators.apply(agent, *(manifests.claim(name, APP) for name in names))
+        self.apply(agent, FIRST)
+        self.await_(lambda: FIRST in self.ledger.passed, "the first version does not pass")
+        self.net.run(1.0)
+
+    def note(self, line: str) -> None:
+        super().note(line)
+        if self.on_step is not None:
+            self.on_step(line)
+
+    async def _work(self, machine: Machine, work: Callable) -> None:
+        """Each operation on files is a step too."""
+        self.note(f"{machine.name} works on its disk")
+        await work()
+
+    def start(self, machine: Machine) -> None:
+        super().start(machine)
+        machine.agent.cache.observe(partial(self._hear, machine.name))
+
+    def _hear(self, node: str, obj: Object, _: Object | None) -> None:
+        update = updates.update_of(obj)
+        if update is not None and update.state == updates.ROLLED_BACK:
+            self.heard[node].add((self.ledger.images[update.revision], update.number))
+
+    def apply(self, agent: Agent, image: str) -> None:
+        self.note(f"a person applies {image} on {agent.name}")
+        self.operators.apply(agent, self.shape.manifest(image))
+        self.ledger.images[template_hash(agent.snapshot.find(self.key).template())] = image
+
+    def await_(self, holds: Callable[[], bool], otherwise: str) -> None:
+        if not self._within(10.0 * DEADLINE_S, holds):
+            raise Broken(f"trial: {otherwise}")
+
+    def running(self) -> list[str]:
+        """Return the images of the containers that are ready."""
+        boxes = (box for machine in self.staying for box in machine.containers.values())
+        return [image_of(box.pod) for box in boxes if box.ready]
+
+    def _repair(self) -> str:
+        """Once a rollback is complete, a person puts the good version back into the file."""
+        if why := super()._repair():
+            return why
+        agent = self.rng.choice(self.agents)
+        workload = agent.snapshot.find(self.key)
+        update, wanted = updates.update_of(workload), image_of(workload.template())
+        if update.is_open or self.ledger.images[update.revision] != wanted:
+            return f"{wanted} is not judged: {update}"
+        if update.state == updates.PASSED:
+            return ""
+        if workload.metadata.annotations.get(updates.RETRY) == str(update.number):
+            return "the retry has not begun"
+        good = image_of(update.good)
+        if self.running() != [good] * self.shape.pods:
+            return f"undone: {self.running()} run after the rollback of {wanted} to {good}"
+        for each in self.agents:
+            verdict = behaviours.settled(each.snapshot.find(self.key), each.snapshot, each.wall())
+            if verdict.state != UNSETTLED or "rolled back" not in verdict.reason:
+                return f"undone: {each.name} does not report the rollback: {verdict}"
+        self.apply(agent, good)
+        return "the good version has just been applied"
