@@ -6,13 +6,14 @@ controllers add the record's stamp to the template as they read it.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from typing import Any, TypeVar, cast
 
 import orjson
 from attrs import evolve, field, fields_dict, frozen
 
 from edgek.api import records
-from edgek.api.meta import Object
+from edgek.api.meta import Object, ObjectKey
 from edgek.api.workload import Workload
 
 PREFIX = f"{records.PREFIX}config-"  # followed by a hash of the writing node's name
@@ -47,6 +48,19 @@ def restarts_of(workload: Object) -> Restarts:
         workload.metadata.uid,
     )
     return last if last.uid == uid else evolve(last, uid=uid or "", versions={})
+
+
+def not_received(workload: Object, find: Callable[[ObjectKey], Object | None]) -> Iterator[str]:
+    """Yield the watched objects of which `find` has an older generation than the record."""
+    for name, version in restarts_of(workload).versions.items():
+        (kind, _, own), (uid, _, generation) = name.partition(" "), version.partition("/")
+        found = find(ObjectKey(kind, workload.key.namespace, own))
+        if (
+            found
+            and found.metadata.uid == uid
+            and (found.metadata.generation or 0) < int(generation)
+        ):
+            yield name
 
 
 def is_concerned(workload: Workload) -> bool:

@@ -18,6 +18,7 @@ import trio
 from attrs import evolve, frozen
 
 from edgek.access import accounts
+from edgek.api import restarts
 from edgek.api.container import Container, EphemeralContainer
 from edgek.api.core import Secret, Service
 from edgek.api.grant import HOST_NETWORK, PRIVILEGED
@@ -173,6 +174,7 @@ class ActionRunner:
     async def _prepare(self) -> None:
         state, deps = self._state, self._deps
         verify_ids(state.pod, None, ids_of(pause_pid(deps.config)))  # fsGroup will own volumes
+        self._require_changes()
         objects = Sources(state.objects.configmap, state.objects.secret, deps.allocatable)
         asked = state.volumes_version
         pod, objects = self._with_account(objects)
@@ -201,6 +203,15 @@ class ActionRunner:
             for message in others:
                 self._context.event("Warning", _EVENTS["prepare"], message)
             raise PathRefused(first) if prepared.retry else ConfigError(first)
+
+    def _require_changes(self) -> None:
+        """A pod can reach its node before the change that it was created for."""
+        pod, snapshot = self._state.pod, self._deps.snapshot
+        if restarts.STAMP not in pod.metadata.annotations or self._state.observed.containers:
+            return
+        top = top_workload(pod, snapshot)
+        if top is not None and (late := " and ".join(restarts.not_received(top, snapshot.find))):
+            raise Unavailable(f"waiting for this host to receive the change of {late}")
 
     def _with_account(self, objects: Sources) -> tuple[Pod, Sources]:
         """Add the pod's tokens. Raises ConfigError if a new pod's ServiceAccount is missing."""

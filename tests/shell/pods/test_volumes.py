@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 import base64
+import json
 import threading
 from pathlib import Path
 
 import pytest
 import trio
 
+from edgek.api import restarts
+from edgek.api.apps import Deployment
 from edgek.api.core import Secret
 from edgek.api.kinds.pod import CONFIG_CURRENT
 from edgek.api.meta import ObjectKey, get_condition
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.mounts import staleness
 from edgek.pods import actions
 from edgek.runtime.podman.payload import POD
 from edgek.store.api import Apply, Delete, Replace
+from tests.shell.pods.test_kept_images import create
 from tests.support.podman_rig import Rig, key, make_pod, pod_document, running_rig
 
 OWN = {"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}
@@ -298,3 +303,25 @@ async def test_an_immutable_object_that_is_created_again_is_newer(tmp_path, auto
         rig.store.commit_now([Delete(ObjectKey("ConfigMap", "default", "c"))])
         put(rig, "ConfigMap", "c", data={"a": "2"}, immutable=True)
         await rig.until(lambda: older(rig).endswith("ConfigMap c than are stored"))
+
+
+async def test_a_restarted_pod_waits_until_its_host_has_the_change(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        put(rig, "Secret", "s", data={"a": "1"})
+        doc = pod_document("web", **volume({"secret": {"secretName": "s"}}))
+        spec = {"selector": {}, "template": {"spec": doc["spec"]}}
+        owner = create(rig, "apps/v1", "Deployment", spec)
+        doc["metadata"]["ownerReferences"] = [create(rig, "apps/v1", "ReplicaSet", spec, [owner])]
+        doc["metadata"]["annotations"] = {restarts.STAMP: "x"}
+        await rig.until(lambda: rig.cache.snapshot.get(Deployment, "default", "web"))
+        web = rig.cache.snapshot.get(Deployment, "default", "web")
+        uid = rig.cache.snapshot.get(Secret, "default", "s").metadata.uid
+        record = {"uid": owner["uid"], "stamp": "x", "versions": {"Secret s": f"{uid}/2"}}
+        noted = with_annotations(web, {f"{restarts.PREFIX}n": json.dumps(record)})
+        rig.store.commit_now(edit(web, noted))
+        rig.create(doc)
+        await rig.until(lambda: "receive the change of Secret s" in str(rig.status("web")))
+        assert rig.status("web").phase == "Pending"
+        put(rig, "Secret", "s", data={"a": "2"})
+        await rig.until_phase("web", "Running")
+        assert (mounted(rig) / "a").read_text() == "2"
