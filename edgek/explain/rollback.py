@@ -8,7 +8,7 @@ from attrs import evolve
 
 from edgek.api.advice import command
 from edgek.api.machinery import times
-from edgek.api.updates import PASSED, ROLLED_BACK, Update
+from edgek.api.updates import PASSED, ROLLED_BACK, Update, correction
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.workloads import probation, snapshots
@@ -31,7 +31,7 @@ def verdict(
         retry = command("rollout retry", workload.key)
         return Settled(
             UNSETTLED, f"its update was rolled back: {update.fault}", since_s,
-            remedy=f"apply a corrected template, or try this one again: {retry}",
+            remedy=f"{correction(workload, update)}, or try this one again: {retry}",
             warnings=running.warnings, topic=f"rollback {update.number} of {workload.key}",
         )  # fmt: skip
     is_tried = update.is_open and update.good and probation.to_update(workload)

@@ -63,6 +63,7 @@ def test_a_crash_is_rolled_back_once_and_the_spec_is_kept(kind, spec):
     for text in (cause.reason, event):
         assert "container c keeps crashing" in text
         assert text.endswith("the log ends: starting | FATAL:  [2Jno such column")
+    assert cause.remedy.startswith("apply a corrected template")
     assert f"edgek rollout retry {kind.lower()}/web" in cause.remedy
     assert "runs the last good template" in bench.why(bench.web)
     assert of_workload(bench.web, bench.snapshot, bench.now).reading.endswith("rolled back")

@@ -275,6 +275,7 @@ def test_a_bad_configuration_is_one_attempt_and_its_correction_the_next():
     assert len(bench.sets()) == 3
     assert why(bench)[-1].startswith("a rollback does not undo their values")
     assert verdict(bench).state == "Unsettled"
+    assert verdict(bench).remedy.startswith("correct the changed ConfigMap or Secret, apply")
     bench.apply(settings("good"))
     assert verdict(bench).state == "Settling"  # `apply --wait` must not see the old failure.
     assert restarts(bench)
