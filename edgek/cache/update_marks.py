@@ -81,7 +81,7 @@ def without(volume: PersistentVolume, snapshot_name: str) -> dict[str, str | Non
         marks = marks_of(volume, key.removeprefix(UPDATES_PREFIX))
         kept = tuple(each for each in marks.snapshots if each.name != snapshot_name)
         if kept != marks.snapshots:
-            changes[key] = evolve(marks, snapshots=kept).encoded()
+            changes[key] = evolve(marks, snapshots=kept, problem="").encoded()
     return changes
 
 

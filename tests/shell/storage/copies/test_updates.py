@@ -32,7 +32,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.controllers.workloads import deployment, replicaset, statefulset
 from edgek.controllers.workloads.updates import with_updates
-from edgek.errors import EdgekError, Forbidden, Unavailable
+from edgek.errors import EdgekError, Forbidden, NotFound, Unavailable
 from edgek.runtime.model import Phase
 from edgek.storage.copies.interface import Copy
 from edgek.storage.volumes.volumes import NodeVolumes
@@ -389,6 +389,28 @@ async def test_without_its_snapshot_a_workload_is_not_rolled_back(autojump_clock
         assert update_of(site.web).state != ROLLED_BACK
         lines = registry.explain(site.web, site.snapshot, site.now)
         assert any("cannot be rolled back: the claim logs has no snapshot" in s for s in lines)
+
+
+async def test_a_person_can_give_up_a_restore_whose_snapshots_are_lost(autojump_clock, opened):
+    async with opened() as site:
+        site.deploy("v2")
+        await site.runs("v2")
+        site.copies.clear()
+        site.fail()
+        await site.wait(10)
+        assert "the claim has no snapshot" in site.verdict().reason
+        snapshots = site.rig.pods.storage.volumes.get().snapshots
+        for volume in site.volumes():
+            (taken,) = update_marks.marks_of(volume, site.web.metadata.uid).snapshots
+            with pytest.raises(NotFound):
+                await snapshots.remove(volume.claim_uid(), taken.name)
+        await site.wait(10)
+        assert "v1" not in dict(site.running())
+        assert "edgek rollout undo" in site.rig.waiting("web-0")
+        assert "the claim has no snapshot" not in site.verdict().reason
+        site.deploy("v1")
+        await site.runs("v1")
+        assert site.files() == [["v1", "v2"], ["v1", "v2"]]
 
 
 @KINDS
