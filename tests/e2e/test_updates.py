@@ -5,13 +5,24 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
+from collections import Counter
 from collections.abc import Iterator
 
 import pytest
 
 from edgek.api.workload import GOOD_IMAGES
 from tests.e2e.conftest import Node, hosts
-from tests.e2e.test_many_hosts import Trio, until
+from tests.e2e.test_many_hosts import (
+    HELLO,
+    Trio,
+    answers,
+    everywhere,
+    members,
+    pods,
+    ready,
+    until,
+    vip,
+)
 from tests.e2e.test_postgres import APPS, import_image, ready_on, sql
 from tests.installed import cache
 from tests.support import archives
@@ -152,30 +163,89 @@ def test_an_update_waits_for_its_image_and_a_rollback_ignores_a_moved_tag(three:
     def says(text: str) -> bool:
         return text in node.run("edgek", "why", "deploy/moving", check=False).stdout
 
-    def ready() -> set[tuple[str, str]]:
-        pods = node.json("get", "pods", "-l", "app=moving")["items"]
+    def serving() -> set[tuple[str, str]]:
+        found = node.json("get", "pods", "-l", "app=moving")["items"]
         return {
             (pod["metadata"]["name"], pod["spec"]["nodeName"])
-            for pod in pods
+            for pod in found
             if any(c["ready"] for c in pod["status"].get("containerStatuses", ()))
         }
 
     load("good", "moving:1")
     node.apply(MOVING)
     until(lambda: GOOD_IMAGES in str(node.json("get", "deploy/moving")), "it is noted", WAIT_S)
-    until(ready, "the first pod is ready", WAIT_S)
-    before = ready()
+    until(serving, "the first pod is ready", WAIT_S)
+    before = serving()
     node.edgek("set", "image", "deploy/moving", "main=moving:2")
     until(lambda: says("has the new images: moving:2"), "the fetch fails", WAIT_S)
-    assert ready() == before
+    assert serving() == before
 
     load("bad", "moving:1", "moving:2")
-    until(lambda: says("was rolled back") and ready() - before, "the good image runs", WAIT_S)
+    until(lambda: says("was rolled back") and serving() - before, "the good image runs", WAIT_S)
 
     # Another host can only get it from this one, where it no longer has a name.
-    ((pod, host),) = ready() - before
+    ((pod, host),) = serving() - before
     node.edgek("cordon", host)
     node.edgek("delete", "pod", pod)
-    until(lambda: any(other != host for _, other in ready()), "it runs elsewhere", WAIT_S)
+    until(lambda: any(other != host for _, other in serving()), "it runs elsewhere", WAIT_S)
     node.edgek("uncordon", host)
     node.edgek("delete", "deploy/moving", "wp/moving")
+
+
+SPREADING = """\
+apiVersion: edgek.dev/v1
+kind: WorkloadPolicy
+metadata: {name: hello}
+spec:
+  targets: {selector: {matchLabels: {app: hello}}}
+  rebalance: true
+"""
+
+
+def test_two_of_six_replicas_move_to_a_host_that_joins_and_no_request_is_lost(three: Trio) -> None:
+    first, second, third = three
+    first.edgek("node", "remove", third.name)
+    everywhere((first, second), lambda node: third.name not in members(node))
+    until(lambda: "this host was removed" in third.edgek("status", check=False), "it has left")
+    first.apply(HELLO.replace("replicas: 2", "replicas: 6") + f"---\n{SPREADING}")
+
+    def is_spread(*nodes: Node) -> bool:
+        counts = Counter(ready(first).values())
+        return len(pods(first)) == 6 and counts == {n.name: 6 // len(nodes) for n in nodes}
+
+    until(lambda: is_spread(first, second), "each of two hosts has three pods", WAIT_S)
+    before = set(pods(first))
+    until(lambda: "nobody" not in answers(first), "the Service answers")
+    load = first.start_load(f"http://{vip(first)}/", rate=20, seconds=3 * WAIT_S)
+    try:
+        third.edgek("join", "-", "--discard", input=first.edgek("token", "create").strip())
+        until(lambda: is_spread(*three), "each of three hosts has two pods", WAIT_S)
+        until(lambda: first.edgek("get", "pods").count("hello-") == 6, "the old pods are gone")
+        until(lambda: third.name in answers(first), "the third host gets requests")
+    finally:
+        load.terminate()
+        result = json.loads(load.communicate(timeout=120)[0])
+    assert (result["failed"], result["ok"] > 0) == (0, True), result
+    assert len(before & set(pods(first))) == 4
+    assert second.edgek("rebalance", "--dry-run").endswith("no pod would move\n")
+    first.edgek("delete", "deploy/hello", "svc/hello", "wp/hello")
+
+
+def test_hand(three):
+    a, b, c = three
+    a.edgek("cordon", c.name)
+    a.edgek("cordon", b.name)
+    a.apply(HELLO.replace("replicas: 2", "replicas: 4"))
+    until(lambda: len(ready(a)) == 4, "up")
+    a.edgek("uncordon", c.name)
+    print(b.edgek("rebalance", "--dry-run"))
+    print(b.edgek("rebalance"))
+    print(ready(a))
+    print(c.edgek("rebalance"))
+    a.edgek("uncordon", b.name)
+    a.apply(SPREADING)
+    print(a.edgek("why", "deploy/hello", check=False))
+    until(lambda: b.name in ready(a).values() and len(pods(a)) == 4, "moved")
+    print(a.edgek("loops"))
+    print(a.edgek("why", "deploy/hello", check=False))
+    print(a.edgek("rebalance", "--help"))
