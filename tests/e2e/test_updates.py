@@ -229,23 +229,3 @@ def test_two_of_six_replicas_move_to_a_host_that_joins_and_no_request_is_lost(th
     assert len(before & set(pods(first))) == 4
     assert second.edgek("rebalance", "--dry-run").endswith("no pod would move\n")
     first.edgek("delete", "deploy/hello", "svc/hello", "wp/hello")
-
-
-def test_hand(three):
-    a, b, c = three
-    a.edgek("cordon", c.name)
-    a.edgek("cordon", b.name)
-    a.apply(HELLO.replace("replicas: 2", "replicas: 4"))
-    until(lambda: len(ready(a)) == 4, "up")
-    a.edgek("uncordon", c.name)
-    print(b.edgek("rebalance", "--dry-run"))
-    print(b.edgek("rebalance"))
-    print(ready(a))
-    print(c.edgek("rebalance"))
-    a.edgek("uncordon", b.name)
-    a.apply(SPREADING)
-    print(a.edgek("why", "deploy/hello", check=False))
-    until(lambda: b.name in ready(a).values() and len(pods(a)) == 4, "moved")
-    print(a.edgek("loops"))
-    print(a.edgek("why", "deploy/hello", check=False))
-    print(a.edgek("rebalance", "--help"))
