@@ -86,6 +86,7 @@ class Cache:
         self._idle: Watcher | None = None  # set while every received event has been applied
         self._listed: dict[str, Revision] = {}  # kind -> revision of its last listing
         self._moved: trio.Event | None = None  # while somebody waits for a revision
+        self._has_stopped = False
         self._poison: dict[ObjectKey, str] = {}
         self._poison_count = 0
         self._listings = 0
@@ -110,21 +111,28 @@ class Cache:
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Follow the store until cancelled; started once everything has been listed."""
+        self._has_stopped = False
         self._index.tombstoned = store.tombstoned
         self._index.is_deleted = store.is_deleted
         kinds = [cls.KIND for cls in self._classes]
-        while True:
-            with store.watch(kinds) as watcher:
-                await self._list(store, kinds)
-                self._listings += 1
-                if self._listings == 1:
-                    task_status.started()
-                try:
-                    while True:
-                        await self._take_batch(watcher)
-                except Compacted:
-                    self._idle = None
-                    log.warning("cache.relist revision=%d", self._revision)
+        try:
+            while True:
+                with store.watch(kinds) as watcher:
+                    await self._list(store, kinds)
+                    self._listings += 1
+                    if self._listings == 1:
+                        task_status.started()
+                    try:
+                        while True:
+                            await self._take_batch(watcher)
+                    except Compacted:
+                        self._idle = None
+                        log.warning("cache.relist revision=%d", self._revision)
+        finally:
+            self._has_stopped = True
+            if self._moved is not None:
+                self._moved.set()
+                self._moved = None
 
     def apply(self, events: Iterable[Event]) -> None:
         """Apply the events in order, skipping those that a listing already included."""
@@ -193,11 +201,12 @@ class Cache:
                 await changes.wait()
 
     async def wait_revision(self, revision: int) -> None:
-        """Return once the snapshot holds everything up to `revision` (0: at once)."""
+        """Return once the snapshot holds everything up to `revision` (0: at once), or the cache
+        has stopped, so that a task which is shielded from cancellation cannot hang the agent."""
         if self._idle is not None:  # any later writes were to kinds that we do not watch
             self._advance(self._idle.revision)
         listings = self._listings
-        while not self._holds(revision, listings):
+        while not self._holds(revision, listings) and not self._has_stopped:
             if self._moved is None:
                 self._moved = trio.Event()
             await self._moved.wait()

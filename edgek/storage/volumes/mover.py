@@ -40,7 +40,6 @@ RETRY_S = 10.0  # This is long enough to notice that a target that failed is unr
 REPORT_S = 1.0
 STOP_S = 120.0  # for the pods of a superseded volume
 COMMITS_MAX = 5  # when a volume changes between reading and writing it
-CACHE_S = 60.0  # A cache that has stopped with the agent never catches up.
 _PHASES = {"Copying": "copying", "Finishing": "copying the rest", "Verifying": "verifying"}
 
 
@@ -309,8 +308,7 @@ class Mover:
                     if not left:
                         raise
                 finally:
-                    with trio.move_on_after(CACHE_S):
-                        await cache.wait_revision(store.revision())
+                    await cache.wait_revision(store.revision())
 
     async def _report(self, names: Sequence[str], reason: str | None, text: str | None) -> None:
         def writes() -> list[Write]:

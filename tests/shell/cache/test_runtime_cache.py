@@ -75,6 +75,18 @@ async def test_wait_revision_waits_until_the_snapshot_has_it(store, nursery):
     await cache.wait_revision(made.revision)  # at once
 
 
+async def test_nobody_waits_for_a_cache_that_has_stopped(store, autojump_clock):
+    with trio.fail_after(60):
+        async with trio.open_nursery() as waiters:
+            async with trio.open_nursery() as inner:
+                cache = await started(inner, store)
+                waiters.start_soon(cache.wait_revision, store.revision() + 1)
+                await trio.sleep(1)
+                assert waiters.child_tasks
+                inner.cancel_scope.cancel()
+            await cache.wait_revision(store.revision() + 2)
+
+
 async def test_changes_are_keys_coalesced_and_of_the_kinds_asked_for(
     store, nursery, autojump_clock
 ):
