@@ -43,7 +43,7 @@ def progress(doc: Document) -> tuple[bool, str]:
         again = f"edgek rollout retry {kind.lower()}/{name} -n {doc['metadata']['namespace']}"
         raise Failure(
             f"{kind.lower()} {name} was rolled back: {update.fault}",
-            f"apply a corrected template, or try this one again: {again}",
+            f"correct its template or configuration, or try this one again: {again}",
         )
     done, line = READERS.get(kind, _deployment)(name, spec, status)
     has_pods = status.get("updatedReplicas") or status.get("updatedNumberScheduled")
