@@ -17,7 +17,7 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS, Kind
 from edgek.api.restarts import is_concerned, stamped
 from edgek.api.updates import as_run, update_of
-from edgek.api.workload import Workload
+from edgek.api.workload import MOVED_FROM, Workload
 from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.lifecycle import gc
@@ -202,6 +202,11 @@ def explain(obj: Object, snapshot: Snapshot, now: float) -> tuple[str, ...]:
         from edgek.controllers.workloads import rebalancing
 
         lines = (*lines, f"rebalancing: {rebalancing.why(obj, snapshot, now)}")
+    if MOVED_FROM in obj.metadata.annotations:
+        from edgek.controllers.workloads.rebalancing import under_way
+
+        begun = (text for pod, _, text in under_way(snapshot) if pod.key == obj.key)
+        lines = (*lines, *(f"rebalancing: {text}" for text in begun))
     return (*findings.lines(found, obj.key), *lines)
 
 

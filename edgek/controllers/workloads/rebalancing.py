@@ -17,6 +17,7 @@ from itertools import compress
 
 from attrs import evolve
 
+from edgek.api.advice import namespace_flag
 from edgek.api.core import Node
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
@@ -24,7 +25,7 @@ from edgek.api.selectors import matches
 from edgek.api.updates import update_of
 from edgek.api.workload import MOVED_FROM, OnNodeLost, Workload, on_node_lost, scalable
 from edgek.cache.claims import older_members
-from edgek.cache.snapshot import Snapshot
+from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import create, delete
@@ -73,6 +74,17 @@ def unfinished(snapshot: Snapshot) -> list[Pod]:
     return [pod for pod in pods if pod.metadata.annotations.get(MOVED_FROM, "") in active]
 
 
+def under_way(snapshot: Snapshot) -> Iterator[tuple[Pod, Workload, str]]:
+    """Yield each unfinished move's new pod and workload, and how to cancel the move."""
+    for pod in unfinished(snapshot):
+        if surplus.REBALANCED in pod.metadata.annotations and (rs := workload_of(pod, snapshot)):
+            top = workload_of(rs, snapshot) or rs
+            name, first = pod.key.name, "set rebalance: false and " * bool(wish(top, snapshot))
+            text = f"pod {name} on {pod.spec.node_name} replaces another once it is available"
+            cancel = f"{first}run: edgek delete pod {name}{namespace_flag(pod.key)}"
+            yield pod, top, f"{text}; to cancel the move, {cancel}"
+
+
 def waiting(snapshot: Snapshot, now: float) -> tuple[str, float]:
     """Return why no move may begin and for how many seconds at most, or ("", 0)."""
     presence = snapshot.presence
@@ -112,11 +124,14 @@ class Plan:
         history = snapshot.history
         found = ((n, f) for n, r in self._rooms.items() for f in history.findings(r.node.key, now))
         self.flapping_s = {node: finding.until - now for node, finding in found}
+        begun = {top.key: text for _, top, text in under_way(snapshot)}
         for workload in chosen:
             owner, pods = placement_rules.at_rest(workload, snapshot)
             key, has_rule = str(workload.key), owner.template().spec.hard_spread
             breach = has_rule and placement_rules.broken_rule(workload, snapshot, now)
-            if (update := update_of(workload)) and update.is_open:
+            if workload.key in begun:
+                self.staying[key] = begun[workload.key]
+            elif (update := update_of(workload)) and update.is_open:
                 self.staying[key] = "its template is on probation"
             elif pods and moves.is_steady(owner, snapshot, now) and not (breach and breach.move):
                 ranked = surplus.ranked_for_deletion(owner, pods, snapshot)

@@ -1,6 +1,6 @@
 """POST /apis/edgek.dev/v1/rebalance[?namespace=NAME&dryRun=All]: begins the next move, if it may.
 
-`edgek rebalance` repeats the request, so nothing is stored but the new pod.
+`edgek rebalance` repeats the request, so nothing is stored but the new pod and an Event.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from itertools import islice
 
 from edgek.admission import chain
 from edgek.api.core import Namespace
+from edgek.controllers.runtime.events import event_document, put_event
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.workloads import rebalancing
 from edgek.errors import Conflict, NotFound
@@ -39,8 +40,11 @@ async def serve(context: Context, _route: Route, request: Request) -> Reply:
         elif rebalancing.wish(workload, snapshot):  # Two nodes must not both begin it.
             waiting = f"its policy moves {moves.pop()}"
         else:
-            pod = plan.new_pod(workload, move, context.config.node_name)
-            await context.store.commit(list(chain.controller_writes([create(pod)], snapshot)))
+            node = context.config.node_name
+            writes = chain.controller_writes([create(plan.new_pod(workload, move, node))], snapshot)
+            said = workload, "Normal", "Moving", f"Moving {text}"
+            event = event_document(*said, component="rebalancing", host=node, now=now)
+            await context.store.commit([*writes, put_event(event)])
     stuck = [
         p.key for p in rebalancing.unfinished(snapshot) if namespace in (None, p.key.namespace)
     ]

@@ -52,6 +52,7 @@ async def test_it_lists_the_moves_and_makes_them_once(world, tmp_path):
 
     assert (await edgek("rebalance")).count("from n1 to n2") == 2
     assert places(world) == {**before, ("web", "n1"): 2, ("web", "n2"): 2}
+    assert (await edgek("events")).count("Moving pod web-") == 2
 
     await world.store.commit([member("old")])
     assert "no pod moves while members" in await edgek("rebalance", code=1)

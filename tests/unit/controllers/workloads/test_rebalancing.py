@@ -251,6 +251,16 @@ def test_a_move_that_hangs_holds_up_other_workloads_only_for_a_while():
     assert places(cluster).count("n1") == 4
 
 
+def test_why_says_how_to_cancel_a_move_that_hangs():
+    cluster = on_n1(web(), policy())
+    cluster.advance(STABLE_S)
+    cluster.advance(3600)
+    (new,) = newcomers(cluster)
+    remedy = f"to cancel the move, set rebalance: false and run: edgek delete pod {new.key.name}"
+    assert remedy in why(cluster)
+    assert remedy in explain(new, cluster.snapshot, cluster.now)[-1]
+
+
 def test_a_move_that_fails_is_repeated_only_when_the_members_change():
     cluster = on_n1(web(), policy())
     cluster.advance(STABLE_S)
