@@ -80,7 +80,7 @@ def ensure(record: Record) -> bool:
     for path in (VENV, _FRESH, _OLD):
         record.own(path)
     fresh = record.at(_FRESH)
-    if target.exists() and not record.restart_needed:  # or else only the old one has run
+    if target.exists() and not record.restart_needed:  # or else only the old one has worked
         forget_previous(record)
     try:
         _build(python, fresh, site)

@@ -71,6 +71,7 @@ def install(
         STATE.chmod(0o711)
         before = units.installed()
         record.make_directory(MANIFESTS)
+        _doubt_unchecked(record, report, ready)
         _install_program(record, report)
         ledger.repair(report)
         if environment.has_previous(record):
@@ -113,16 +114,26 @@ def _upgrade(
         raise InstallError(error)
 
 
-def _attempt(record: Record, contents: Units, report: Report, ready: Callable[[], object]) -> str:
-    """Start the installed version and watch it. Return why it does not work, or ""."""
+def _doubt_unchecked(record: Record, report: Report, ready: Callable[[], object]) -> None:
+    """After an interrupted check, keep the previous version unless the installed one works."""
+    if environment.has_previous(record) and not record.restart_needed:
+        record.need_restart(bool(_attempt(record, None, report, ready)))
+
+
+def _attempt(
+    record: Record, contents: Units | None, report: Report, ready: Callable[[], object]
+) -> str:
+    """Watch the installed version, started first with `contents`. Return why it fails, or ""."""
     agent_pid = units.agent_pid if has_systemd() else partial(supervised.agent_pid, _SUPERVISED)
+    began = time.time()
     try:
-        _start(record, contents, report)
+        if contents is not None:
+            _start(record, contents, report)
         report(f"Checking that the agent keeps running for {STEADY_S:g} seconds")
         first = agent_pid()
         time.sleep(STEADY_S)
         if first is None or agent_pid() != first:
-            log = units.log_end() if has_systemd() else supervised.tail(_SUPERVISED.log)
+            log = units.log_end(began) if has_systemd() else supervised.tail(_SUPERVISED.log)
             return f"The agent ended soon after its start. The end of its log:\n{log}"
         ready()
     except (InstallError, OSError) as error:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import pwd
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -54,8 +55,10 @@ def agent_pid() -> int | None:
     return int(shown.stdout) or None
 
 
-def log_end(unit: str = "edgek.service") -> str:
-    return run("journalctl", "-u", unit, "-n", "25", "-o", "cat", check=False).stdout.rstrip()
+def log_end(since: float, unit: str = "edgek.service") -> str:
+    """Older lines are left out, because they may tell of another version's failure."""
+    lines = "-u", unit, f"--since=@{int(since)}", "-o", "cat"
+    return "\n".join(run("journalctl", *lines, check=False).stdout.splitlines()[-25:])
 
 
 def claim(record: Record) -> None:
@@ -92,9 +95,9 @@ def start(record: Record) -> None:
     run(*_USER_MANAGER, "enable", "--now", *_USER_SOCKETS)
     run("systemctl", "enable", *_ENABLED)
     for unit in _ENABLED:
-        verb = "restart" if record.restart_needed else "start"
+        verb, began = "restart" if record.restart_needed else "start", time.time()
         if run("systemctl", verb, unit, check=False).returncode != 0:
-            raise InstallError(f"{unit} did not start. The end of its log:\n{log_end(unit)}")
+            raise InstallError(f"{unit} did not start. The end of its log:\n{log_end(began, unit)}")
 
 
 def stop() -> None:

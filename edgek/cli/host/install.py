@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -16,7 +17,7 @@ from edgek import __version__
 from edgek.cli import options
 from edgek.cli.failure import Failure
 from edgek.install import host, packages, sample
-from edgek.install.system import MANIFESTS, STATE, USER, VENV, InstallError, run
+from edgek.install.system import MANIFESTS, STATE, USER, VENV, InstallError, has_systemd, run
 
 _EDGEK = VENV / "bin" / "edgek"
 _TIMEOUT = "--timeout=180s"
@@ -52,6 +53,8 @@ def install(token: str | None, with_sample: bool, root: Path | None) -> None:
         click.echo(f"The files are below {root}. On the host, finish with: sudo edgek install")
         return
     token = sys.stdin.read(4096).strip() if token == "-" else token
+    if has_systemd():  # Otherwise the agent and its pods would inherit this.
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A lost terminal must not stop a rollback.
     with as_failure():
         if with_sample and packages.locate(packages.BUSYBOX):
             image = sample.archive()  # Now: a repair replaces the directory that we run from.
@@ -162,7 +165,8 @@ def _edgek(*argv: str, stdin: bytes = b"") -> None:
 
 
 def _step(message: str) -> None:
-    click.echo(f"==> {message}")
+    with contextlib.suppress(OSError):  # The work must go on when an SSH connection is lost.
+        click.echo(f"==> {message}")
 
 
 @contextlib.contextmanager

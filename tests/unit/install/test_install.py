@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -96,7 +97,7 @@ class Machine:
         monkeypatch.setattr(host, "_start", self.start)
         monkeypatch.setattr(host, "STEADY_S", 0)
         monkeypatch.setattr(host, "has_systemd", lambda: True)
-        monkeypatch.setattr(units, "log_end", lambda: "it crashes")
+        monkeypatch.setattr(units, "log_end", lambda since: "it crashes")
         monkeypatch.setattr(units, "agent_pid", lambda: object() if self.does("crashes") else 7)
         self.build("1")
         self.record.need_restart(False)
@@ -121,9 +122,11 @@ class Machine:
         environment.ensure(self.record)
 
     def upgrade(self, version):
+        ready = partial(self.fail, "is not ready")
+        host._doubt_unchecked(self.record, print, ready)
         self.build(version)
         try:
-            host._upgrade(self.record, "new", "old", print, lambda: self.fail("is not ready"))
+            host._upgrade(self.record, "new", "old", print, ready)
         except InstallError as error:
             return str(error)
         finally:
@@ -148,16 +151,28 @@ def test_the_new_version_stays_if_the_previous_one_fails_too(tmp_path, monkeypat
     assert machine.starts == [("2", "new"), ("1", "old"), ("2", "new")]
 
 
-@pytest.mark.parametrize(("started", "previous"), [(False, "1"), (True, "2")])
-def test_after_an_interruption_the_previous_version_is_the_last_that_ran(
-    tmp_path, monkeypatch, started, previous
+@pytest.mark.parametrize(
+    ("started", "fault", "previous"),
+    [(False, "", "1"), (True, "", "2"), (True, "crashes", "1"), (True, "is not ready", "1")],
+)
+def test_after_an_interruption_the_previous_version_is_the_last_that_worked(
+    tmp_path, monkeypatch, started, fault, previous
 ):
     machine = Machine(tmp_path, monkeypatch)
     machine.build("2")
     machine.record.need_restart(not started)
-    machine.broken["3"] = "crashes"
+    machine.broken = {"2": fault, "3": "crashes"}
     assert "undone" in machine.upgrade("3")
     assert machine.installed() == previous
+
+
+def test_the_log_of_a_failure_has_only_the_end_of_this_attempt(monkeypatch):
+    def journal(*argv, check):
+        assert "--since=@1000" in argv
+        return subprocess.CompletedProcess(argv, 0, "".join(f"{n}\n" for n in range(40)))
+
+    monkeypatch.setattr(units, "run", journal)
+    assert units.log_end(1000.9).split() == [str(n) for n in range(15, 40)]
 
 
 def test_removal_does_not_follow_links(tmp_path):
