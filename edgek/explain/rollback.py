@@ -49,7 +49,7 @@ def lines(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[st
         yield f"its template passed its probation at {at}, and is not rolled back any more"
     elif rule is None:
         return
-    elif obstacle := probation.why_not(workload, update, snapshot):
+    elif obstacle := probation.why_not(workload, probation.under(rule, update), snapshot):
         yield f"this template cannot be rolled back: {obstacle}"
     else:
         yield (
@@ -57,5 +57,5 @@ def lines(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[st
             "it is rolled back if one crashes, flaps or is not ready after "
             f"{probation.deadline_s(workload, rule):.0f}s"
         )
-        if update.data:
+        if probation.under(rule, update).data:
             yield "its claims get a snapshot before the new pods start, which a rollback restores"

@@ -134,8 +134,8 @@ def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: st
     target, client = _with_history(args), Client()
     known = _revisions(client, target, namespace)
     doc = client.get(target.kind.path(namespace, target.name))
-    if not to_revision and known and (update := update_of(doc)) and update.state == ROLLED_BACK:
-        to_revision = known[-1][0]  # The previous template is the one that runs.
+    runs = known[-1][0] if known and (u := update_of(doc)) and u.state == ROLLED_BACK else 0
+    to_revision = to_revision or runs  # After a rollback, the previous template already runs.
     if not to_revision:
         if len(known) < 2:
             raise Failure(f"{target} has no earlier revision")
@@ -154,7 +154,7 @@ def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: st
     patch = revisions.undo_patch(doc, earlier, data=with_data)
     _patch(client, target, namespace, patch, "application/json-patch+json")
     output.write(f"{target} rolled back to revision {to_revision}\n")
-    if with_data:
+    if with_data and to_revision != runs:
         output.write("its claims are being restored, and their present data goes to the trash\n")
 
 

@@ -23,6 +23,7 @@ from edgek.api.machinery import times
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import defaults
 from edgek.api.podspec import state as podstate
+from edgek.api.restarts import STAMP
 from edgek.api.updates import (
     FAULT_PREFIX,
     OFF,
@@ -67,7 +68,16 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
     if update is None or not is_current(update, workload):
         begun = _begin(workload, update, off, rule, snapshot)
         return _record(workload, begun, me, tell=begun.is_open and begun.good is not None)
-    return _judge(workload, update, rule, snapshot, now, me) if update.is_open else DONE
+    if not update.is_open:
+        return DONE
+    return _judge(workload, under(rule, update), rule, snapshot, now, me)
+
+
+def under(rule: PolicyRollback, update: Update) -> Update:
+    """Return the open attempt without its restore, if the policy has withdrawn that since."""
+    if not update.data or rule.data == RESTORE:
+        return update
+    return evolve(update, data=False, good=update.good if rule.data == KEEP else None)
 
 
 def rule_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
@@ -105,6 +115,14 @@ def why_not(workload: Workload, update: Update, snapshot: Snapshot) -> str:
     if update.data and (why := snapshots.why_not_restorable(workload, update, new, snapshot)):
         return why
     return "it is paused" if isinstance(workload, Deployment) and workload.spec.paused else ""
+
+
+def is_restart(workload: Workload, good: PodTemplateSpec) -> bool:
+    """Return whether only a restart for changed values sets the wanted template apart."""
+    new = wanted(workload)
+    stamp = {STAMP: new.metadata.annotations.get(STAMP, "")}
+    meta = evolve(good.metadata, annotations={**good.metadata.annotations, **stamp})
+    return _is_same(evolve(good, metadata=meta), new)
 
 
 def to_update(workload: Workload) -> int:

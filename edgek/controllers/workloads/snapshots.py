@@ -54,6 +54,8 @@ def ask(workload: Workload, pod: Pod, snapshot: Snapshot) -> tuple[Write, ...] |
     volumes = written_by(pod.spec, pod.key.namespace, snapshot.find).values()
     if not all(map(is_replaceable, volumes)):
         return ()
+    if pod.status.phase == podstate.PENDING:  # It serves nobody, and the new pod's node takes over.
+        return None
     marks = (marks_of(volume, workload.metadata.uid or "") for volume in volumes)
     own = (m for m in marks if m.node == pod.spec.node_name and m.revision in ("", revision))
     if all(each.before(update.first) for each in own):

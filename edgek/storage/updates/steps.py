@@ -12,16 +12,18 @@ from enum import Enum
 
 from attrs import evolve, frozen
 
+from edgek.api import restarts
 from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS
+from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.updates import OFF, ROLLED_BACK, Update, as_run, update_of, wanted
+from edgek.api.updates import OFF, PASSED, ROLLED_BACK, Update, as_run, update_of, wanted
 from edgek.api.workload import Workload
-from edgek.cache import update_marks
+from edgek.cache import claims, update_marks
 from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.cache.update_marks import (
     Marks,
@@ -71,8 +73,7 @@ class Step:
 
 
 def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
-    owner = workload_of(pod, snapshot)
-    top = workload_of(owner, snapshot) if isinstance(owner, ReplicaSet) else owner
+    owner, top = workload_of(pod, snapshot), _top_of(pod, snapshot)
     if not isinstance(top, Deployment | StatefulSet):
         is_unknown = top is None and (owner or pod).metadata.controller_ref() is not None
         waits = is_unknown and revision_of(pod)
@@ -99,6 +100,11 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
         return _note(pod, top, foreign, "")
     if foreign and not _is_wanted(pod, top, update, snapshot):
         return Step(Do.WAIT, why=f"the claim {foreign[0].claim} has another revision's data")
+    if rules and _repeats_the_update(pod, top, update):
+        return Step(Do.WAIT, why=(
+            "it would get the changed ConfigMap or Secret too, and no rollback would protect its "
+            f"data; correct the value, or try it again: {command('rollout retry', top.key)}"
+        ))  # fmt: skip
     if snapshots.guarded(top, snapshot) and (step := _to_take(pod, top, update, items, foreign)):
         return step
     if step := _note(pod, top, items, revision, update.undone):
@@ -106,6 +112,11 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
     keep = rules.keep_snapshots or KEEP_SNAPSHOTS if rules else 0
     surplus = [evolve(i, taken=t) for i in items for t in i.marks.snapshots[:-keep]]
     return Step(Do.PRUNE, top, surplus) if surplus else None
+
+
+def _top_of(pod: Pod, snapshot: Snapshot) -> Object | None:
+    owner = workload_of(pod, snapshot)
+    return workload_of(owner, snapshot) if isinstance(owner, ReplicaSet) else owner
 
 
 def _to_restore(revision: str, top: Top, update: Update, items: list[Item]) -> Step | None:
@@ -132,6 +143,16 @@ def _to_restore(revision: str, top: Top, update: Update, items: list[Item]) -> S
         f"its data is another revision's, and {why}; choose the data with `edgek volume restore`, "
         f"or run the pod on it as it is: {command('rollout undo', top.key)}"
     ))  # fmt: skip
+
+
+def _repeats_the_update(pod: Pod, top: Top, update: Update) -> bool:
+    """After a restart for changed values, a pod of the good template is the same as a new one."""
+    is_unproven = update.data and update.state != PASSED and not update.was_ready
+    if not is_unproven or update.good is None or pod.status.phase != podstate.PENDING:
+        return False
+    is_held_back = top.spec.paused if isinstance(top, Deployment) else top.partition()
+    is_old = pod.metadata.annotations.get(restarts.STAMP, "") != restarts.restarts_of(top).stamp
+    return is_old and not is_held_back and probation.is_restart(top, update.good)
 
 
 def _to_take(
@@ -229,7 +250,12 @@ def restored(
         assert item.taken is not None
         marks = evolve(_given(item.marks, item.taken.revision), epoch=new.epoch())
         marked.append(with_annotations(new, {step.annotation: marks.encoded()}))
-        if item.taken.served:  # A loss keeps the replaced data in the trash until it is dismissed.
+        claim = claims.claim_of(item.volume, snapshot)
+        tops = (_top_of(pod, snapshot) for pod in claims.users_of(claim, snapshot)) if claim else ()
+        is_shared = any(
+            not top or not step.workload or top.key != step.workload.key for top in tops
+        )
+        if item.taken.served or is_shared:  # A loss keeps the replaced data until it is dismissed.
             gap = Gap("an update was rolled back with its data", item.taken.at, now)
     return switch.switch(marked, snapshot, keep=False, gap=gap)
 

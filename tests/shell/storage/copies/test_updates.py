@@ -3,6 +3,7 @@
 Every version adds a file named after itself to both claims as soon as it runs.
 """
 
+import json
 import os
 import time
 from contextlib import asynccontextmanager, suppress
@@ -11,12 +12,13 @@ from pathlib import Path
 import pytest
 import trio
 import yaml
-from attrs import evolve
+from attrs import asdict, evolve
 
 from edgek.access.authorizer import Rights
 from edgek.access.principal import Principal
 from edgek.admission import chain
 from edgek.admission.request import Request
+from edgek.api import restarts
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.codec import unstructure
 from edgek.api.kinds import persistentvolume as pv
@@ -25,12 +27,13 @@ from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.machinery import decode
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.podspec import state as podstate
 from edgek.api.updates import FAULT_PREFIX, RETRY, ROLLED_BACK, update_of
 from edgek.behaviours import registry
 from edgek.cache import claims, update_marks
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
-from edgek.controllers.workloads import deployment, replicaset, statefulset
+from edgek.controllers.workloads import deployment, probation, replicaset, statefulset
 from edgek.controllers.workloads.updates import with_updates
 from edgek.errors import EdgekError, Forbidden, NotFound, Unavailable
 from edgek.runtime.model import Phase
@@ -39,7 +42,7 @@ from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Apply, Bind, Replace
 from edgek.util.revisions import RESTORE_DATA
 from tests.shell.storage.volumes.conftest import node  # noqa: F401
-from tests.support.podman_rig import IMAGE, NODE
+from tests.support.podman_rig import IMAGE, NODE, pod_document
 from tests.support.rollbackkit import rollback_policy
 
 CLAIMS = ("data", "logs")
@@ -352,6 +355,59 @@ async def test_a_restore_that_is_owed_comes_before_whatever_is_applied_next(
         await site.runs(version := then.replace("retry", "v2"))
         assert site.files()[0] == sorted({"v1", version})
         assert site.volumes()[0].epoch() == 2
+
+
+@pytest.mark.parametrize(("policy", "runs"), [({"data": "Keep"}, "v1"), ({}, "v2")])
+async def test_a_restore_that_the_policy_withdraws_during_the_probation_is_not_done(
+    autojump_clock, opened, policy, runs
+):
+    async with opened() as site:
+        site.deploy("v2")
+        await site.runs("v2")
+        site.apply(yaml.safe_load(rollback_policy(**policy)))
+        await site.wait(1)
+        assert "restores" not in str([*registry.explain(site.web, site.snapshot, site.now)])
+        site.fail()
+        await site.wait(10)
+        await site.runs(runs)
+        assert site.files() == [["v1", "v2"], ["v1", "v2"]]
+
+
+@KINDS
+async def test_values_that_failed_do_not_get_the_restored_data(
+    autojump_clock, opened, kind, monkeypatch
+):
+    def change_values(count):
+        record = restarts.Restarts(count=count, uid=site.web.metadata.uid, stamp=f"s{count}")
+        site.annotate(site.web, {f"{restarts.PREFIX}x": json.dumps(asdict(record))})
+
+    def stamps():
+        pods = (pod for pod in site.snapshot.list(Pod) if pod.status.phase == "Running")
+        return [pod.metadata.annotations.get(restarts.STAMP) for pod in pods]
+
+    async with opened(kind) as site:
+        monkeypatch.setattr(probation, "_was_ready", lambda _: False)  # The rig runs no probes.
+        change_values(1)
+        await site.until(lambda: stamps() == ["s1"])
+        site.fail()
+        await site.wait(20)
+        assert (site.volumes()[0].epoch(), [*site.running()]) == (2, [])
+        change_values(2)
+        await site.until(stamps)
+        assert stamps() == ["s2"]
+
+
+@pytest.mark.parametrize("has_neighbour", [False, True])
+async def test_a_restore_is_a_loss_if_another_workload_may_have_written(
+    autojump_clock, opened, monkeypatch, has_neighbour
+):
+    async with opened("Deployment") as site:
+        monkeypatch.setattr(podstate, "is_ready", lambda _: False)
+        if has_neighbour:
+            volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+            site.apply(pod_document("other", volumes=volumes, terminationGracePeriodSeconds=1))
+        await fail_an_update(site)
+        assert bool(losses.of(site.claim())) == has_neighbour
 
 
 async def test_the_last_snapshots_are_kept_and_those_of_people_stay(autojump_clock, opened):
