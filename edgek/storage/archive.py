@@ -33,7 +33,7 @@ XATTR = "SCHILY.xattr."  # the pax keyword of GNU tar and libarchive
 KEPT_XATTRS = ("user.", "system.posix_acl_", "security.capability")
 _TYPES = {
     stat.S_IFREG: tarfile.REGTYPE, stat.S_IFDIR: tarfile.DIRTYPE, stat.S_IFLNK: tarfile.SYMTYPE,
-    stat.S_IFIFO: tarfile.FIFOTYPE,
+    stat.S_IFIFO: tarfile.FIFOTYPE, stat.S_IFCHR: tarfile.CHRTYPE,
 }  # fmt: skip
 _DECOMPRESSORS: dict[bytes, Callable[[Any], Any]] = {
     b"\x1f\x8b\x08": gzip.open, b"\xfd7zXZ\0": lzma.open,
@@ -56,14 +56,18 @@ class Refused(Exception):
 
 
 def pack(root: str) -> Iterator[bytes]:
-    """Yield a pax archive without sockets and devices. The same tree gives the same bytes."""
+    """Yield a pax archive without sockets and devices. The same tree gives the same bytes.
+
+    The character device 0:0 is kept: it is overlayfs's whiteout, the mark of a deleted file."""
     linked: dict[int, str] = {}
     pending = ["."]
     while pending:
         name = pending.pop()
         path = os.path.join(root, name)
         found = os.lstat(path)
-        if stat.S_IFMT(found.st_mode) not in _TYPES:
+        if stat.S_IFMT(found.st_mode) not in _TYPES or (
+            stat.S_ISCHR(found.st_mode) and found.st_rdev
+        ):
             continue
         info = _describe(path, name, found)
         if info.isdir():
@@ -232,9 +236,9 @@ class _Tree:
         if member.type == b"V":  # a label
             return
         name = _relative(member.name)
-        if member.ischr() or member.isblk():
+        if member.isblk() or (member.ischr() and (member.devmajor or member.devminor)):
             raise Refused(f"the archive contains the device {member.name!r}")
-        if not (member.isreg() or member.isdir() or member.islnk() or member.type in b"26"):
+        if not (member.isreg() or member.isdir() or member.islnk() or member.type in b"236"):
             raise Refused(f"{member.name!r} in the archive has the unknown type {member.type!r}")
         for end in (index for index, character in enumerate(name) if character == "/"):
             self._directory(name[:end], name)
@@ -263,7 +267,7 @@ class _Tree:
         elif path is not None and member.islnk():
             os.link(f"{self._root}/{target}", path)
         elif path is not None:
-            os.mkfifo(path, 0o600)
+            os.mknod(path, 0o600 | (stat.S_IFCHR if member.ischr() else stat.S_IFIFO))
         if path is not None and not member.islnk():
             self._set_attributes(path, member)
 

@@ -4,6 +4,7 @@ import gzip
 import io
 import os
 import shutil
+import stat
 import subprocess
 import sys
 import tarfile
@@ -27,6 +28,7 @@ def tree(tmp_path):
     os.link(root / "file", root / "hard")
     (root / "link").symlink_to("/etc/passwd")
     os.mkfifo(root / "fifo")
+    os.mknod(root / "whiteout", stat.S_IFCHR)
     with open(root / ("long" * 40) / "holes", "wb") as file:
         file.seek(5 << 20)
         file.write(b"middle")
@@ -53,12 +55,14 @@ def tar_of(*members):
         for name, kind, text in members:
             info = tarfile.TarInfo(name)
             info.type, info.uid, info.gid = kind, os.getuid(), os.getgid()
+            info.devmajor, info.devminor = (1, 3) if name == "null" else (0, 0)
             info.size, info.linkname = (len(text), "") if info.isreg() else (0, text)
             tar.addfile(info, io.BytesIO(text.encode()))
     return data.getvalue()
 
 
 def test_a_tree_survives(tree, tmp_path):
+    os.link(tree / "whiteout", tree / "shared-whiteout")  # as overlayfs makes them
     os.setxattr(tree / "file", "user.key", b"\xff\0\n")
     unpack(io.BytesIO(b"".join(pack(str(tree)))), str(tmp_path / "out"))
     assert described(tmp_path / "out") == described(tree)
@@ -104,6 +108,7 @@ def test_missing_parents_are_made_and_the_last_version_wins(tmp_path):
         ([("{}/x", tarfile.REGTYPE, "x")], "absolute path"),
         ([("a/../../x", tarfile.REGTYPE, "x")], r"contains '\.\.'"),
         ([("null", tarfile.CHRTYPE, "")], "device"),
+        ([("disk", tarfile.BLKTYPE, "")], "device"),
         ([("a", tarfile.SYMTYPE, ".."), ("a/x", tarfile.REGTYPE, "x")], "symbolic link 'a'"),
         ([("a", tarfile.SYMTYPE, ".."), ("a", tarfile.DIRTYPE, "")], "symbolic link 'a'"),
         ([("a/x", tarfile.REGTYPE, "x"), ("a", tarfile.SYMTYPE, "..")], "both a directory"),
