@@ -172,7 +172,8 @@ class Runtime(Protocol):
         ...
 
     async def save(self, id: str, send: Send) -> None:
-        """Send the image as a Docker archive, in chunks. Cancelling the call stops it."""
+        """Send the image in chunks: as a Docker archive, or as an OCI archive if only that can hold
+        it. Cancelling the call stops it."""
 
     async def contents(self, id: str) -> Contents | None: ...
 

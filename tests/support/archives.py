@@ -44,20 +44,34 @@ def docker(*names: str, mark: str = "", layer: bytes = b"", architecture: str = 
     return tar({"manifest.json": json.dumps([entry]).encode(), file: about, "layer.tar": layer})
 
 
-def oci(*names: str, mark: str = "", layer: bytes = b"", architecture: str = "") -> bytes:
+def oci(
+    *names: str, mark: str = "", layer: bytes = b"", architecture: str = "", zstd: bool = False
+) -> bytes:
     files = {"oci-layout": b'{"imageLayoutVersion": "1.0.0"}'}
-
-    def keep(blob: bytes, kind: str) -> dict[str, object]:
-        files[f"blobs/sha256/{digest(blob)}"] = blob
-        return {"mediaType": kind, "digest": f"sha256:{digest(blob)}", "size": len(blob)}
-
     layer = layer or root_archive()
+    about = config(layer, mark or " ".join(names), architecture)
+    return indexed(files, names, image(files, about, layer, zstd=zstd))
+
+
+def keep(files: dict[str, bytes], blob: bytes, kind: str) -> dict[str, object]:
+    files[f"blobs/sha256/{digest(blob)}"] = blob
+    return {"mediaType": kind, "digest": f"sha256:{digest(blob)}", "size": len(blob)}
+
+
+def image(files: dict[str, bytes], about: bytes, layer: bytes, *, zstd: bool = False) -> dict:
+    kind = "application/vnd.oci.image.layer.v1.tar"
+    if zstd:  # one frame with one raw block, which holds up to 128 KiB
+        head = b"\x28\xb5\x2f\xfd\x00\x38" + (len(layer) << 3 | 1).to_bytes(3, "little")
+        layer, kind = head + layer, f"{kind}+zstd"
     manifest = {
         "schemaVersion": 2,
-        "config": keep(config(layer, mark or " ".join(names), architecture), CONFIG),
-        "layers": [keep(layer, "application/vnd.oci.image.layer.v1.tar")],
+        "config": keep(files, about, CONFIG),
+        "layers": [keep(files, layer, kind)],
     }
-    entry = keep(json.dumps(manifest).encode(), MANIFEST)
+    return keep(files, json.dumps(manifest).encode(), MANIFEST)
+
+
+def indexed(files: dict[str, bytes], names: tuple[str, ...], entry: dict) -> bytes:
     named = [{**entry, "annotations": {"org.opencontainers.image.ref.name": n}} for n in names]
     index = {"schemaVersion": 2, "manifests": named or [entry]}
     return tar({**files, "./index.json": json.dumps(index).encode()})

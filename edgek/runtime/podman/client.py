@@ -264,8 +264,16 @@ class Client:
         return await self._call("import image", load, timeout_s=LOAD_TIMEOUT_S, limiter=self._loads)
 
     async def save(self, id: str, send: Send) -> None:
+        try:
+            await self._save(f"/images/{id}/get?format=docker-archive", send)
+        except RuntimeFailed as error:
+            # Docker's manifest cannot describe a zstd layer. Podman says so before the first byte.
+            if "creating an updated image manifest" not in error.message:
+                raise
+            await self._save(f"/images/{id}/get?format=oci-archive", send)
+
+    async def _save(self, path: str, send: Send) -> None:
         into, chunks = trio.open_memory_channel[bytes](0)
-        path = f"/images/{id}/get?format=docker-archive"
 
         def take(chunk: bytes) -> None:
             trio.from_thread.run(into.send, chunk)

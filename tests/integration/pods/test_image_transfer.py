@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import io
 import json
 import os
 import random
@@ -16,6 +17,7 @@ import trio
 
 from edgek.config import Config
 from edgek.errors import EdgekError, PeerUnavailable, Unavailable
+from edgek.images import archive
 from edgek.images.peers import spool, wire
 from edgek.images.peers.transfers import Transfers
 from edgek.runtime.podman.client import Client
@@ -85,7 +87,8 @@ class Link:
         self._sender = self._transfers(Config(node_name="a", podman_socket=source.socket))
         config = Config(node_name="b", podman_socket=target.socket, state_dir=state)
         self.files = config.images_incoming
-        self.fetch = self._transfers(config).fetch
+        self.receiver = self._transfers(config)
+        self.fetch = self.receiver.fetch
 
     def _transfers(self, config):
         async def run():
@@ -169,6 +172,25 @@ async def test_an_oci_image_is_copied_and_runs(link, source, target):
         target.podman("run", "--rm", "--network=none", "localhost/oci:1", "/bin/echo", "hi")
         == "hi\n"
     )
+
+
+async def test_an_image_with_a_zstd_layer_is_copied_saved_and_restored(link, source, target):
+    file, name = source.home / "zstd.tar", "localhost/zstd:1"
+    file.write_bytes(archives.oci(name, layer=layer(1000), zstd=True))
+    source.podman("load", "-i", str(file))
+    id, saved = inspect(source, name)["Id"], io.BytesIO()
+    await link.fetch(id, ["good"], [name])
+    target.podman("rmi", name)
+
+    async def send(data):
+        saved.write(data)
+
+    await link._sender._runtime.save(id, send)
+    saved.seek(0)
+    tar = archive.rewrite(saved.read, name, lambda names: None)
+    assert await link.receiver._runtime.load(tar, [name]) == [
+        (id, inspect(source, id)["Architecture"])
+    ]
 
 
 async def test_images_fetched_together_share_their_base(link, source):
