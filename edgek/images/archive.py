@@ -4,6 +4,9 @@ Podman versions name an archive's images differently, and report the names only 
 So the archive's index is held back, given full names and sent last. The caller then knows every
 name, and can reject the archive, before Podman stores anything. Memory use does not depend on the
 size of the archive. An image for another architecture gets its name from `architectures.py`.
+
+Podman takes from an OCI archive only one image, and from a nested index only that of its own
+architecture. Any other OCI archive therefore gets Docker's table, which names the same files.
 """
 
 from __future__ import annotations
@@ -14,24 +17,27 @@ import io
 import json
 import lzma
 import posixpath
+import re
 import tarfile
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from typing import IO, Any
 
 from edgek.errors import BadRequest
-from edgek.images.architectures import stored_name
+from edgek.images.architectures import OWN, normalised, stored_name
 from edgek.runtime import image_names
 
 CHUNK_BYTES = 256 << 10
 CONTENTS_BYTES_MAX = 1 << 20  # a table of contents takes about 1 kB an image
-NOTES_MAX = 4096
+NOTES_BYTES_MAX = 16 << 20  # a config takes about 10 kB
 _DOCKER, _OCI = "manifest.json", "index.json"
 _OCI_NAME, _CONTAINERD_NAME = "org.opencontainers.image.ref.name", "io.containerd.image.name"
 _COMPRESSED: dict[bytes, Callable[[Any], Any]] = {
     b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open,
 }  # fmt: skip
 _ZSTD = b"\x28\xb5\x2f\xfd"
+_DESCRIPTION = re.compile(rb'\s*\{.*"(rootfs|schemaVersion)"', re.DOTALL)
+_SPLIT = "save one image at a time"
 _MAKE_ONE = "make one with `podman save NAME` or `docker save NAME`"
 
 
@@ -63,7 +69,7 @@ def rewrite(
     """The archive as a plain tar. `name`, unless empty, replaces the names in it. `named` is called
     with the full names before the last bytes are given out. Raises BadRequest."""
     contents: dict[str, bytes] = {}
-    notes: dict[str, str] = {}
+    notes: dict[str, bytes] = {}
     try:
         source = _decompressed(_Source(receive))
         yield from _members(source, contents, notes)
@@ -77,12 +83,10 @@ def rewrite(
     if not contents:
         message = f"import image: this is not an image archive: it has no {_DOCKER} and no {_OCI}"
         raise BadRequest(message, hint=f"{_MAKE_ONE}, not with `export`")
-    file = _DOCKER if _DOCKER in contents else _OCI  # Docker writes both
     try:
-        table = json.loads(contents[file])
-        names = (_name_docker if file == _DOCKER else _name_oci)(table, name, notes)
+        file, table, names = _table(contents, name, notes)
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
-        message = f"import image: the archive's {file} does not describe images"
+        message = f"import image: the archive's {max(contents)} does not describe images"
         raise BadRequest(message, hint=_MAKE_ONE) from error
     named(names)
     data, last = json.dumps(table).encode(), tarfile.TarInfo(file)
@@ -108,10 +112,11 @@ def _decompressed(source: _Source) -> IO[bytes]:
 
 
 def _members(
-    source: IO[bytes], contents: dict[str, bytes], notes: dict[str, str]
+    source: IO[bytes], contents: dict[str, bytes], notes: dict[str, bytes]
 ) -> Iterator[bytes]:
-    """Every member but the tables of contents, which are put into `contents`. `notes` gets the
-    architecture for the path of each image's config, and the config's path for a manifest's."""
+    """Every member but the tables of contents, which are put into `contents`. `notes` gets each
+    config, manifest and index by its path, and no bytes for any other blob."""
+    room = NOTES_BYTES_MAX
     with tarfile.open(fileobj=source, mode="r|", bufsize=CHUNK_BYTES // 4) as tar:
         while (member := tar.next()) is not None:
             tar.members.clear()  # type: ignore[attr-defined]  # tarfile would remember them all
@@ -120,6 +125,12 @@ def _members(
             if file is not None and path in (_DOCKER, _OCI):
                 contents[path] = file.read(CONTENTS_BYTES_MAX)
                 continue
+            first = file.read(CONTENTS_BYTES_MAX) if file else b""
+            is_note = len(first) < CONTENTS_BYTES_MAX and _DESCRIPTION.match(first)
+            if is_note or path.startswith("blobs/"):
+                notes[path] = first if is_note else b""
+                if (room := room - len(notes[path]) - len(path) - tarfile.BLOCKSIZE) < 0:
+                    raise BadRequest("import image: the archive holds too many images", hint=_SPLIT)
             header = tarfile.TarInfo(member.name)  # without owners, which Podman cannot give
             header.mode, header.linkname = member.mode, member.linkname
             if file is None:
@@ -128,9 +139,6 @@ def _members(
                 continue
             header.size = member.size
             yield header.tobuf()
-            first = file.read(CONTENTS_BYTES_MAX)
-            if first.startswith(b"{") and len(notes) < NOTES_MAX and (note := _note(first)):
-                notes[path] = note
             yield first
             while chunk := file.read(CHUNK_BYTES):
                 yield chunk
@@ -138,43 +146,67 @@ def _members(
                 yield bytes(padding)
 
 
-def _note(data: bytes) -> str:
-    try:
-        found = json.loads(data)
-        note = found["architecture"] if "rootfs" in found else _blob(found["config"]["digest"])
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
-        return ""
-    return note[:200] if isinstance(note, str) else ""
+def _table(
+    contents: dict[str, bytes], name: str, notes: dict[str, bytes]
+) -> tuple[str, Any, list[str]]:
+    """Return the path and the content of the table that Podman gets, and the names in it."""
+    index = json.loads(contents.get(_OCI, b"{}"))
+    tags: dict[str, list[str]] = {}
+    for entry in index.get("manifests") or ():
+        marks = entry.get("annotations") or {}
+        own = marks.get(_CONTAINERD_NAME) or marks.get(_OCI_NAME, "")
+        is_name = ":" in own or "/" in own  # a bare word is only a tag
+        tags.setdefault(entry["digest"], []).extend([own] * is_name)
+    builds = {digest: _builds(digest, notes) for digest in tags}
+    images = [{**image, "RepoTags": tags[d]} for d in tags for image in builds[d].values()]
+    if _DOCKER in contents:  # Docker writes both, and lists only one architecture in its own.
+        images = max(json.loads(contents[_DOCKER]), images, key=len)
+    elif lost := {t for d in tags for t in tags[d]} - {t for i in images for t in i["RepoTags"]}:
+        message = f"import image: the archive has no whole Linux image for {min(lost)[:300]!r}"
+        raise BadRequest(message, hint=_MAKE_ONE)
+    names = _name(images, name, notes)
+    if _DOCKER in contents or [list(each) for each in builds.values()] != [[OWN]]:
+        return _DOCKER, images, names
+    # Podman takes one name from an OCI archive; the caller adds the others.
+    index["manifests"] = [{**index["manifests"][0], "annotations": {_OCI_NAME: names[0]}}]
+    return _OCI, index, names
+
+
+def _builds(digest: str, notes: dict[str, bytes]) -> dict[str, Any]:
+    """Return the Linux images below an OCI manifest or index by their architectures, as entries of
+    Docker's table. An index also lists attestations, and images whose files were not saved. Of two
+    variants, such as ARMv6 and ARMv7, the older one runs on both."""
+    found, pending, unread = [], [digest], dict(notes)
+    while pending:
+        manifest = json.loads(unread.pop(_blob(pending.pop()), b"") or b"{}")
+        pending += (entry["digest"] for entry in manifest.get("manifests") or ())
+        if "config" in manifest:
+            path = _blob(manifest["config"]["digest"])
+            layers = [_blob(layer["digest"]) for layer in manifest.get("layers") or ()]
+            config = json.loads(notes.get(path) or b"{}")
+            if config and config.get("os") in ("linux", "", None) and notes.keys() >= set(layers):
+                kind = config.get("variant") or "", normalised(config.get("architecture"))
+                found.append((*kind, {"Config": path, "Layers": layers}))
+    found.sort(key=lambda build: build[:2], reverse=True)
+    return {architecture: image for _, architecture, image in found}
 
 
 def _blob(digest: str) -> str:
     return "blobs/" + digest.replace(":", "/")
 
 
-def _name_docker(images: Any, name: str, notes: dict[str, str]) -> list[str]:
+def _name(images: Any, name: str, notes: dict[str, bytes]) -> list[str]:
     if not images:
         raise ValueError("no images")
-    if name and len(images) > 1:
-        message = f"import image: the archive holds {len(images)} images, and --name names one"
-        raise BadRequest(message, hint="save one image at a time, or leave --name out")
     for image in images:
-        architecture = notes.get(posixpath.normpath(image.get("Config") or ""), "")
-        image["RepoTags"] = _chosen(image.get("RepoTags") or (), name, architecture)
-    return [tag for image in images for tag in image["RepoTags"]]
-
-
-def _name_oci(index: Any, name: str, notes: dict[str, str]) -> list[str]:
-    """Podman takes one entry with one name from an OCI archive; the caller adds further names."""
-    entries = index["manifests"]
-    if len({entry["digest"] for entry in entries}) > 1:
-        message = "import image: Podman takes only one image from an OCI archive, and this has more"
-        raise BadRequest(message, hint="save one image at a time, or save a docker archive")
-    architecture = notes.get(notes.get(_blob(entries[0]["digest"]), ""), "")
-    marks = [entry.get("annotations") or {} for entry in entries]
-    own = [mark.get(_CONTAINERD_NAME) or mark.get(_OCI_NAME, "") for mark in marks]
-    own = [n for n in own if ":" in n or "/" in n]  # a bare word is only a tag
-    names = _chosen(own, name, architecture)
-    index["manifests"] = [{**entries[0], "annotations": {_OCI_NAME: names[0]}}]
+        config = json.loads(notes.get(posixpath.normpath(image.get("Config") or "")) or b"{}")
+        image["RepoTags"] = _chosen(image.get("RepoTags") or (), name, config.get("architecture"))
+    names = [tag for image in images for tag in image["RepoTags"]]
+    if len(set(names)) < len(names):
+        message = (
+            f"import image: the archive holds {len(images)} images, and two would share a name"
+        )
+        raise BadRequest(message, hint=_SPLIT + (", or leave --name out" if name else ""))
     return names
 
 

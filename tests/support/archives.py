@@ -75,3 +75,20 @@ def indexed(files: dict[str, bytes], names: tuple[str, ...], entry: dict) -> byt
     named = [{**entry, "annotations": {"org.opencontainers.image.ref.name": n}} for n in names]
     index = {"schemaVersion": 2, "manifests": named or [entry]}
     return tar({**files, "./index.json": json.dumps(index).encode()})
+
+
+def buildx(
+    name: str, *platforms: str, layer: bytes = b"", absent: str = "", **more: bytes
+) -> bytes:
+    """A nested index with an attestation. It lacks the layer of the platform `absent`."""
+    files, entries = {"oci-layout": b'{"imageLayoutVersion": "1.0.0"}', **more}, []
+    for each in (*platforms, "unknown/unknown"):
+        fields = dict(zip(("os", "architecture", "variant"), each.split("/"), strict=False))
+        own = (layer or root_archive()) + bytes(512 * len(entries))
+        about = json.dumps(json.loads(config(own, each)) | fields).encode()
+        entries.append({**image(files, about, own), "platform": fields})
+        if each == absent:
+            del files[f"blobs/sha256/{digest(own)}"]
+    kind = "application/vnd.oci.image.index.v1+json"
+    index = json.dumps({"schemaVersion": 2, "mediaType": kind, "manifests": entries}).encode()
+    return indexed(files, (name,), keep(files, index, kind))

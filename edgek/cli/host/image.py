@@ -154,8 +154,9 @@ def _import(
     with progress_bar("Sending", about.st_size if stat.S_ISREG(about.st_mode) else None) as bar:
         response = Client().upload(f"{PATH}?name={_quoted(name)}", chunks(bar)).json()
     own = _ARCHITECTURES.get(os.uname().machine)
+    native = {item["name"] for item in response["items"] if item["architecture"] in (own, "")}
     for item in response["items"]:
-        if own and item["architecture"] not in (own, ""):
+        if own and item["name"] not in native:
             message = (
                 f"Warning: {item['name']} is for {item['architecture']}, but this host is {own}. "
                 f"It is kept for other hosts; to run it here, build it with --platform linux/{own}"
@@ -163,8 +164,11 @@ def _import(
             sys.stderr.write(printable(f"{message}\n"))
     if form != "text":
         cluster.show(response, form)
-    else:
-        output.write("".join(f"image {i['name']} imported ({_id(i)})\n" for i in response["items"]))
+        return
+    several = len({item["architecture"] for item in response["items"]}) > 1
+    for item in response["items"]:
+        which = f" for {item['architecture']}" if several else ""
+        output.write(printable(f"image {item['name']} imported ({_id(item)}){which}\n"))
 
 
 def _tool_with(name: str, tools: tuple[str, ...]) -> str:

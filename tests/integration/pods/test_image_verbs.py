@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from edgek.images.architectures import OWN
 from tests.support import archives
 from tests.support.podman_host import PodmanHost, root_archive
 
@@ -152,6 +153,19 @@ def test_import_list_and_remove(node, tmp_path):
         until(lambda: "default/web" not in node.edgek("image", "ls", "-o", "json"))
         node.edgek("image", "rm", "myapp", imported["reg.example/a:1"][7:19])
         assert node.imported() == {}
+
+
+def test_archives_of_buildx_are_imported_for_each_architecture(node):
+    with node.agent():
+        foreign = node.run("image", "import", "-", data=archives.buildx("e:1", "linux/s390x"))
+        assert (foreign.returncode, b"e:1 is for s390x" in foreign.stderr) == (0, True)
+        data = archives.buildx("f:1", f"linux/{OWN}", "linux/s390x")
+        both = node.run("image", "import", "-", data=data)
+        assert both.stderr == b""
+        assert {line.split()[-1] for line in both.stdout.decode().splitlines()} == {OWN, "s390x"}
+        node.edgek("image", "import", "-", data=archives.buildx("g:1", f"linux/{OWN}"))
+        node.pod("both", "f:1")
+        assert node.outcome("both") == "running"
 
 
 def test_push_takes_the_image_from_the_callers_podman(node, tmp_path):
