@@ -21,7 +21,9 @@ import trio
 from edgek.api import schedule
 from edgek.api.machinery.times import SKEW_S
 from edgek.config import Config
+from edgek.errors import EdgekError
 from edgek.node.health import HealthRegistry, PartHealth
+from edgek.runtime.exec.nsexec import open_zygote
 from edgek.util.atomic import sync_directory
 
 log = logging.getLogger(__name__)
@@ -65,26 +67,27 @@ async def back_up(config: Config, folder: Folder) -> tuple[bool, str]:
     """Make one backup. Return whether there is a new file, and what went wrong."""
     try:
         path = await trio.to_thread.run_sync(folder.next_path, abandon_on_cancel=True)
-        done = await trio.run_process(
-            [
-                sys.executable, "-P", "-c", _PROGRAM, "--socket", str(config.socket), "backup",
-                str(path), "--partial", "--passphrase-file", config.backup_passphrase_file,
-                "--output=json",
-                *(["--volumes"] if config.backup_volumes else []),
-            ],
-            capture_stdout=True, capture_stderr=True, check=False,
-        )  # fmt: skip
+        argv = [
+            sys.executable, "-P", "-c", _PROGRAM, "--socket", str(config.socket), "backup",
+            str(path), "--partial", "--passphrase-file", config.backup_passphrase_file,
+            "--output=json", *(["--volumes"] if config.backup_volumes else []),
+        ]  # fmt: skip
+        # As a child of the agent, age would push the agent to its memory limit.
+        async with open_zygote(config.exec_socket) as helper:
+            code, output, errors = await helper.run_on_host(argv)
+        said = " ".join(errors.decode(errors="replace").replace("edgek: ", "").split())[-600:]
         complete = False
-        if written := done.returncode in (0, _PARTIAL_CODE):
+        if written := code in (0, _PARTIAL_CODE):
             # An older file may have what a replica lacks.
-            volumes = json.loads(done.stdout)["volumes"]
-            complete = not done.returncode and not any("replica" in each for each in volumes)
+            volumes = json.loads(output)["volumes"]
+            complete = not code and not any("replica" in each for each in volumes)
             await trio.to_thread.run_sync(folder.keep, path, complete)
-            log.info("backup.written path=%s complete=%s", path, complete)
+            log.info("backup.written path=%s complete=%s %s", path, complete, said)
     except OSError as error:
         return False, f"{error.filename}: {error.strerror}; user edgek must be able to write there"
-    said = " ".join(done.stderr.decode(errors="replace").replace("edgek: ", "").split())[-600:]
-    return written, "" if complete else said or f"it ended with code {done.returncode}"
+    except EdgekError as error:
+        return False, str(error)
+    return written, "" if complete else said or f"it ended with code {code}"
 
 
 class Folder:

@@ -219,6 +219,20 @@ class Zygote:
         async with self._host_runs:
             return await self._collect(pid, argv, namespaces, stdin, timeout_s, output_bytes_max)
 
+    async def run_on_host(self, argv: Sequence[str]) -> tuple[int, bytes, bytes]:
+        """Run a program with the agent's environment, but outside its sandbox and memory limit.
+        Return its exit code, stdout and stderr."""
+        request = {**_host_request(0, argv, ()), "env": dict(os.environ)}
+        output = {STDOUT: b"", STDERR: b""}
+        async with Session() as session:
+            with ExitStack() as theirs:
+                stdio = [session.pipe(channel, theirs) for channel in range(3)]
+                session.started(await self._link.start(request, stdio))
+            await session.close_stdin()
+            while received := await session.receive():
+                output[received[0]] += received[1]
+            return await session.wait(), output[STDOUT], output[STDERR]
+
     @asynccontextmanager
     async def talk_in_netns(
         self, pid: int, argv: Sequence[str]

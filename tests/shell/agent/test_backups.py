@@ -1,7 +1,6 @@
 """Scheduled backups: which files are removed, when they run, and how a failure shows."""
 
 import os
-import subprocess
 import time
 
 import pytest
@@ -11,6 +10,7 @@ from attrs import evolve
 from edgek.agent import backups
 from edgek.config import Config
 from edgek.node.health import HealthRegistry
+from edgek.runtime.exec.nsexec import Zygote
 
 
 def config(folder):
@@ -62,15 +62,22 @@ async def test_a_failed_run_says_why_and_removes_nothing(tmp_path):
 
 
 async def test_a_backup_with_a_replica_removes_no_complete_file(tmp_path, monkeypatch):
-    async def run_process(argv, **_):
+    async def run_on_host(_self, argv):
         await trio.Path(argv[argv.index("backup") + 1]).touch()
-        return subprocess.CompletedProcess(argv, 0, b'{"volumes": [{"replica": {}}]}', b"a gap")
+        return 0, b'{"volumes": [{"replica": {}}]}', b"a gap"
 
     settings = evolve(config(tmp_path), backup_keep=1)
     add(folder := backups.Folder(settings, "aaaaaaaa"))
-    monkeypatch.setattr(trio, "run_process", run_process)
+    monkeypatch.setattr(Zygote, "run_on_host", run_on_host)
     assert await backups.back_up(settings, folder) == (True, "a gap")
     assert numbers(tmp_path) == [1, 2]
+
+
+async def test_only_the_helper_outside_the_agents_unit_runs_a_backup(tmp_path):
+    settings = evolve(config(tmp_path), exec_spawn=False, podman_socket=tmp_path / "a/podman.sock")
+    written, problem = await backups.back_up(settings, backups.Folder(settings, "aaaaaaaa"))
+    assert not written
+    assert "exec.sock" in problem
 
 
 async def test_a_failure_is_reported_and_retried(tmp_path, monkeypatch, autojump_clock):
