@@ -19,7 +19,9 @@ from edgek.cli.failure import Failure
 from edgek.install import packages
 
 PASSPHRASE_BYTES_MAX = 1024  # A terminal takes lines of up to 4,095 bytes.
+WEAK_LENGTH, WEAK_VARIETY = 15, 6  # Fewer characters, or different ones, draw a warning.
 WORK_FACTOR_MAX = 18  # This is what age writes. Each step doubles scrypt's memory.
+_MAKE_ONE = "`head -c 24 /dev/urandom | base64` makes a good one"
 _HEADER = re.compile(rb"age-encryption\.org/v1\n-> scrypt \S+ (\d{1,2})\n")
 
 
@@ -41,8 +43,15 @@ def read_passphrase(path: str) -> bytes:
             problem = f"it is longer than {PASSPHRASE_BYTES_MAX} bytes"
         else:
             return text.encode()
-    hint = "it must be one line of text; `head -c 24 /dev/urandom | base64` makes a good one"
+    hint = f"it must be one line of text; {_MAKE_ONE}"
     raise Failure(f"read the passphrase in {path}: {problem}", hint)
+
+
+def warning(passphrase: bytes) -> str:
+    """Return a line for stderr if the passphrase is plainly weak."""
+    if len(text := passphrase.decode()) >= WEAK_LENGTH and len(set(text)) >= WEAK_VARIETY:
+        return ""
+    return f"Warning: the passphrase is easy to guess, and guards every Secret; {_MAKE_ONE}\n"
 
 
 @contextmanager

@@ -61,6 +61,7 @@ def backup(
         with common.opened(path) as file:
             found = common.verified(file, passphrase, path)
     else:
+        sys.stderr.write(age.warning(passphrase))
         found = _create(path, passphrase, volumes, partial, bytes_per_s)
     if form != "text":
         cluster.show(_summary(found), form)

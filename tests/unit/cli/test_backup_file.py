@@ -8,6 +8,7 @@ import tarfile
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from edgek.cli.backup import age, archive, backup, common
 from edgek.cli.failure import Failure
@@ -151,6 +152,18 @@ def test_an_unusable_passphrase_is_refused(tmp_path, text):
     (tmp_path / "pass").write_bytes(text)
     with pytest.raises(Failure, match="read the passphrase"):
         age.read_passphrase(tmp_path / "pass")
+
+
+@pytest.mark.parametrize(
+    ("text", "warned"),
+    [("a", True), ("ab" * 20, True), ("äöüßéèêë", True), (PASSPHRASE.decode(), False)],
+)
+def test_a_weak_passphrase_draws_a_warning(tmp_path, monkeypatch, text, warned):
+    header = {"withVolumes": False}
+    monkeypatch.setattr(backup, "_create", lambda *_: archive.Backup(header, {}, [], [], [], []))
+    (tmp_path / "pass").write_text(text)
+    done = CliRunner().invoke(backup.backup, ["FILE", f"--passphrase-file={tmp_path}/pass"])
+    assert (done.exit_code, "easy to guess" in done.output) == (0, warned)
 
 
 @pytest.mark.parametrize("unnamed", [True, False])
