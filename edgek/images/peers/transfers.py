@@ -39,6 +39,7 @@ class Transfers:
         self._sender = sending.Sender(self._runtime, self._pacer)
         self._directory = config.images_incoming
         self._locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()  # by digest
+        self._installs = 0  # that have ended
 
     async def serve(self, stream: trio.abc.Stream) -> None:
         """Answer one request. The caller has made sure that it comes from a member."""
@@ -79,12 +80,11 @@ class Transfers:
         config, layers = await download.config()
         async with AsyncExitStack() as stack:
             # Of two images with the same base, the second waits and then finds the base in Podman.
+            installs = self._installs
             missing = set(layers) - await self._runtime.layers()
-            locks = [self._lock(digest) for digest in sorted(missing)]
-            waits = any(lock.locked() for lock in locks)
-            for lock in locks:
-                await stack.enter_async_context(lock)
-            if waits:
+            for digest in sorted(missing):
+                await stack.enter_async_context(self._lock(digest))
+            if missing and installs != self._installs:
                 missing -= await self._runtime.layers()
             blobs = {d: await download.layer(d) for d in dict.fromkeys(layers) if d in missing}
             download.finished()
@@ -95,6 +95,8 @@ class Transfers:
             except RuntimeFailed:
                 await download.remove_files()  # Podman may have failed for lack of space.
                 raise
+            finally:
+                self._installs += 1
             await download.remove_files()
         if await self._runtime.contents(download.image_id) is None:
             raise RuntimeFailed("Podman reported success, but the image is missing")

@@ -202,6 +202,21 @@ async def test_images_fetched_together_share_their_base(link, source):
     assert 2 * MB < link.bytes < 2.2 * MB
 
 
+async def test_a_base_that_arrives_while_the_layers_are_listed_is_not_sent_again(link, source):
+    base, runtime = layer(MB), link.receiver._runtime
+    first, second = (load(source, base, layer(10)) for _ in range(2))
+
+    async def late():
+        del runtime.layers
+        found = await runtime.layers()
+        await link.fetch(first, ["good"], [])
+        return found
+
+    runtime.layers = late
+    await link.fetch(second, ["good"], [])
+    assert MB < link.bytes < 1.2 * MB
+
+
 async def test_another_node_resumes_within_a_layer(link, source, target):
     id = load(source, layer(3 * MB))
     await link.fetch(id, ["dies", "good"], [])
