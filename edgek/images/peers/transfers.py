@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import re
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -14,7 +14,14 @@ from weakref import WeakValueDictionary
 import trio
 
 from edgek.config import Config
-from edgek.errors import BadRequest, EdgekError, PeerUnavailable, RuntimeFailed, Unavailable
+from edgek.errors import (
+    BadRequest,
+    EdgekError,
+    PeerUnavailable,
+    RuntimeFailed,
+    Unavailable,
+    first_of,
+)
 from edgek.images.peers import sending, spool, wire
 from edgek.runtime import image_names
 from edgek.runtime.interface import TEMPORARY, Blob, Runtime
@@ -26,6 +33,7 @@ Connect = Callable[[str], Awaitable[trio.abc.Stream]]  # to a node, with edgek-i
 Progress = Callable[[int, int], None]  # the uncompressed bytes that have arrived, and all of them
 
 CONFIG_BYTES_MAX = 4 << 20  # Podman's own limit
+LAYERS_AT_ONCE = 3  # so that one is on the wire while the sender's Podman prepares another
 _DIGEST = re.compile("sha256:[0-9a-f]{64}")
 
 
@@ -86,7 +94,7 @@ class Transfers:
                 await stack.enter_async_context(self._lock(digest))
             if missing and installs != self._installs:
                 missing -= await self._runtime.layers()
-            blobs = {d: await download.layer(d) for d in dict.fromkeys(layers) if d in missing}
+            blobs = await download.layers(d for d in dict.fromkeys(layers) if d in missing)
             download.finished()
             try:
                 await self._runtime.install(
@@ -137,8 +145,8 @@ class _Download:
         self._pacer = pacer
         self._progress = progress
         self._failures: list[str] = []
-        self._files: list[Path] = []
-        self._done = self._total = 0
+        self._files: dict[Path, spool.Incoming] = {}
+        self._total = 0
 
     async def config(self) -> tuple[Blob, list[str]]:
         """The config, and the digests of the layers that it lists."""
@@ -151,8 +159,20 @@ class _Download:
             pass
         raise BadRequest("its config does not list its layers by SHA-256")
 
-    async def layer(self, digest: str) -> Blob:
-        return await self._blob(digest, is_layer=True)
+    async def layers(self, digests: Iterator[str]) -> dict[str, Blob]:
+        blobs = {}
+
+        async def work() -> None:
+            for digest in digests:
+                blobs[digest] = await self._blob(digest, is_layer=True)
+
+        try:
+            async with trio.open_nursery() as nursery:
+                for _ in range(LAYERS_AT_ONCE):
+                    nursery.start_soon(work)
+        except BaseExceptionGroup as group:
+            raise first_of(group) from None
+        return blobs
 
     def finished(self) -> None:
         self._progress(self._total, self._total)
@@ -164,8 +184,7 @@ class _Download:
 
     async def _blob(self, digest: str, *, is_layer: bool) -> Blob:
         path = self._directory / digest.removeprefix("sha256:")
-        self._files.append(path)
-        incoming = spool.Incoming(path, digest, compressed=is_layer)
+        incoming = self._files[path] = spool.Incoming(path, digest, compressed=is_layer)
         if not is_layer:
             incoming.discard()  # It is small, and comes with facts about the image.
         await trio.to_thread.run_sync(incoming.resume)
@@ -173,20 +192,22 @@ class _Download:
             if not self._nodes:
                 reasons = "; ".join(self._failures) or "no other node has it"
                 raise PeerUnavailable(reasons, hint="see edgek image ls and edgek members")
-            resumed = incoming.size > 0
+            node, resumed = self._nodes[0], incoming.size > 0
             try:
-                await self._receive(digest, incoming, is_layer=is_layer)
+                await self._receive(node, digest, incoming, is_layer=is_layer)
             except EdgekError as error:
                 # Another version of Podman may compress differently, so a mismatch after resuming
                 # is not this node's fault.
-                if not (resumed and isinstance(error, spool.Corrupt)):
-                    self._failures.append(f"node {self._nodes.pop(0)}: {error.message}")
+                if node in self._nodes and not (resumed and isinstance(error, spool.Corrupt)):
+                    self._nodes.remove(node)
+                    self._failures.append(f"node {node}: {error.message}")
                     log.warning("images.copy_failed digest=%s %s", digest, self._failures[-1])
-        self._done += incoming.content_size
         return blob
 
-    async def _receive(self, digest: str, incoming: spool.Incoming, *, is_layer: bool) -> None:
-        stream = await self._connect(self._nodes[0])
+    async def _receive(
+        self, node: str, digest: str, incoming: spool.Incoming, *, is_layer: bool
+    ) -> None:
+        stream = await self._connect(node)
         try:
             channel = wire.Channel(stream)
             await channel.send({"image": self.image_id, "digest": digest, "offset": incoming.size})
@@ -198,7 +219,7 @@ class _Download:
                     await trio.to_thread.run_sync(incoming.append, data)
                     self.received += len(data)
                     await self._pacer.pace(len(data))
-                done = self._done + incoming.content_size
+                done = sum(each.content_size for each in self._files.values())
                 self._progress(done, max(self._total, done + 1))
         finally:
             await trio.aclose_forcefully(stream)

@@ -224,6 +224,15 @@ async def test_another_node_resumes_within_a_layer(link, source, target):
     assert link.bytes < 3.1 * MB
 
 
+async def test_a_node_that_fails_in_several_layers_costs_no_other_node_its_turn(
+    link, source, target
+):
+    id = load(source, *(layer(2 * MB) for _ in range(4)))
+    await link.fetch(id, ["dies", "good"], [])
+    assert inspect(target, id)
+    assert link.bytes < 8.2 * MB
+
+
 async def test_a_later_call_resumes_after_a_stall(link, source, target, monkeypatch):
     id = load(source, layer(3 * MB))
     with monkeypatch.context() as patch:
