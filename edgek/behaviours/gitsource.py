@@ -6,11 +6,10 @@ from collections.abc import Iterator
 
 from edgek.api.advice import command
 from edgek.api.kinds.gitsource import PENDING, REACHABLE, READY, SYNC, GitSource
-from edgek.api.meta import ObjectKey, get_condition
-from edgek.behaviours.base import Behaviour, Host
+from edgek.api.meta import get_condition
+from edgek.behaviours.base import Behaviour
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
-from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.explain import settled
 from edgek.explain.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
 from edgek.printers.describe import Reader
@@ -19,16 +18,6 @@ from edgek.printers.tables import AGE, NAME, NONE, Column
 from edgek.store.api import Document
 
 OFFLINE_S = 86400.0  # A server that is unreachable for longer is a warning.
-
-
-def _controllers(host: Host) -> list[Controller]:
-    def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
-        source = snapshot.find(key)
-        return home.gate(source, snapshot, host.config.node_name, now).result if source else DONE
-
-    watches = dict(home.watches(GitSource))
-    watches.setdefault(GitSource, lambda obj, _: (obj.key,))
-    return [Controller("gitsource", reconcile, watches)]
 
 
 def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
@@ -99,7 +88,8 @@ def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:
 
 
 GIT_SOURCE: Behaviour = Behaviour(
-    kind=GitSource, controllers=_controllers, settled=_settled, why=_why, describe=_describe,
+    kind=GitSource, settled=_settled, why=_why, describe=_describe,
+    controllers=lambda host: [home.controller(GitSource, host.config.node_name)],
     columns=(
         NAME,
         Column("URL", lambda doc, _: _spec(doc, "url")),

@@ -88,7 +88,7 @@ class Applier:
             return {}
         manifests = tuple(m for key, m in wanted.items() if only is None or key in only)
         admitted = await self._committer.admitted(before.file, manifests, action.deletes)
-        if not may_act(self._source, self._cache, me := self._config.node_name):
+        if not home.may_act(self._source, self._cache.snapshot, me := self._config.node_name):
             raise Conflict(f"apply {before.file}: it has changed, or this node may not decide")
         new = {m.key for m in manifests if not self._uid(m.key)}
         objects = {k: "" if k in new else before.objects.get(k) or self._claim(k) for k in wanted}
@@ -168,13 +168,3 @@ class Applier:
     def _uid(self, key: ObjectKey) -> str:
         doc = self._store.get(key)
         return str(doc["metadata"]["uid"]) if doc is not None else ""
-
-
-def may_act(source: GitSource, cache: Cache, me: str) -> bool:
-    """Whether the spec is still this one, and `me` is the home node and has caught up."""
-    snapshot, meta = cache.snapshot, source.metadata
-    now = snapshot.find(source.key)
-    if now is None or (now.metadata.uid, now.metadata.generation) != (meta.uid, meta.generation):
-        return False
-    decides = snapshot.owns(now) and home.gate(now, snapshot, me, 0.0).open
-    return decides and not home.may_be_stale(now, snapshot)

@@ -26,11 +26,12 @@ from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_cond
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.cache.cache import Cache
 from edgek.config import Config
+from edgek.controllers.partition.home import may_act
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
 from edgek.errors import EdgekError, Invalid
 from edgek.filedrop.reading import ERRORS_SHOWN_MAX, shown
-from edgek.gitsource.applier import Applier, Changes, Commit, may_act
+from edgek.gitsource.applier import Applier, Changes, Commit
 from edgek.gitsource.errors import Refused, Unreachable
 from edgek.gitsource.repository import Repositories
 from edgek.store.api import PutStatus, Store, Write
@@ -110,7 +111,7 @@ class _Follower:
             while True:
                 self._wake, wake_at = trio.Event(), trio.current_time() + RETRY_S
                 source = agent.cache.snapshot.get(GitSource, "", self._source.key.name)
-                if source is not None and may_act(source, agent.cache, agent.config.node_name):
+                if source and may_act(source, agent.cache.snapshot, agent.config.node_name):
                     self._source = source
                     try:
                         wake_at = await self._step(source)
@@ -134,7 +135,7 @@ class _Follower:
             self._poll_at = now + (self._retry_s or interval_s)
         await self._maintain(source)
         await agent.cache.wait_revision(agent.store.revision())
-        if not may_act(source, agent.cache, agent.config.node_name):
+        if not may_act(source, agent.cache.snapshot, agent.config.node_name):
             return now + RETRY_S
         applier = self._applier(source)
         drift = [f"{key} {how}" for key, how in sorted(self._drift.items())]

@@ -35,7 +35,7 @@ from edgek.api.registry import KINDS
 from edgek.cache.claims import pinned_node
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.nodes.disk_pressure import unable
-from edgek.controllers.runtime.types import DONE, MapToKeys, Notice, Result
+from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.scheduling.ownership import root
 
@@ -117,6 +117,15 @@ def may_bind(pod: Pod, snapshot: Snapshot, me: str, now: float) -> Gate:
     return acknowledged(pod, snapshot)
 
 
+def may_act(obj: Object, snapshot: Snapshot, me: str) -> bool:
+    """Return whether the spec is still this one, and `me` is the home node and has caught up."""
+    meta, now = obj.metadata, snapshot.find(obj.key)
+    if now is None or (now.metadata.uid, now.metadata.generation) != (meta.uid, meta.generation):
+        return False
+    decides = snapshot.owns(now) and gate(now, snapshot, me, 0.0).open
+    return decides and not may_be_stale(now, snapshot)
+
+
 def may_be_stale(obj: Object, snapshot: Snapshot) -> bool:
     """Return whether other members may have changed the object without this node knowing yet.
 
@@ -172,6 +181,16 @@ def watches(cls: type[Object]) -> Mapping[type[Object], MapToKeys]:
         return (obj.key for obj in snapshot.list(cls))
 
     return {Node: every, Member: every}
+
+
+def controller(cls: type[Object], me: str) -> Controller:
+    """Return one that only replaces home nodes, for a kind whose work a task does there."""
+
+    def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        obj = snapshot.find(key)
+        return gate(obj, snapshot, me, now).result if obj else DONE
+
+    return Controller(cls.KIND.lower(), reconcile, {**watches(cls), cls: lambda obj, _: (obj.key,)})
 
 
 def _members(snapshot: Snapshot) -> set[str]:
