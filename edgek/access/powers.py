@@ -14,6 +14,7 @@ from edgek.api.autoscalers import AnyAutoscaler
 from edgek.api.claimspec import PersistentVolumeClaimSpec
 from edgek.api.container import Container, SeccompProfile
 from edgek.api.core import Service
+from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.certificate import Certificate
 from edgek.api.kinds.controllerrevision import ControllerRevision, RevisionTemplate
 from edgek.api.kinds.gitsource import GitSource
@@ -259,6 +260,9 @@ def _of_input(key: ObjectKey, rights: Rights) -> Powers:
     for notifier in rights.snapshot.list(Notifier, key.namespace) if key.kind == "Secret" else ():
         if any(ref.name == key.name for ref in notifier.spec.secrets().values()):
             yield "metadata.name", f"{notifier.key} sends the cluster's state to the URL in it"
+    for schedule in rights.snapshot.list(BackupSchedule):
+        if key == schedule.spec.secret():
+            yield "metadata.name", f"{schedule.key} encrypts the backups with it"
     for source in rights.snapshot.list(GitSource):
         if key in source.spec.secrets():
             yield "metadata.name", f"{source.key} applies objects with it"

@@ -28,6 +28,7 @@ PERMISSIONS_MAX = 10_000  # in one role; comparing them must not hold up the age
 _POD_SECURITY = "pod-security.kubernetes.io/"
 # Only administrators may write or delete these kinds.
 RESERVED = {
+    "BackupSchedule": "it sends every Secret and volume to its repository",
     "ClusterIssuer": "it signs certificates for every namespace",
     "ControllerRevision": "controllers create pods from it",
     "Endpoints": "it sends a Service's traffic to any address",

@@ -183,6 +183,7 @@ async def _agent(config: Config, who: Identity) -> None:
                     workers.start_soon(agent.run_notifiers, store)
                     workers.start_soon(agent.run_autoscaling)
                     workers.start_soon(agent.run_git_sources, store)
+                    workers.start_soon(agent.run_backup_schedules, store)
                 if config.backup_schedule:
                     from edgek.agent import backups
 
@@ -204,6 +205,7 @@ class _Agent:
     autoscaling: OnDemand[Loops]
     leases: Leases
     report: Report
+    context: Context
 
     def __init__(self, config: Config, who: Identity) -> None:
         self.who = who
@@ -286,6 +288,7 @@ class _Agent:
             context = evolve(
                 context, images=self._images, volumes=self._volumes, autoscaling=self._loops
             )
+        self.context = context
         api = await infra.start(server.run, context)
         handlers: dict[str, Handler] = {
             SYNC: cluster.serve_sync,
@@ -386,6 +389,15 @@ class _Agent:
         from edgek.gitsource.task import Sources
 
         await Sources(self.config, store, self.cache, Repositories(self.config), time.time).run()
+
+    async def run_backup_schedules(self, store: LmdbStore) -> None:
+        await self.cache.wait_for_any((KINDS.by_name["BackupSchedule"].cls,))
+        from edgek.agent import offsite
+
+        assert self.report.pods is not None
+        await self.report.pods.adopted.wait()  # Podman's namespaces exist by then.
+        hosts = offsite.Hosts(self.context)
+        await offsite.run(self.config.node_name, store, self.cache, hosts, time.time)
 
     async def run_autoscaling(self) -> None:
         loops = await self.autoscaling.wait(self.cache.wait_for_any, AUTOSCALERS)

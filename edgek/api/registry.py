@@ -55,6 +55,7 @@ _MODULES = (
     "horizontalpodautoscaler",
     "notifier",
     "gitsource",
+    "backupschedule",
     "issuer",
     "certificate",
     "volumereplica",

@@ -73,6 +73,7 @@ BEHAVIOURS = {
     "HTTPRoute": Entry("gateway:HTTP_ROUTE"),
     "Middleware": Entry("middleware:MIDDLEWARE"),
     "Ingress": Entry("ingress:INGRESS", at_start=True),
+    "BackupSchedule": Entry("backupschedule:BACKUP_SCHEDULE"),
     "GitSource": Entry("gitsource:GIT_SOURCE"),
     "Notifier": Entry("notifier:NOTIFIER"),
     "Namespace": Entry("namespace:NAMESPACE", at_start=True),

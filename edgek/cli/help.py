@@ -22,7 +22,7 @@ GROUPS = {
         volumes volume-files snapshots replicas moving-volumes recovery
         networking ingress gateway annotations logins certificates acme firewalls lan
         remote-access kubernetes-clients roles service-accounts
-        dashboard notifications troubleshooting backup host-state moving-to-kubernetes
+        dashboard notifications troubleshooting backup offsite host-state moving-to-kubernetes
     """,
     "Reference": """
         configuration fields compose-keys sensors metrics limits compatibility performance

@@ -46,9 +46,10 @@ WITH_SYSTEMD = (
 )
 HAPROXY = Package("haproxy", "haproxy", ("haproxy",))  # Only Ingresses need it.
 AGE = Package("age", "age", ("age",))  # Only backups need it.
+RESTIC = Package("restic", "restic", ("restic",))  # Only off-site backups need it.
 RSYNC = Package("rsync", "rsync", ("rsync",))  # Only copies of volumes need it.
 KUSTOMIZE = Package("kustomize", "kustomize", ("kustomize", "kubectl"))
-GIT = Package("git", "git-core", ("git",))  # Only GitSources need these three.
+GIT = Package("git", "git-core", ("git",))  # GitSources need these three.
 SSH = Package("openssh-client", "openssh-clients", ("ssh",))
 GPG = Package("gpg", "gnupg2", ("gpg",))
 BUSYBOX = Package("busybox-static", "busybox", ("busybox",))  # Only the sample needs it.

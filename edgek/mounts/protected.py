@@ -91,7 +91,7 @@ class Protected:
 
     def is_parent(self, path: Path) -> bool:
         """Whether something at or below this real path must be masked."""
-        return self._is_logs(path) or any(p.is_relative_to(path) for p in self._masked())
+        return self._is_logs(path) or any(p.is_relative_to(path) for p in self.masked())
 
     def needs_pin(self, mount: Mount, named: Path) -> bool:
         """Whether a pod could replace a part of the source by a link before Podman mounts it, or
@@ -120,7 +120,7 @@ class Protected:
     def _masks_in(self, source: Path) -> Iterator[Mount]:
         """Yield the masks below `source`, with their paths on the host as destinations."""
         pods = self.state_dir / "pods"
-        masked = {p for p in self._masked() if p.is_relative_to(source) and _exists(p)}
+        masked = {p for p in self.masked() if p.is_relative_to(source) and _exists(p)}
         shows_logs = self._is_logs(source) and not self._is_exposed(source)
         for place in sorted(masked):
             if not masked.isdisjoint(place.parents):
@@ -142,7 +142,7 @@ class Protected:
                     yield Mount(str(place), self._empty("empty"), True)
 
     def _refuse(self, path: Path, real: Path) -> None:
-        if self._is_exposed(real) or self._is_logs(real) or not self._is_protected(real):
+        if self._is_exposed(real) or self._is_logs(real) or not self.holds(real):
             return
         leads = "" if real == path else f" leads to {real}, which"
         raise PathRefused(
@@ -150,7 +150,7 @@ class Protected:
             f"on this node, add {real} to host_paths_exposed in agent.toml"
         )
 
-    def _is_protected(self, real: Path) -> bool:
+    def holds(self, real: Path) -> bool:
         if real.is_relative_to(PROC) and real != PROC:
             return real.parts[2].isdigit()
         for directory in self.class_directories:  # It may also hold files of the user's own.
@@ -167,7 +167,7 @@ class Protected:
     def _is_exposed(self, real: Path) -> bool:
         return any(real.is_relative_to(path) for path in self.exposed)
 
-    def _masked(self) -> Iterator[Path]:
+    def masked(self) -> Iterator[Path]:
         return (p for p in (*self.places, *self.class_directories, PROC) if not self._is_exposed(p))
 
     def _empty(self, name: str) -> Path:

@@ -75,14 +75,14 @@ def serving(namespace, address, handler, tls=None):
 
 
 @contextmanager
-def ssh_server(namespace, address, folder):
-    """Yields the start of a URL and the Secret's data. The login can only run git."""
+def ssh_server(namespace, address, folder, only='git-shell -c "$SSH_ORIGINAL_COMMAND"'):
+    """Yields the start of a URL and the Secret's data. The login can run `only` that command."""
     host_key, client_key = ssh_key(folder / "host"), ssh_key(folder / "identity")
     (folder / "authorized").write_text(f"restrict {client_key}\n")
     (folder / "sshd_config").write_text(
         f"HostKey {folder}/host\nAuthorizedKeysFile {folder}/authorized\nStrictModes no\n"
         "UsePAM yes\nAuthenticationMethods publickey\nAcceptEnv GIT_PROTOCOL\n"
-        'KexAlgorithms curve25519-sha256\nForceCommand git-shell -c "$SSH_ORIGINAL_COMMAND"\n'
+        f"KexAlgorithms curve25519-sha256\nSubsystem sftp internal-sftp\nForceCommand {only}\n"
     )
     os.makedirs("/run/sshd", exist_ok=True)
 

@@ -77,16 +77,20 @@ def _name_problem(name: str) -> str | None:
     return subdomain_problem(name)
 
 
+def validate_schedule(found: Findings, text: str, zone: str | None) -> None:
+    try:
+        schedule.parse(text)
+    except ValueError as error:
+        found.check("spec.schedule", str(error), text)
+    try:
+        schedule.time_zone(zone)
+    except ValueError as error:
+        found.check("spec.timeZone", str(error), zone)
+
+
 def _validate(found: Findings, cron: CronJob) -> None:
     spec, at = cron.spec, "spec.jobTemplate"
-    try:
-        schedule.parse(spec.schedule)
-    except ValueError as error:
-        found.check("spec.schedule", str(error), spec.schedule)
-    try:
-        schedule.time_zone(spec.time_zone)
-    except ValueError as error:
-        found.check("spec.timeZone", str(error), spec.time_zone)
+    validate_schedule(found, spec.schedule, spec.time_zone)
     found.one_of("spec.concurrencyPolicy", spec.concurrency_policy, ("Allow", "Forbid", "Replace"))
     found.at_least("spec.startingDeadlineSeconds", spec.starting_deadline_seconds, 0)
     found.at_least("spec.successfulJobsHistoryLimit", spec.successful_jobs_history_limit, 0)

@@ -35,6 +35,7 @@ _REFERENCES = {
 }  # fmt: skip
 _ADVICE = {
     "WorkloadPolicy": "use tolerationSeconds for the time until failover; there is no fencing",
+    "BackupSchedule": "use Velero or K8up in the new cluster",
     "GitSource": "use Flux or Argo CD in the new cluster",
     "Image": "push the image to a registry that the new cluster can reach",
     "Notifier": "use the new cluster's monitoring",

@@ -34,7 +34,7 @@ async def save(context: Context, request: Request) -> Answer:
     if not re.fullmatch("[0-9a-f]{64}", image_id):
         raise BadRequest("export image: expected an id of 64 hexadecimal digits")
     node = request.query.get("node", context.config.node_name)
-    return streams.from_node(context, request, node, partial(_export, context, image_id))
+    return streams.from_node(context, request, node, partial(export, context, image_id))
 
 
 async def listing(
@@ -121,7 +121,7 @@ async def _local(context: Context) -> Sequence[Document]:
     return items
 
 
-async def _export(context: Context, image_id: str, send: Send) -> None:
+async def export(context: Context, image_id: str, send: Send) -> None:
     if context.images is None:
         raise RuntimeUnavailable("export image: a witness has no images")
     await (await context.images()).runtime.save(image_id, send)

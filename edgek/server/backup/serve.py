@@ -4,6 +4,7 @@ GET  cluster                      JSON lines: what else to fetch, the CA, and th
 GET  images[?node=&id=]           this node's images, or the archive of one on any node
 GET  volumes?volume=              a tar archive of a consistent copy of that volume
 GET  replicas?volume=             if that is lost: a JSON line about its replica, and its archive
+POST offsite?schedule=...         sends one source of a BackupSchedule to its repository
 POST authority                    makes the CA of a backup that of this empty host
 POST volumes?volume=&directory=   unpacks a tar archive, which no pod sees yet
 POST objects[?dryRun=All]         JSON lines: a request, and then every object of a backup
@@ -21,11 +22,12 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.errors import NotFound, Unavailable
-from edgek.server.backup import images, replicas, restore, volumes
+from edgek.server.backup import images, offsite, replicas, restore, volumes
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Request, Send, Stream
 from edgek.server.native.insight import caught_up
 from edgek.server.routes import Route
+from edgek.store.api import Document
 
 _CHUNK_BYTES = 64 << 10
 
@@ -38,7 +40,8 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     return await handler(context, request)
 
 
-async def _cluster(context: Context, request: Request) -> Answer:
+async def contents(context: Context, request: Request) -> list[Document]:
+    """Return what else to fetch, the CA, and then every object."""
     await caught_up(context)
     if context.store.get(ObjectKey("Member", "", context.config.node_name)) is None:
         hint = "try again when `edgek get members` lists this host"
@@ -60,10 +63,15 @@ async def _cluster(context: Context, request: Request) -> Answer:
     }  # fmt: skip
     ca = restore.cluster_of(context).authority()
     keys = {"authority": {"certificate": ca.certificate.decode(), "key": ca.key.decode()}}
+    return [about, keys, *docs]
+
+
+async def _cluster(context: Context, request: Request) -> Answer:
+    docs = await contents(context, request)
 
     async def produce(send: Send) -> None:
         chunk = bytearray()
-        for doc in (about, keys, *docs):
+        for doc in docs:
             chunk += orjson.dumps(doc) + b"\n"
             if len(chunk) >= _CHUNK_BYTES:
                 await send(bytes(chunk))
@@ -79,6 +87,7 @@ _HANDLERS: dict[tuple[str, str], Callable[[Context, Request], Awaitable[Answer]]
     ("GET", "images"): images.save,
     ("GET", "volumes"): volumes.save,
     ("GET", "replicas"): replicas.save,
+    ("POST", "offsite"): offsite.serve,
     ("POST", "authority"): restore.authority,
     ("POST", "volumes"): volumes.load,
     ("POST", "objects"): restore.objects,

@@ -152,7 +152,7 @@ class Directories:
         return found
 
     async def inspect_static(self, volume: PersistentVolume, path: str) -> Inspection:
-        found, spec = await self.disks.inspect(self._reach(path)), volume.spec
+        found, spec = await self.disks.inspect(self.reach(path)), volume.spec
         type_ = spec.host_path.type or "" if spec.host_path is not None else "Directory"
         point = self.state.static.get(volume.metadata.uid or "", {}).get("mount")
         _refuse(checks.static_path(found, type_, None if spec.nfs else point, self.user))
@@ -163,7 +163,7 @@ class Directories:
     def folders(self) -> Folders:
         return Folders(self._context.grants.all if self._context.grants else ())
 
-    def _reach(self, path: str) -> str:
+    def reach(self, path: str) -> str:
         """Return the path in its folder's view, if it has one. Resolving links here could block."""
         folder = self.folders().holding(Path(path))
         try:

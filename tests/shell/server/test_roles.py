@@ -550,6 +550,18 @@ async def test_a_claim_cannot_reach_a_static_volume():
         await it.refuses("ed", claim(storageClassName="local"), "volume free")
 
 
+async def test_a_backupschedule_and_its_secret_are_closed_to_an_editor_of_everything():
+    async with cluster() as it:
+        rules = [{"apiGroups": ["*"], "resources": ["backupschedules", "secrets"], "verbs": ["*"]}]
+        await it.put(doc("ClusterRole", "all", rules=rules), binding("ed", "all", namespace=""))
+        schedule = doc("BackupSchedule", spec={"repository": "/mnt/b", "secretRef": {"name": "b"}})
+        await it.refuses("ed", schedule, "it sends every Secret")
+        await it.put(schedule)
+        await it.refuses("ed", doc("Secret", "b", "kube-system"), "BackupSchedule x")
+        assert await it.code("ed", "DELETE", path(schedule)) == 403
+        assert await it.code("ed", "POST", f"{NATIVE}/backup/offsite?schedule=x&path=/etc") == 403
+
+
 async def test_a_gitsource_and_its_secrets_are_closed_to_an_editor_of_everything():
     async with cluster() as it:
         rules = [{"apiGroups": ["*"], "resources": ["gitsources", "secrets"], "verbs": ["*"]}]

@@ -63,6 +63,7 @@ trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
 print(*sys.modules)
 """
 UNUSED = (
+    "edgek.agent.offsite",
     "edgek.api.schema",
     "edgek.autoscaling",
     "edgek.controllers.jobs",
@@ -78,6 +79,7 @@ UNUSED = (
     "edgek.images.peers",
     "edgek.mounts.staleness",
     "edgek.notifications.task",
+    "edgek.storage.offsite",
     "edgek.storage.volumes.monitor",
     "edgek.server.rest.watch",
     "edgek.server.streams.portforward",

@@ -1,0 +1,301 @@
+"""Leads the runs of each BackupSchedule whose home node this is.
+
+A run takes the objects, has each node send its sources in turn, and then writes a point in time.
+Only after a complete point and a check of the repository does it remove anything. The status names
+the snapshots that are done, so a run continues after a failure, a restart or a change of its home.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+import orjson
+import trio
+from attrs import asdict, evolve
+
+from edgek.api import selectors
+from edgek.api.codec import unstructure_part
+from edgek.api.core import Secret
+from edgek.api.home import HOME
+from edgek.api.kinds.backupschedule import FAILED, RUN, RUNNING, SUCCEEDED, BackupSchedule
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.machinery import times
+from edgek.cache.cache import Cache
+from edgek.controllers.partition.home import may_act
+from edgek.errors import EdgekError, Unavailable
+from edgek.filedrop.reading import shown
+from edgek.server.backup import offsite, serve
+from edgek.server.context import Context
+from edgek.server.http.messages import Request
+from edgek.storage.offsite import layout, restic, sender
+from edgek.storage.offsite.layout import Saved
+from edgek.store.api import Document, PutStatus, Store
+from edgek.util.backoff import next_backoff_s
+
+log = logging.getLogger(__name__)
+
+RETRY_S_MIN, RETRY_S_MAX = 30.0, 3 * 3600.0
+RECHECK_S = 300.0  # A change of the wall clock is noticed within this time.
+ATTEMPT_S = 86400.0  # after which a run that may hang is interrupted, and then continued
+LISTED_MAX = 20  # problems and warnings in the status
+
+
+class Hosts:
+    """All that a run does outside the store. The simulation replaces it."""
+
+    def __init__(self, context: Context) -> None:
+        self._context, self._start = context, context.pod_io.start_as_root
+
+    async def contents(self) -> list[Document]:
+        return await serve.contents(self._context, Request("GET", offsite.PATH))
+
+    async def send(self, node: str, job: Mapping[str, str]) -> str:
+        return await offsite.send(self._context, node, job)
+
+    async def put(self, schedule: BackupSchedule, tags: str, docs: Sequence[Document]) -> str:
+        text = "".join(orjson.dumps(doc).decode() + "\n" for doc in docs)
+        return await offsite.put(self._context, schedule, layout.OBJECTS, tags, text)
+
+    async def listing(self, schedule: BackupSchedule) -> list[Saved]:
+        return await sender.listing(self._start, offsite.access(self._context, schedule))
+
+    async def restic(self, schedule: BackupSchedule, *args: str) -> None:
+        await sender.run(self._start, offsite.access(self._context, schedule), *args)
+
+
+async def run(me: str, store: Store, cache: Cache, hosts: Hosts, wall: Callable[[], float]) -> None:
+    """A change of the spec, the annotation or the Secret interrupts a run, or the wait for one."""
+    scopes: dict[object, trio.CancelScope] = {}
+
+    def inputs(schedule: BackupSchedule) -> object:
+        meta, secret = schedule.metadata, cache.snapshot.find(schedule.spec.secret())
+        data = frozenset(secret.data.items()) if isinstance(secret, Secret) else None
+        return meta.uid, meta.generation, meta.annotations.get(RUN), data
+
+    with cache.changes({BackupSchedule, Secret}) as changes:
+        async with trio.open_nursery() as nursery:
+            while True:
+                mine = {
+                    inputs(each): each
+                    for each in cache.snapshot.list(BackupSchedule)
+                    if each.metadata.annotations.get(HOME) == me
+                    and not (each.spec.suspend or each.metadata.deletion_timestamp)
+                }
+                for key in scopes.keys() - mine.keys():
+                    scopes.pop(key).cancel()
+                for key in (key for key in mine if key not in scopes):
+                    scopes[key] = trio.CancelScope()
+                    leader = _Leader(me, store, cache, hosts, wall, mine[key])
+                    nursery.start_soon(leader.run, scopes[key])
+                await changes.wait()
+
+
+class _Source(NamedTuple):
+    group: str  # its list in the point's first line
+    item: Document
+    title: str
+    tags: tuple[str, ...]  # The first is its own. A volume's successor shares the second.
+    job: Mapping[str, str]
+
+
+class _Leader:
+    def __init__(
+        self, me: str, store: Store, cache: Cache, hosts: Hosts, wall: Callable[[], float],
+        schedule: BackupSchedule,
+    ) -> None:  # fmt: skip
+        self._me, self._store, self._cache, self._hosts, self._wall = me, store, cache, hosts, wall
+        self._schedule = schedule
+
+    async def run(self, scope: trio.CancelScope) -> None:
+        with scope:
+            await self._until_allowed()
+            latest = self._cache.snapshot.get(BackupSchedule, "", self._schedule.key.name)
+            self._schedule, retry_s = latest or self._schedule, 0.0
+            while True:
+                if (requested := self._schedule.is_requested()) or self._left_s() <= 0:
+                    meta, problems = self._schedule.metadata, self._schedule.status.problems
+                    await self._report(
+                        phase=RUNNING, start_time=self._now(), requested=requested, sent=(),
+                        point=None, problems=() if requested else problems,
+                        request=meta.annotations.get(RUN), observed_generation=meta.generation,
+                    )  # fmt: skip
+                if self._schedule.status.phase != SUCCEEDED:
+                    await self._attempt()
+                failed = self._schedule.status.phase == FAILED
+                retry_s = next_backoff_s(retry_s, RETRY_S_MIN, RETRY_S_MAX) if failed else 0.0
+                with trio.move_on_after(retry_s or math.inf):
+                    while (left_s := self._left_s()) > 0:  # noqa: ASYNC110
+                        await trio.sleep(min(left_s, RECHECK_S))
+
+    async def _attempt(self) -> None:
+        problems, key = list[str](), self._schedule.key
+        with trio.move_on_after(ATTEMPT_S) as limit:
+            try:
+                await self._back_up(problems)
+            except EdgekError as error:
+                problems.insert(0, str(error))
+            except Exception as error:  # A repository must not stop one agent after another.
+                log.exception("offsite.bug key=%s", key)
+                problems.insert(0, f"{type(error).__name__}; see the log of node {self._me}")
+        problems += ["it has taken a day, and is continued"] * limit.cancelled_caught
+        if problems:
+            log.warning("offsite.failed key=%s error=%s", key, shown(problems[0]))
+            await self._report(phase=FAILED, problems=_listed(problems))
+        else:
+            log.info("offsite.succeeded key=%s point=%s", key, self._schedule.status.point)
+            await self._report(phase=SUCCEEDED, problems=(), sent=())
+
+    async def _back_up(self, missing: list[str]) -> None:
+        schedule, hosts = self._schedule, self._hosts
+        await self._until_allowed()
+        saved = await self._open()
+        about, *docs = await hosts.contents()
+        own = f"cluster={about['header']['cluster']}", f"schedule={schedule.key.name}"
+        saved = [each for each in saved if set(own) <= set(each.tags)]
+        tags, points = ("edgek", *own, f"run={os.urandom(6).hex()}"), layout.points(saved)
+        earlier = [part for point in points for part in point.parts]
+        done = [each for each in saved if each.id in schedule.status.sent]
+        done += (each for each in earlier if each.get("image"))
+        ids = {tag: each.id for each in done for tag in each.tags}
+        missing += (*about["missing"], *_absent(schedule, docs[1:]))
+        parts: dict[str, list[Document]] = {"volumes": [], "paths": [], "images": []}
+        for source in _sources(schedule, about, docs[1:]):
+            try:
+                if (name := source.tags[0]) not in ids:
+                    ids[name] = await self._send(source, tags, earlier)
+                parts[source.group].append({**source.item, "snapshot": ids[name]})
+            except EdgekError as error:
+                missing.append(f"{source.title} on node {source.item['node']}: {error}")
+        named = {f"part={item['snapshot']}": None for items in parts.values() for item in items}
+        marks = [layout.POINT, *named, *[layout.PARTIAL] * bool(missing)]
+        same = (p.saved for p in points if p.saved.id == schedule.status.point)
+        if not any(set(marks) == set(each.tags[len(tags) :]) for each in same):  # of a retry
+            header = {**about["header"], "format": layout.FORMAT, "withVolumes": True}
+            lines = [{"header": header, **parts, "missing": missing}, *docs]
+            point = await hosts.put(schedule, ",".join((*tags, *marks)), lines)
+            warnings = _listed([*about["warnings"], *about["volumeWarnings"]])
+            await self._report(point=point, warnings=warnings)
+        if not missing:
+            await self._maintain(set(own))
+
+    async def _open(self) -> list[Saved]:
+        """Create the repository at the first run. One that is gone later may be on an absent disk,
+        and so may a directory that does not exist."""
+        schedule, repository, saved = self._schedule, self._schedule.spec.repository, list[Saved]()
+        try:
+            saved = await self._hosts.listing(schedule)
+        except Unavailable as error:
+            if restic.MISSING not in error.message or schedule.status.repository == repository:
+                raise
+            await self._hosts.restic(schedule, "init")
+        await self._report(repository=repository)
+        return saved
+
+    async def _send(self, source: _Source, tags: Sequence[str], earlier: Sequence[Saved]) -> str:
+        job = {"schedule": self._schedule.key.name, "tags": ",".join((*tags, *source.tags))}
+        parents = (each for tag in source.tags for each in reversed(earlier) if tag in each.tags)
+        if parent := next(parents, None):
+            job |= {"parent": parent.id, "filled": "" if layout.EMPTY in parent.tags else "true"}
+        id_ = await self._hosts.send(source.item["node"], {**job, **source.job})
+        await self._report(sent=(*self._schedule.status.sent, id_))
+        return id_
+
+    async def _maintain(self, own: set[str]) -> None:
+        """Check the repository, and then remove what has expired."""
+        schedule, hosts = self._schedule, self._hosts
+        spec, status = schedule.spec, schedule.status
+        saved = [each for each in await hosts.listing(schedule) if own <= set(each.tags)]
+        new = next((p for p in layout.points(saved) if p.saved.id == status.point), None)
+        if new is None or not new.complete:
+            await self._report(point=None)
+            raise Unavailable("the repository lacks snapshots that have just been sent to it")
+        await self._report(last_success_time=times.from_epoch(int(new.saved.time)))
+        claims = (claim.key for claim in self._cache.snapshot.list(PersistentVolumeClaim))
+        names = {f"{key.namespace}/{key.name}" for key in claims}
+        old = layout.expired(saved, new.saved, asdict(spec.keep), names)
+        last, checks = status.last_check_time, status.checks or 0
+        since_s = abs(self._wall() - times.to_epoch(last)) if last else math.inf
+        if spec.check_interval is None or since_s >= spec.check_interval.seconds:
+            part = f"{checks % spec.check_parts + 1}/{spec.check_parts}"
+            await hosts.restic(schedule, "check", f"--read-data-subset={part}")
+            await self._report(last_check_time=self._now(), checks=checks + 1)
+        elif old:
+            await hosts.restic(schedule, "check", "--with-cache")
+        if old:
+            await self._until_allowed()
+            await hosts.restic(schedule, "forget", "--prune", *(each.id for each in old))
+
+    async def _report(self, **changes: Any) -> None:
+        await self._until_allowed()
+        schedule, status = self._schedule, evolve(self._schedule.status, **changes)
+        self._schedule, uid = evolve(schedule, status=status), schedule.metadata.uid
+        try:
+            write = PutStatus(schedule.key, unstructure_part(status), uid, durable=True)
+            await self._store.commit([write])
+        except EdgekError as error:  # A host whose disk is full still needs its backup.
+            log.warning("offsite.unreported key=%s %s", schedule.key, error)
+
+    async def _until_allowed(self) -> None:
+        await self._cache.wait_revision(self._store.revision())
+        while not may_act(self._schedule, self._cache.snapshot, self._me):  # noqa: ASYNC110
+            await trio.sleep(1)
+
+    def _left_s(self) -> float:
+        return self._schedule.next_run(now := self._wall()) - now
+
+    def _now(self) -> Any:
+        return times.from_epoch(int(self._wall()))
+
+
+def _claims(schedule: BackupSchedule, docs: Sequence[Document]) -> dict[str, Document]:
+    """Return the selected claims by their volumes' names."""
+    return {
+        doc["spec"].get("volumeName", ""): meta
+        for doc in docs
+        if doc["kind"] == PersistentVolumeClaim.KIND and _selects(schedule, meta := doc["metadata"])
+    }
+
+
+def _selects(schedule: BackupSchedule, meta: Document) -> bool:
+    names, selector = schedule.spec.namespaces, schedule.spec.selector
+    labelled = selector is None or selectors.matches(selector, meta.get("labels", {}))
+    return labelled and (not names or meta["namespace"] in names)
+
+
+def _absent(schedule: BackupSchedule, docs: Sequence[Document]) -> Iterator[str]:
+    """Name what is selected and has no object."""
+    known = {(doc["kind"], doc["metadata"]["name"]) for doc in docs}
+    for name in schedule.spec.namespaces:
+        if ("Namespace", name) not in known:
+            yield f"the namespace {name} of spec.namespaces does not exist"
+    for volume, meta in _claims(schedule, docs).items():
+        if volume and ("PersistentVolume", volume) not in known:
+            yield f"claim {meta['namespace']}/{meta['name']}: its volume {volume} is lost"
+
+
+def _sources(
+    schedule: BackupSchedule, about: Document, docs: Sequence[Document]
+) -> Iterator[_Source]:
+    """Volumes come first, so that their data is as close as possible to the objects in time."""
+    claims = _claims(schedule, docs)
+    used = {d["spec"].get("volumeName") for d in docs if d["kind"] == PersistentVolumeClaim.KIND}
+    for item in about["volumes"]:
+        name, claim = item["name"], f"{item['namespace']}/{item['claim']}"
+        if name in claims or (name not in used and _selects(schedule, item)):  # or it is retained
+            tags = f"volume={name}", f"claim={claim}"
+            yield _Source("volumes", item, f"claim {claim}", tags, {"volume": name})
+    for each in schedule.spec.paths:
+        tag = f"path={each.node}:{quote(each.path, errors='replace')}"
+        yield _Source("paths", asdict(each), f"path {each.path}", (tag,), {"path": each.path})
+    for item in about["images"]:
+        tag, title = f"image={item['id']}", f"image {item['name']}"
+        yield _Source("images", item, title, (tag,), {"image": item["id"]})
+
+
+def _listed(lines: Sequence[str]) -> tuple[str, ...]:
+    return tuple(shown(line) for line in lines[:LISTED_MAX])

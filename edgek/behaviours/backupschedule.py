@@ -1,0 +1,71 @@
+"""BackupSchedules. `edgek.agent.offsite` writes the status on the home node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from edgek.api.advice import command
+from edgek.api.kinds.backupschedule import RUN, RUNNING, BackupSchedule
+from edgek.api.machinery import times
+from edgek.behaviours.base import Behaviour
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition import home
+from edgek.explain.loops import Action, ControlLoop
+from edgek.explain.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.printers.tables import AGE, NAME, Column, at
+
+
+def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settled:
+    status, waiting = schedule.status, home.waiting(schedule, snapshot)
+    again = command("annotate", schedule.key, f"{RUN}=$(date +%s) --overwrite")
+    if schedule.spec.suspend:
+        resume = command("patch", schedule.key, """-p '{"spec": {"suspend": false}}'""")
+        return Settled(SETTLED, warnings=(Caution("it is suspended, and saves nothing", resume),))
+    if schedule.is_requested() and not waiting:
+        return Settled(SETTLING, "a run is starting")
+    if status.problems:
+        more = f" (and {len(status.problems) - 1} more)" if status.problems[1:] else ""
+        remedy = f"remove the cause; the run is tried again by itself, or at once with: {again}"
+        return Settled(UNSETTLED, f"the backup failed: {status.problems[0]}{more}", remedy=remedy)
+    due = schedule.next_run(now)
+    if (left_s := due + PATIENCE_S - now) <= 0:
+        cause = "the one before has not ended" if status.phase == RUNNING else "no node began it"
+        reason = f"the run of {times.epoch_to_wire(due)} was missed: {waiting or cause}"
+        remedy = "bring its home node back" if waiting else "run it less often, or save less"
+        return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
+    if schedule.is_requested() or (status.phase == RUNNING and status.requested):
+        return Settled(SETTLING, waiting or "a run is in progress", changes_in_s=left_s)
+    return Settled(SETTLED, changes_in_s=left_s)
+
+
+def _why(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Iterator[str]:
+    spec, status = schedule.spec, schedule.status
+    if not spec.suspend:
+        node, due = home.home_of(schedule, snapshot), times.epoch_to_wire(schedule.next_run(now))
+        yield f"node {node} leads the runs to {spec.repository}; the next is due at {due}"
+    success, check = status.last_success_time, status.last_check_time
+    yield f"last complete backup: {times.to_wire(success) if success else 'none'}"
+    yield f"data last read back: {times.to_wire(check) if check else 'never'}"
+    yield from (*status.problems[1:], *status.warnings)
+
+
+def _loop(schedule: BackupSchedule, _snapshot: Snapshot, _now: float) -> ControlLoop:
+    spec, phase, last = schedule.spec, schedule.status.phase, schedule.status.last_success_time
+    desired = "suspended" if spec.suspend else f"a backup at {spec.schedule}"
+    action = Action("Made a complete backup", times.to_epoch(last)) if last else None
+    return ControlLoop(desired, f"last run: {(phase or 'none').lower()}", spec.repository, action)
+
+
+BACKUP_SCHEDULE = Behaviour(
+    kind=BackupSchedule, settled=_settled, why=_why, loop=_loop,
+    controllers=lambda host: [home.controller(BackupSchedule, host.config.node_name)],
+    columns=(
+        NAME,
+        Column("Schedule", at("spec", "schedule")),
+        Column("Repository", at("spec", "repository")),
+        Column("Suspend", lambda doc, _: str(bool(doc.get("spec", {}).get("suspend")))),
+        Column("Last Run", at("status", "phase")),
+        Column("Last Success", at("status", "lastSuccessTime")),
+        AGE,
+    ),
+)  # fmt: skip

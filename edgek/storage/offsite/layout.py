@@ -1,0 +1,98 @@
+"""What edgek keeps in a restic repository, and what of that expires. It is pure.
+
+Every snapshot has the tags `edgek`, `cluster=ID`, `schedule=NAME` and `run=TOKEN`, and these
+other tags and files:
+
+    volume=NAME claim=NS/NAME origin=CLAIM_UID:EPOCH   /data
+    image=ID                                           /image.tar
+    path=NODE:QUOTED_PATH                              that path
+    point part=ID... [partial]                         /cluster.jsonl: parts, CA and objects
+
+A point in time is written after its parts. A snapshot that no point names is a draft, and may be
+inconsistent. A volume or path without files also has the tag `empty`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+FORMAT = 1
+OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
+POINT, PARTIAL, EMPTY = "point", "partial", "empty"
+ID_CHARS = 8  # restic 0.14 reports no more of a new snapshot's id.
+DRAFT_S = 86400.0  # A younger draft may belong to a run on the other side of a partition.
+_PERIODS = {"daily": "%F", "weekly": "%G-%V", "monthly": "%Y-%m"}
+
+
+class Saved(NamedTuple):
+    """A restic snapshot."""
+
+    id: str
+    time: float
+    host: str
+    tags: tuple[str, ...]
+
+    def all(self, name: str) -> list[str]:
+        return [tag.partition("=")[2] for tag in self.tags if tag.startswith(f"{name}=")]
+
+    def get(self, name: str) -> str:
+        return "".join(self.all(name)[:1])
+
+
+class Point(NamedTuple):
+    saved: Saved
+    parts: tuple[Saved, ...]  # those that the repository has
+    complete: bool
+
+
+def parse(listing: bytes) -> list[Saved]:
+    """Return edgek's snapshots in the output of `restic snapshots --json`, oldest first."""
+    found = (
+        Saved(
+            each["id"][:ID_CHARS], datetime.fromisoformat(each["time"]).timestamp(),
+            each.get("hostname", ""), tuple(each["tags"]),
+        )
+        for each in json.loads(listing) or () if "edgek" in (each.get("tags") or ())
+    )  # fmt: skip
+    return sorted(found, key=lambda each: each.time)
+
+
+def new_id(output: bytes) -> str:
+    """Return the snapshot's id in the output of `restic backup --json`."""
+    return str(json.loads(output.splitlines()[-1])["snapshot_id"][:ID_CHARS])
+
+
+def points(saved: Sequence[Saved]) -> list[Point]:
+    by_id, found = {each.id: each for each in saved}, []
+    for point in (each for each in saved if POINT in each.tags):
+        named = point.all("part")
+        parts = tuple(by_id[id_] for id_ in named if id_ in by_id)
+        found.append(Point(point, parts, len(parts) == len(named) and PARTIAL not in point.tags))
+    return found
+
+
+def expired(
+    saved: Sequence[Saved], new: Saved, keep: Mapping[str, int], claims: Collection[str]
+) -> list[Saved]:
+    """Return what the complete point `new` makes needless among the snapshots of one schedule.
+
+    The newest copy of each of the existing `claims` stays. So does a point that is dated after
+    `new`, and it takes no other's place."""
+    every = points(saved)
+    counted = [point for point in every if point.saved.time <= new.time]
+    kept = every[len(counted) :] + [point for point in counted if point.complete][-keep["last"] :]
+    for name, form in _PERIODS.items():
+        ranked = sorted(counted, key=lambda point: point.complete)
+        best = {f"{datetime.fromtimestamp(p.saved.time, UTC):{form}}": p for p in ranked}
+        kept += (best[period] for period in sorted(best, reverse=True)[: keep[name]])
+    newest = {part.get("claim"): point for point in counted for part in point.parts}
+    kept += (point for claim, point in newest.items() if claim in claims)
+    needed = {new, *(each for point in kept for each in (point.saved, *point.parts))}
+    named = {each for point in every for each in (point.saved, *point.parts)}
+    return [
+        each for each in saved if each not in needed
+        and (each in named or each.get("run") == new.get("run") or each.time < new.time - DRAFT_S)
+    ]  # fmt: skip

@@ -1,0 +1,124 @@
+"""Runs restic with a Secret's credentials, and explains its failures. Every call blocks."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+
+from edgek.install import packages
+
+UNREAD = 3  # restic's exit code for a snapshot that lacks files
+MISSING = "holds no restic repository"
+_ENV = {"PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C"}
+_HIDDEN = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+_SSH = (
+    "ssh -F/dev/null -oBatchMode=yes -oLogLevel=ERROR -oConnectTimeout=30 -oServerAliveInterval=20"
+    " -oStrictHostKeyChecking=yes -oUpdateHostKeys=no -oGlobalKnownHostsFile=/dev/null"
+    " -oIdentitiesOnly=yes -oIdentityAgent=none"
+)
+# The reason, restic's words for it, and ours. The first that matches counts.
+_CAUSES = (
+    ("Password", "wrong password", "does not open with this password; correct RESTIC_PASSWORD"),
+    ("Locked", "already locked",
+     "is locked by another restic; wait for it to end, or 30 minutes if it was killed"),
+    ("Full", "no space left|quota ?exceeded|storage ?full|insufficient storage|free (disk|drive)",
+     "is full; give it more room, or set spec.repository to a larger one"),
+    ("Denied", "denied|access key|signature|forbidden|host key|x509|read-only file system",
+     "refuses access; check the credentials, and that they or user edgek may write there"),
+    ("Unreachable", "dial tcp|connect to host|resolve host|connection (re|lo|cl)|time(d )?out",
+     "is unreachable; check its address, the server and the network"),
+    ("Missing", "config file.*(no such file|not exist|not found)",
+     f"{MISSING}; check the address, and mount its disk"),
+    ("Damaged", "contains errors|damaged|ciphertext|invalid data|does not (match|exist)|not found",
+     "is damaged; run `restic check` and follow its advice, or use a new repository"),
+)  # fmt: skip
+
+
+class Failure(Exception):
+    def __init__(self, message: str, reason: str = "Failed") -> None:
+        super().__init__(message)
+        self.message, self.reason = message, reason
+
+
+class Restic:
+    def __init__(self, name: str, argv: list[str], env: dict[str, str]) -> None:
+        self._name, self._argv, self._env = name, argv, env
+
+    def run(self, *args: str, limit_s: float | None = None, stdout: int = subprocess.PIPE) -> bytes:
+        return self.call(*args, limit_s=limit_s, stdout=stdout).stdout or b""
+
+    def call(
+        self, *args: str, limit_s: float | None = None, stdout: int = subprocess.PIPE,
+        allowed: int = 0, unlock: bool = True,
+    ) -> subprocess.CompletedProcess[bytes]:  # fmt: skip
+        """Raises Failure unless the exit code is 0 or `allowed`."""
+        try:
+            done = subprocess.run(
+                [*self._argv, *args], env=self._env, stdout=stdout, stderr=subprocess.PIPE,
+                stdin=None if "--stdin" in args else subprocess.DEVNULL, timeout=limit_s,
+                check=False,
+            )  # fmt: skip
+        except subprocess.TimeoutExpired as late:
+            raise self._failure((late.stderr or b"") + b"\ntimed out") from None
+        if done.returncode in (0, allowed):
+            return done
+        failure = self._failure(done.stderr or b"restic ended with code %d" % done.returncode)
+        if failure.reason != "Locked" or not unlock:
+            raise failure
+        self.call("unlock", limit_s=limit_s, unlock=False)  # It removes only abandoned locks.
+        return self.call(*args, limit_s=limit_s, stdout=stdout, allowed=allowed, unlock=False)
+
+    def _failure(self, errors: bytes) -> Failure:
+        text = re.sub(r'\{"message_type".*?"message":"|"\}+', "", errors.decode(errors="replace"))
+        lines = text.replace("\\n", "\n").strip().splitlines() or [""]
+        found = (
+            (reason, words, line) for reason, pattern, words in _CAUSES
+            for line in lines if re.search(pattern, line, re.IGNORECASE)
+        )  # fmt: skip
+        fatal = next((line for line in lines if line.startswith("Fatal")), lines[-1])
+        reason, words, said = next(found, ("Failed", "cannot be used", fatal))
+        for value in filter(None, map(self._env.get, _HIDDEN)):
+            said = re.sub(rf"(?<!\w){re.escape(value)}(?!\w)", "***", said)
+        said = "" if reason in ("Password", "Missing") else f" (restic: {said.strip()[:300]})"
+        return Failure(f"the repository {self._name} {words}{said}", reason)
+
+
+@contextmanager
+def opened(
+    repository: str, secret: Mapping[str, str], bytes_per_s: int = 0, cache: str = "", at: str = ""
+) -> Iterator[Restic]:
+    """`at` is where this process sees a repository on a disk, if not at its own path."""
+    is_sftp = repository.startswith("sftp:")
+    for one in (packages.RESTIC, *[packages.SSH] * is_sftp):
+        if not packages.locate(one):
+            raise Failure(f"{one.apt} is not installed; run `{packages.install_command([one])}`")
+    # A line break at the end comes from the file that the Secret was made of.
+    env = {name: secret.get(name, "").strip() for name in (*_HIDDEN, "AWS_DEFAULT_REGION")}
+    if not env["RESTIC_PASSWORD"] or "\0" in "".join(env.values()):
+        raise Failure("the credentials need RESTIC_PASSWORD, and must be text", "Password")
+    if repository.startswith("s3:") and not all(map(env.get, _HIDDEN)):
+        # Without them, restic would ask a cloud's metadata service.
+        raise Failure("the credentials need AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", "Denied")
+    argv = ["restic", "--quiet", f"--repo={at or repository}"]
+    argv += [f"--cache-dir={cache}", "--cleanup-cache"] if cache else ["--no-cache"]
+    argv += [f"--limit-{way}load={-(-bytes_per_s // 1024)}" for way in ("up", "down")]
+    with ExitStack() as stack:
+
+        def file(name: str) -> str:
+            stack.callback(os.close, descriptor := os.memfd_create(name))
+            os.fchmod(descriptor, 0o600)
+            os.write(descriptor, secret.get(name, "").replace("\r\n", "\n").encode() + b"\n")
+            return f"{os.path.realpath('/proc/self')}/fd/{descriptor}"
+
+        if "ca.crt" in secret:
+            argv.append(f"--cacert={file('ca.crt')}")
+        if is_sftp:
+            login = re.match(r"sftp:(?://(\w[\w.@:\[\]-]*)/|(\w[\w.@-]*):)", repository)
+            if login is None:
+                raise Failure("expected sftp:USER@HOST:PATH or sftp://USER@HOST:PORT//PATH")
+            ssh = f"{_SSH} -i{file('identity')} -oUserKnownHostsFile={file('known_hosts')}"
+            argv.append(f"--option=sftp.command={ssh} -s ssh://{login[1] or login[2]} sftp")
+        yield Restic(repository, argv, env | _ENV)

@@ -1,0 +1,147 @@
+"""Starts the worker, and so sends this node's volumes and paths. All failures are EdgekErrors."""
+
+from __future__ import annotations
+
+import base64
+import json
+import sys
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import trio
+from attrs import asdict, field, frozen
+
+import edgek
+from edgek.api.core import Secret
+from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.cache.snapshot import Snapshot
+from edgek.errors import Unavailable
+from edgek.storage.offsite import layout
+from edgek.storage.volumes import room
+from edgek.storage.volumes.directories import directory_of
+from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.util.nursery import tasks
+
+LISTING_S = 120.0  # restic 0.18 would try for a quarter of an hour.
+PASSES_AHEAD_MAX = 3
+_START = (
+    "import sys; sys.path.append(sys.argv.pop(1)); "
+    "from edgek.storage.offsite.worker import main; main()"
+)
+_STDOUT = 1
+
+Start = Callable[[Sequence[str]], Awaitable[Any]]  # `PodIO.start_as_root`
+Send = Callable[[bytes], Awaitable[None]]
+Source = Callable[[Send], Awaitable[None]]  # It writes restic's input.
+
+
+@frozen
+class Access:
+    """The arguments of `restic.opened`."""
+
+    repository: str
+    secret: Mapping[str, str] = field(repr=False)
+    bytes_per_s: int = 0
+    cache: str = ""
+
+    @classmethod
+    def of(cls, schedule: BackupSchedule, snapshot: Snapshot, cache: str = "") -> Access:
+        spec, key = schedule.spec, schedule.spec.secret()
+        if (secret := snapshot.get(Secret, key.namespace, key.name)) is None:
+            raise Unavailable(f"there is no Secret {key.name} in {key.namespace}")
+        data = {k: base64.b64decode(v).decode(errors="replace") for k, v in secret.data.items()}
+        cache = "" if spec.repository.startswith("/") else cache
+        return cls(spec.repository, data, int(spec.bandwidth or 0), cache)
+
+
+async def run(
+    start: Start, access: Access, *args: str, limit_s: float | None = None,
+    source: Source | str = "", output: Send | None = None,
+) -> bytes:  # fmt: skip
+    """Run restic with `source` as its input. Return its output, unless `output` takes that."""
+    job = {"do": "run", "args": args, "limit_s": limit_s}
+    if isinstance(source, str):
+        return await work(start, access, {**job, "text": source}, None, output)
+    return await work(start, access, job, source, output)
+
+
+async def listing(start: Start, access: Access) -> list[layout.Saved]:
+    found = await run(start, access, "snapshots", "--json", "--no-lock", limit_s=LISTING_S)
+    return layout.parse(found)
+
+
+async def work(
+    start: Start, access: Access, job: Mapping[str, Any], source: Source | None = None,
+    output: Send | None = None,
+) -> bytes:  # fmt: skip
+    head = json.dumps({**job, "access": asdict(access)}).encode()
+    argv = ["unshare", "--mount", "--propagation=slave"] if job["do"] == "volume" else []
+    argv += [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
+    kept, errors = bytearray(), b""
+
+    async def feed() -> None:
+        with suppress(trio.BrokenResourceError):  # The worker has failed, and says why.
+            await session.send_stdin(head)
+            if source is not None:
+                await source(session.send_stdin)
+            await session.close_stdin()
+
+    async with await start([*argv, str(len(head))]) as session, tasks() as nursery:
+        nursery.start_soon(feed)
+        while (message := await session.receive()) is not None:
+            if message[0] != _STDOUT:
+                errors = (errors + message[1])[-1000:]
+            elif output is not None:
+                await output(message[1])
+            else:
+                kept += message[1]
+        code = await session.wait()
+    if code:
+        said = errors.decode(errors="replace").strip()
+        raise Unavailable(said or f"restic was ended with code {code}; it may lack memory")
+    return bytes(kept)
+
+
+async def send_volume(
+    save: Callable[..., Awaitable[Mapping[str, Any]]], local: NodeVolumes, volume: PersistentVolume,
+    parent: str, limit_s: float,
+) -> str:  # fmt: skip
+    """Return a snapshot that shows the volume at one moment. `save(source, parent)` is one pass.
+
+    restic reads the volume itself. If that was written to meanwhile, a last pass sends the changes
+    while its containers are frozen. Only if that would take too long is a copy made and sent."""
+    source, copies = await local.ensure(volume), local.copies
+    freeze = partial(copies.freeze, volume, limit_s)
+    outside = Unavailable(
+        "its files changed while its containers were frozen",
+        hint="stop whatever writes to it outside of its pods",
+    )
+    for _ in range(PASSES_AHEAD_MAX):
+        began = trio.current_time()
+        made = await save(source, parent)
+        parent = str(made["snapshot"])
+        if not (made["changed"] or made["unstable"]):
+            return parent
+        if is_short := trio.current_time() - began <= limit_s / 2:
+            break
+    if is_short or not await _has_room(local, volume, source):
+        async with freeze():
+            made = await save(source, parent)
+        if made["changed"]:
+            raise outside
+        return str(made["snapshot"])
+    async with local.snapshots.temporary(name := f"offsite-{parent}"):
+        if not (await copies.send(volume, volume.node(), name, pause=freeze)).atomic:
+            raise outside
+        return str((await save(await copies.path(name), parent))["snapshot"])
+
+
+async def _has_room(local: NodeVolumes, volume: PersistentVolume, source: Path) -> bool:
+    with suppress(Unavailable):  # `trashes` keeps the copy from making the disk short of space.
+        await room.require(local, directory_of(volume), source, "copy it", trashes=True)
+        return True
+    return False

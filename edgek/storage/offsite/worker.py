@@ -1,0 +1,129 @@
+"""The program that runs restic as root in Podman's user namespace, with only the standard library.
+
+Its input begins with a job in JSON, whose length is its argument, so no credential is in a command
+line. restic reads the job's `text`, or else the rest of the input. A failure is said on stderr.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import json
+import os
+import re
+import stat
+import struct
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from edgek.storage.copies import host, listing
+from edgek.storage.copies.wire import Failed
+from edgek.storage.offsite import layout, restic
+from edgek.storage.offsite.restic import Failure, Restic
+
+_AT_FDCWD, _AT_SYMLINK_NOFOLLOW = -100, 0x100
+_ONLY_ATIME = struct.pack("4l", 0, (1 << 30) - 1, 0, (1 << 30) - 2)  # UTIME_NOW, UTIME_OMIT
+_BEFORE = f"{host.SCRATCH}/listing"
+
+
+def main() -> None:
+    data, size = bytearray(), int(sys.argv[1])
+    while len(data) < size and (more := os.read(0, size - len(data))):
+        data += more
+    job = json.loads(data)
+    do, access = job.pop("do"), job.pop("access")
+    place = access["repository"]
+    os.umask(0o077)
+    try:
+        Path("/proc/self/oom_score_adj").write_text("1000")  # The kernel is to end this, not a pod.
+        if text := job.pop("text", ""):  # It is whole, whereas restic would save half a stream.
+            os.dup2(os.memfd_create("text"), 0)
+            os.pwrite(0, text.encode(), 0)
+        if do == "volume":
+            _confine(job.pop("source"), access)
+        elif job["args"][0] == "init" and place.startswith("/") and not os.path.isdir(place):
+            raise Failed(f"there is no directory {place}", "mount its disk, or create it")
+        with restic.opened(**access) as program:
+            if do == "run":
+                program.run(*job["args"], limit_s=job["limit_s"], stdout=1)
+            else:
+                print(json.dumps((_volume if do == "volume" else _path)(program, **job)))
+    except (Failure, Failed) as error:
+        sys.exit("; ".join(filter(None, error.args)))
+    except OSError as error:
+        sys.exit(f"{os.fsdecode(error.filename or 'restic')}: {error.strerror}")
+
+
+def _confine(source: str, access: dict[str, Any]) -> None:
+    """SCRATCH then holds restic's temporary files in memory, and hides what the host has there."""
+    trees, cache, repository = {layout.DATA: source}, access["cache"], access["repository"]
+    if cache:
+        os.makedirs(cache, exist_ok=True)
+        trees["cache"], access["cache"] = cache, f"{host.SCRATCH}/cache"
+    if repository.startswith("/"):
+        if not os.path.isfile(f"{repository}/config"):
+            hint = "every host must reach it, so use SFTP for a disk that only one host has"
+            raise Failed(f"{repository} {restic.MISSING} on this host", hint)
+        trees["repository"], access["at"] = repository, f"{host.SCRATCH}/repository"
+    host.confine(**trees)
+    os.chdir(host.SCRATCH)
+
+
+def _volume(program: Restic, args: Sequence[str], had_files: bool) -> dict[str, Any]:
+    """Make one pass over a volume. Say whether a file has `changed` meanwhile, and whether one was
+    `unstable`, which means that it may have changed unnoticed.
+
+    restic skips a file whose ctime is that in the parent snapshot. Each file that this snapshot may
+    not match therefore gets a new ctime, so that the next pass reads it."""
+    listing.write(listing.walk(), _BEFORE)
+    has_files = any(not stat.S_ISDIR(entry.mode) for entry in listing.read(_BEFORE))
+    snapshot, gone = _save(program, args, layout.DATA, has_files, had_files)
+    changed, unstable, doubtful = gone, False, []
+    for old, new in listing.pairs(listing.read(_BEFORE), listing.walk()):
+        differs = old is None or new is None or old[:8] != new[:8]
+        unsure = any(entry is not None and entry.unstable for entry in (old, new))
+        changed, unstable = changed or differs, unstable or unsure
+        if new is not None and stat.S_ISREG(new.mode) and (differs or unsure):
+            doubtful.append(new.path)
+    libc = ctypes.CDLL(None, use_errno=True)  # os.utime would also set the mtime.
+    for path in doubtful:  # not during the walk, in which a file's other names would seem changed
+        if libc.utimensat(_AT_FDCWD, path, _ONLY_ATIME, _AT_SYMLINK_NOFOLLOW):
+            error = OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), path)
+            if not listing.is_gone(error):
+                raise error
+    return {"snapshot": snapshot, "changed": changed, "unstable": unstable}
+
+
+def _path(
+    program: Restic, args: Sequence[str], had_files: bool, source: str, excluded: Sequence[str]
+) -> dict[str, Any]:
+    has_files = os.path.isfile(source) or any(files for _, _, files in os.walk(source))
+    patterns = ["--exclude=" + re.sub(r"[\\*?[]", r"\\\g<0>", path) for path in excluded]
+    return {"snapshot": _save(program, [*args, *patterns], source, has_files, had_files)[0]}
+
+
+def _save(
+    program: Restic, args: Sequence[str], source: str, has_files: bool, had_files: bool
+) -> tuple[str, bool]:
+    """Return the snapshot's id, and whether files vanished while they were read."""
+    if had_files and not has_files:
+        hint = "mount its disk or restore it; if it is meant to be empty, create any file in it"
+        raise Failed("it has no files, but had some in its last backup", hint)
+    args = [*args, *[f"--tag={layout.EMPTY}"] * (not has_files)]
+    began = time.time()
+    done = program.call("backup", "--json", *args, "--", source, allowed=restic.UNREAD)
+    for line in done.stderr.splitlines():
+        path = line.startswith(b'{"message_type":"error"') and json.loads(line).get("item")
+        if path and not _was_replaced(path, began):
+            raise Failed(f"{path} cannot be read", "check its disk, and that edgek may read it")
+    return layout.new_id(done.stdout), bool(done.returncode)
+
+
+def _was_replaced(path: str, since: float) -> bool:
+    """restic also complains of a file that has been removed, and perhaps created again."""
+    try:
+        return os.lstat(path).st_ctime >= since and os.access(path, os.R_OK)
+    except OSError as error:
+        return listing.is_gone(error) and "\ufffd" not in path  # JSON garbles what is not UTF-8.

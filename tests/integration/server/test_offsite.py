@@ -1,0 +1,235 @@
+"""What a node sends for a BackupSchedule, with the real worker and the real restic."""
+
+import base64
+import json
+import mmap
+import os
+import shutil
+import subprocess
+from contextlib import asynccontextmanager
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.manifest import load
+from edgek.errors import Unavailable
+from edgek.runtime.exec.nsexec import open_zygote
+from edgek.server.backup import offsite
+from edgek.server.context import Context
+from edgek.storage.offsite import layout, restic, sender
+from edgek.store.api import Apply
+from tests.integration.pods.test_copies import Side
+from tests.support import gitserver, netns
+from tests.support.offsitekit import backup_schedule
+from tests.support.podman_rig import NODE
+from tests.support.volume_rig import volume_rig
+
+pytestmark = [
+    pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed"),
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to map many users"),
+    pytest.mark.timeout(600),
+]
+SECRET = {"RESTIC_PASSWORD": "s3cret $(pass) 'word'\n"}
+
+
+@pytest.fixture(scope="module")
+def empty(tmp_path_factory):
+    with restic.opened(str(path := tmp_path_factory.mktemp("restic")), SECRET) as program:
+        program.run("init")
+    return path
+
+
+@pytest.fixture
+def repository(empty, tmp_path):
+    return shutil.copytree(empty, tmp_path / "place/repository")
+
+
+def run(repository, *args, secret=SECRET):
+    with restic.opened(str(repository), secret) as program:
+        return program.run(*args)
+
+
+class Node:
+    async def send(self, **job):
+        job = {"schedule": "nightly", "tags": "edgek", **job}
+        return await offsite.send(self.context, NODE, job)
+
+    @asynccontextmanager
+    async def freeze(self, _volume, _limit_s):
+        self.before_freeze()
+        self.freezes += 1
+        yield
+
+
+@pytest.fixture
+async def node(tmp_path, monkeypatch, nursery, repository):
+    async with open_zygote() as zygote, volume_rig(tmp_path / "place", monkeypatch) as rig:
+        side, node = await Side().open(rig, zygote, nursery, 100000, NODE), Node()
+        pause = int((rig.config.state_dir.parent / "libpod/tmp/pause.pid").read_text())
+
+        async def start(argv):
+            assert "s3cret" not in repr(argv)
+            return await zygote.start(pause, argv, stdin=True, in_mntns=True)
+
+        async def given(value):
+            return value
+
+        data = {name: base64.b64encode(text.encode()).decode() for name, text in SECRET.items()}
+        meta = {"name": "backup", "namespace": "kube-system"}
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": data}
+        for doc in (secret, backup_schedule(repository=str(repository), freezeLimit="10m")):
+            rig.store.commit_now([Apply(m.key, m.doc) for m in load(json.dumps(doc).encode())])
+        rig.claim()
+        node.source, node.freezes = await side.volumes.ensure(rig.volume()), 0
+        side.volumes.copies, side.copies.freeze = side.copies, node.freeze
+        cache = side.volumes._context.cache
+        await cache.wait_revision(rig.store.revision())
+        node.rig, node.volumes, node.context = rig, side.volumes, Context(
+            rig.config, rig.store, cache, SimpleNamespace(start_as_root=start), dict,
+            volumes=partial(given, side.volumes), images=partial(given, rig.pods.images),
+        )  # fmt: skip
+        yield node
+
+
+async def test_a_volume_is_frozen_only_if_it_is_written_and_no_mapped_write_is_missed(
+    node, repository, tmp_path
+):
+    file = node.source / "table"
+    file.write_bytes(b"0" * 4096)
+    os.chown(file, 100998, 100998)
+    await trio.sleep(0.1)  # A file that has just changed counts as being written.
+    first = await node.send(volume="pvc-data")
+    assert node.freezes == 0
+    with file.open("r+b") as opened, mmap.mmap(opened.fileno(), 0) as mapped:
+        mapped[:1] = b"1"  # Later writes to this page leave the file's times as they are.
+        node.before_freeze, written = partial(mapped.write, b"2"), file.stat().st_mtime_ns
+        second = await node.send(volume="pvc-data", parent=first, filled="true")
+        assert (node.freezes, file.stat().st_mtime_ns >= written) == (1, True)
+        mapped[:1] = b"3"
+    await trio.sleep(0.1)
+    third = await node.send(volume="pvc-data", parent=second, filled="true")
+    assert run(repository, "dump", second, "/data/table")[:2] == b"20"
+    run(repository, "restore", third, f"--target={tmp_path}")
+    restored = tmp_path / "data/table"
+    assert (restored.read_bytes()[:2], restored.stat().st_uid) == (b"30", 999)
+    assert await node.volumes.copies.list() == []
+    file.unlink()
+    with pytest.raises(Unavailable, match="no files, but had some"):
+        await node.send(volume="pvc-data", parent=third, filled="true")
+
+
+@pytest.mark.parametrize("room", [True, False])
+async def test_passes_that_stay_long_end_with_a_copy_if_there_is_room(node, room, monkeypatch):
+    sources, node.before_freeze = [], lambda: None
+    (node.source / "table").write_text("row")
+
+    async def save(source, _parent):
+        sources.append((source == node.source, (source / "table").read_text()))
+        return {"snapshot": "1", "changed": not node.freezes, "unstable": True}
+
+    async def require(*_, **__):
+        if not room:
+            raise Unavailable("the disk is full")
+
+    monkeypatch.setattr(sender.room, "require", require)
+    await sender.send_volume(save, node.volumes, node.rig.volume(), "", 0)
+    assert (sources, node.freezes) == ([(True, "row")] * 3 + [(not room, "row")], 1)
+    assert await node.volumes.copies.list() == []
+
+
+async def test_a_writer_that_the_freeze_does_not_stop_fails_the_volume(node):
+    async def save(_source, _parent):
+        return {"snapshot": "1", "changed": True, "unstable": False}
+
+    node.before_freeze = lambda: None
+    with pytest.raises(Unavailable, match="outside of its pods"):
+        await sender.send_volume(save, node.volumes, node.rig.volume(), "", 600)
+
+
+async def test_a_listed_path_is_saved_without_protected_places(node, repository):
+    top, state = repository.parent, node.rig.config.state_dir
+    (top / "odd [name]*").write_text("mine")
+    listed = run(repository, "ls", await node.send(path=str(top))).decode().splitlines()
+    assert f"{top}/odd [name]*" in listed
+    assert not [line for line in listed if line.startswith((str(state), str(repository)))]
+    (top / "link").symlink_to(state)
+    (top / "unmounted").mkdir()
+    (top / "closed/inner").mkdir(mode=0o700, parents=True)
+    os.chown(top / "closed/inner", 5, 5)
+    for path, words, filled in (
+        (top / "link", "holds files of edgek", ""), (node.source, "holds files of edgek", ""),
+        (top / "absent", "does not exist", ""), (top / "unmounted", "no files", "true"),
+        (top / "closed", "inner cannot be read", ""),
+    ):  # fmt: skip
+        with pytest.raises(Unavailable, match=words):
+            await node.send(path=str(path), filled=filled)
+
+
+async def test_a_point_is_saved_whole_and_no_directory_is_created(node, repository):
+    schedule = node.context.cache.snapshot.get(BackupSchedule, "", "nightly")
+    text = "größer\n" * 100_000
+    point = await offsite.put(node.context, schedule, layout.OBJECTS, "edgek,point", text)
+    assert run(repository, "dump", point, f"/{layout.OBJECTS}").decode() == text
+    unmounted = sender.Access(str(repository / "unmounted"), SECRET)
+    with pytest.raises(Unavailable, match="there is no directory"):
+        await sender.run(node.context.pod_io.start_as_root, unmounted, "init")
+
+
+def failure(repository, *args, **more):
+    with pytest.raises(restic.Failure) as caught:
+        run(repository, *args, **more)
+    assert "s3cret" not in str(caught.value)
+    return caught.value.reason
+
+
+def test_each_failure_of_a_repository_is_named(repository, tmp_path):
+    (data := tmp_path / "file").write_bytes(os.urandom(1 << 20))
+    first = layout.new_id(run(repository, "backup", "--json", "--tag=edgek", str(data)))
+    assert failure(repository, "snapshots", secret={"RESTIC_PASSWORD": "no"}) == "Password"
+    assert failure(repository, "snapshots", secret={}) == "Password"
+    assert failure(tmp_path, "snapshots") == "Missing"
+
+    with restic.opened(str(repository), SECRET) as program:
+        argv = [*program._argv, "backup", "--stdin"]
+        with subprocess.Popen(argv, env=program._env, stdin=subprocess.PIPE) as other:
+            other.stdin.write(bytes(1 << 20))  # It has its lock when it reads.
+            other.stdin.flush()
+            assert failure(repository, "forget", first) == "Locked"
+            other.kill()
+    run(repository, "check")  # The abandoned lock is removed.
+
+    pack = max(repository.glob("data/*/*"), key=lambda path: path.stat().st_size)
+    pack.write_bytes(pack.read_bytes()[:-1])
+    assert failure(repository, "check") == "Damaged"
+    saved = layout.parse(run(repository, "snapshots", "--json", "--no-lock"))
+    assert [each.id for each in saved] == [first]
+
+
+def test_a_full_disk_is_named(empty, tmp_path):
+    (small := tmp_path / "small").mkdir()
+    (data := tmp_path / "file").write_bytes(os.urandom(1 << 20))
+    script = f'mount -t tmpfs -o size=256k tmpfs {small} && cp -a {empty}/. {small} && exec "$@"'
+    with restic.opened(str(small), SECRET) as program:
+        program._argv[:0] = ["unshare", "--mount", "sh", "-c", script, "sh"]
+        with pytest.raises(restic.Failure, match="is full"):
+            program.run("backup", str(data))
+
+
+@pytest.mark.netns
+@gitserver.needs_sshd
+def test_sftp_works_and_names_an_unknown_or_absent_server(repository, tmp_path):
+    netns.skip_unless_possible()
+    with netns.Namespace("sftp") as net:
+        with gitserver.ssh_server(net, "127.0.0.1", tmp_path, "internal-sftp") as (url, keys):
+            address = f"{url.replace('ssh:', 'sftp:')}/{repository}"
+            secret = SECRET | {name: value.decode() for name, value in keys.items()}
+            with net.entered():
+                assert layout.parse(run(address, "snapshots", "--json", secret=secret)) == []
+                assert failure(f"{address}/no", "snapshots", secret=secret) == "Missing"
+                unknown = secret | {"known_hosts": ""}
+                assert failure(address, "snapshots", secret=unknown) == "Denied"
+        with net.entered():
+            assert failure(address, "snapshots", secret=secret) == "Unreachable"

@@ -1,0 +1,171 @@
+"""The loop of BackupSchedules on one node, with the real store and a repository in memory."""
+
+import json
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from edgek.admission.batch import Batch
+from edgek.agent import offsite
+from edgek.api.kinds.backupschedule import RUN
+from edgek.api.manifest import load
+from edgek.api.meta import ObjectKey
+from edgek.behaviours.registry import settled
+from edgek.cache.cache import Cache
+from edgek.config import Config
+from edgek.errors import Invalid
+from edgek.store.api import Apply
+from edgek.testing.store import MemoryStore
+from tests.support.offsitekit import ONLY_ONE, FakeHosts, Repository, backup_schedule
+
+KEY, DAY = ObjectKey("BackupSchedule", "", "nightly"), 86400
+
+
+class World:
+    def __init__(self):
+        self.config, self.repository = Config(node_name="n"), Repository({"a": "n", "b": "far"})
+        self.store, self.offset = MemoryStore(self.config), 1_800_000_000
+
+    def wall(self):
+        return self.offset + trio.current_time()
+
+    @asynccontextmanager
+    async def agent(self):
+        self.cache, hosts = Cache(), FakeHosts(self.repository, self.wall)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self.cache.run, self.store)
+            nursery.start_soon(offsite.run, "n", self.store, self.cache, hosts, self.wall)
+            yield self
+            nursery.cancel_scope.cancel()
+
+    async def apply(self, *, run="", wait_s=20, **spec):
+        doc = backup_schedule(**spec)
+        doc["metadata"]["annotations"] = {RUN: run}
+        (manifest,) = load(json.dumps(doc).encode())
+        batch = Batch(self.store, self.config, self.cache)
+        doc = await batch.admit(manifest.doc, self.store.get(KEY), apply=True)
+        await self.store.commit([Apply(KEY, doc)])
+        await trio.sleep(wait_s)
+
+    def verdict(self):
+        return settled(self.cache.snapshot.find(KEY), self.cache.snapshot, self.wall())
+
+    def complete(self):
+        return [point.complete for point in self.repository.points()]
+
+
+@pytest.fixture
+async def it(monkeypatch):
+    monkeypatch.setattr(offsite, "RECHECK_S", 3600)  # Weeks then pass quickly.
+    async with World().agent() as world:
+        yield world
+
+
+async def test_runs_follow_the_schedule_and_leave_only_what_is_kept(it):
+    it.repository.images = [{"name": n, "id": "f" * 64, "node": "n"} for n in ("web:1", "web:2")]
+    await it.apply(keep={**ONLY_ONE, "daily": 3}, checkParts=2, wait_s=2)
+    assert it.verdict().state == "Settling"
+    await trio.sleep(15 * DAY)
+    calls = it.repository.calls
+    assert it.verdict().state == "Settled"
+    assert it.complete() == [True] * 3
+    assert len(it.repository.saved) == 3 * 3 + 1
+    assert [calls.count(each) for each in ("init", "image", "point")] == [1, 1, 16]
+    assert [call[-3:] for call in calls if "read-data" in call][:2] == ["1/2", "2/2"]
+    about = it.repository.files[it.repository.points()[-1].saved.id][0]
+    assert [len(about[group]) for group in ("volumes", "images", "missing")] == [2, 2, 0]
+    assert {it.repository.files[job["parent"]] for job in it.repository.jobs[3:]} == {"consistent"}
+
+
+@pytest.mark.parametrize("step", ["snapshots", "pvc-b", "point", "check"])
+async def test_a_failure_is_told_removes_nothing_and_ends_by_itself(it, step):
+    await it.apply(keep=ONLY_ONE)
+    before = list(it.repository.saved)
+    it.repository.failing[step] = "it is broken"
+    await trio.sleep(3 * DAY)
+    assert it.verdict().state == "Unsettled"
+    assert "it is broken" in it.verdict().reason
+    assert set(before) <= set(it.repository.saved)
+    assert len(it.complete()) <= 4, "a retry adds no point"
+    assert it.repository.calls.count("pvc-a") <= 4, "a retry sends nothing again"
+    it.repository.failing.clear()
+    await trio.sleep(offsite.RETRY_S_MAX + 60)
+    assert (it.verdict().state, it.complete()) == ("Settled", [True])
+
+
+async def test_a_restarted_agent_continues_the_run_and_then_rests():
+    world = World()
+    async with world.agent():
+        await world.apply(wait_s=3.5)
+    assert world.repository.calls[-2:] == ["pvc-a", "pvc-b"]
+    async with world.agent():
+        await trio.sleep(20)
+    assert (world.repository.calls.count("pvc-a"), world.complete()) == (1, [True])
+    before = world.store.revision(), len(world.repository.calls)
+    async with world.agent():
+        await trio.sleep(3600)
+    assert (world.store.revision(), len(world.repository.calls)) == before
+
+
+async def test_a_repository_that_has_vanished_is_not_created_again(it):
+    await it.apply()
+    it.repository.exists = False
+    await it.apply(run="again")
+    assert "holds no restic repository" in it.verdict().reason
+    assert it.repository.calls.count("init") == 1
+
+
+async def test_a_new_cluster_forgets_nothing_of_the_old_one(it):
+    await it.apply(keep=ONLY_ONE)
+    before = set(it.repository.saved)
+    it.repository.cluster, it.repository.volumes = "reinstalled", {}
+    await trio.sleep(3 * DAY)
+    assert before <= set(it.repository.saved)
+    assert it.complete() == [True, True]
+
+
+async def test_only_selected_claims_are_sent_and_an_absent_one_fails_the_run(it):
+    def claim(name, **labels):
+        meta = {"name": name, "namespace": "default", "labels": labels}
+        spec = {"volumeName": f"pvc-{name}"}
+        return {"kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
+
+    volume = {"kind": "PersistentVolume", "metadata": {"name": "pvc-a"}}
+    it.repository.docs = [claim("a", save="yes"), claim("b"), claim("c", save="yes"), volume]
+    await it.apply(selector={"matchLabels": {"save": "yes"}}, namespaces=["default", "shop"])
+    assert [job["volume"] for job in it.repository.jobs] == ["pvc-a"]
+    problems = it.cache.snapshot.find(KEY).status.problems
+    assert "the namespace shop of spec.namespaces does not exist" in problems
+    assert "claim default/c: its volume pvc-c is lost" in problems
+    assert it.complete() == [False]
+
+
+async def test_suspending_ends_the_run_and_a_clock_set_back_delays_none(it):
+    await it.apply(wait_s=2.5)
+    await it.apply(suspend=True, wait_s=3 * DAY)
+    assert it.complete() == []
+    await it.apply()
+    it.offset -= 400 * DAY
+    await trio.sleep(offsite.RECHECK_S + 20)
+    assert it.complete() == [True, True]
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        *({"repository": text} for text in (
+            "", "backup", "rclone:x:y", "rest:https://h/", "sftp:-oProxyCommand=x@h:/p",
+            "s3:https://key:hunter2@h/b", "sftp://u:hunter2@h//p", "s3:https://h", "/a\nb",
+        )),
+        {"secretRef": None}, {"schedule": "daily"}, {"timeZone": "Mars"}, {"keep": {"last": 0}},
+        {"keep": {"daily": -1}}, {"bandwidth": "10"}, {"freezeLimit": "0s"}, {"checkParts": 0},
+        {"paths": [{"path": "/srv"}]}, {"paths": [{"node": "n", "path": "srv"}]},
+    ],
+)  # fmt: skip
+async def test_a_bad_field_is_refused_by_name(it, spec):
+    with pytest.raises(Invalid) as refusal:
+        await it.apply(**spec)
+    (error,) = refusal.value.errors
+    assert error.path.startswith(f"spec.{next(iter(spec))}")
+    assert "hunter2" not in repr(error)

@@ -1,0 +1,118 @@
+"""A BackupSchedule in simulated clusters: the real loop on every host, and a fake repository."""
+
+from functools import partial
+from random import Random
+
+import pytest
+
+from edgek.agent import offsite
+from edgek.api.meta import ObjectKey
+from edgek.behaviours.registry import settled
+from edgek.controllers.partition.home import home_of
+from edgek.store.api import Apply
+from tests.simulation.cluster_agent import Alarm
+from tests.simulation.cluster_operators import _admit
+from tests.simulation.cluster_stateful_trials import isolate
+from tests.simulation.cluster_volumes import Store
+from tests.simulation.cluster_world import ClusterWorld
+from tests.simulation.seeds import seeds
+from tests.simulation.storage.tasks import Patched, Tasks
+from tests.support.offsitekit import ONLY_ONE, FakeHosts, Repository, backup_schedule
+
+KEY = ObjectKey("BackupSchedule", "", "nightly")
+
+
+class Site(ClusterWorld):
+    """Each host has one volume. One point is kept, so a wrong removal leaves none."""
+
+    def __init__(self, seed):
+        self.repository = repository = Repository({})
+        super().__init__(seed, 3)
+        self.net.weather, repository.delay_s = self.fair, lambda: self.rng.uniform(0, 6)
+        repository.volumes = {name: name for name in self.machines}
+        repository.after_forget = self.check_repository
+        agent = self.rng.choice(self.agents)
+        doc = _admit(agent, backup_schedule(schedule="@every 1m", keep=ONLY_ONE), None, apply=True)
+        agent.commit(Apply(KEY, doc), who="person")
+        assert self._within(90, lambda: "forget" in repository.calls)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self._end_agents()
+
+    def start(self, machine):
+        super().start(machine)
+        agent, rng = machine.agent, Random(self.rng.random())
+        alarm = Alarm(agent, lambda: agent.waking.run())
+        agent.waking = Tasks(lambda: agent.now, alarm, rng, Patched(()))
+        hosts = FakeHosts(self.repository, agent.wall, partial(self.reaches, agent))
+        me = agent.config.node_name
+        agent.waking.start(offsite.run, me, Store(agent), agent.cache, hosts, agent.wall)
+
+    def stop(self, machine, *, power):
+        agent = machine.agent
+        super().stop(machine, power=power)
+        if agent is not None:
+            agent.waking.kill()
+
+    def reaches(self, agent, node):
+        return self.machines[node].agent is not None and node not in agent.snapshot.presence.away
+
+    def home(self):
+        view = self.agents[0].snapshot
+        return self.machines[home_of(view.find(KEY), view)]
+
+    def verdicts(self):
+        return [settled(a.snapshot.find(KEY), a.snapshot, a.wall()) for a in self.agents]
+
+    def check_repository(self):
+        points = self.repository.points()
+        assert any(point.complete and len(point.parts) == 3 for point in points)
+        files = {self.repository.files[part.id] for point in points for part in point.parts}
+        assert files == {"consistent"}
+
+    def recover(self):
+        self.heal_links()
+        for machine in self.staying:
+            if machine.agent is None:
+                self.start(machine)
+        self.agree()
+        calls = self.repository.calls
+        calls.clear()
+        assert self._within(240, lambda: "forget" in calls)
+        assert self._within(90, lambda: {v.state for v in self.verdicts()} == {"Settled"})
+        self.check_repository()
+
+
+@pytest.mark.slow
+def test_another_host_leads_the_runs_and_says_whose_volume_is_missing():
+    for seed in seeds(2):
+        with Site(seed) as site:
+            site.net.run(site.rng.uniform(0, 60))
+            home = site.home()
+            words = f"on node {home.agent.config.node_name}: it is unreachable"
+            site.stop(home, power=True)
+            assert site._within(240, lambda: all(words in v.reason for v in site.verdicts())), seed  # noqa: B023
+            assert not site.repository.points()[-1].complete
+            site.check_repository()
+            site.recover()
+
+
+@pytest.mark.slow
+def test_crashes_and_partitions_never_leave_the_repository_without_a_complete_point():
+    for seed in seeds(3):
+        with Site(seed) as site:
+            for _ in range(12):
+                machine = site.rng.choice((site.home(), *site.staying))
+                site.heal_links()
+                if machine.agent is None:
+                    site.start(machine)
+                elif len(site.agents) > 2 and site.rng.random() < 0.3:
+                    site.stop(machine, power=site.rng.random() < 0.5)
+                elif site.rng.random() < 0.6:
+                    isolate(site, machine.agent)
+                site.net.run(site.rng.uniform(0, 40))
+                site.check_repository()
+            site.recover()

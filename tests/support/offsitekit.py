@@ -1,0 +1,84 @@
+"""A restic repository and the nodes that send to it, in memory, for the loop of BackupSchedules."""
+
+import trio
+
+from edgek.errors import Unavailable
+from edgek.storage.offsite import layout, restic
+
+ONLY_ONE = {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}
+
+
+def backup_schedule(**spec):
+    spec = {"repository": "/mnt/backup", "secretRef": {"name": "backup"}, **spec}
+    head = {"apiVersion": "edgek.dev/v1", "kind": "BackupSchedule"}
+    return {**head, "metadata": {"name": "nightly"}, "spec": spec}
+
+
+class Repository:
+    """`failing` has an error by command or by source. `volumes` has each claim's node."""
+
+    def __init__(self, volumes):
+        self.volumes, self.images, self.cluster, self.docs = volumes, [], "one", []
+        self.exists, self.saved, self.files, self.failing = False, [], {}, {}
+        self.calls, self.jobs, self.delay_s = [], [], lambda: 1
+        self.after_forget = lambda: None
+
+    def points(self):
+        return layout.points(self.saved)
+
+
+class FakeHosts:
+    """Implements `edgek.agent.offsite.Hosts` for one node."""
+
+    def __init__(self, repository, wall, reaches=lambda node: True):
+        self.repository, self.wall, self.reaches = repository, wall, reaches
+
+    async def contents(self):
+        it = self.repository
+        volumes = [
+            {"name": f"pvc-{claim}", "namespace": "default", "claim": claim, "node": node}
+            for claim, node in it.volumes.items()
+        ]
+        about = {"header": {"cluster": it.cluster}, "volumes": volumes, "images": it.images}
+        return [about | {"missing": [], "warnings": [], "volumeWarnings": []}, {}, *it.docs]
+
+    async def _call(self, what):
+        self.repository.calls.append(what)
+        await trio.sleep(self.repository.delay_s())
+        if error := self.repository.failing.get(what):
+            raise Unavailable(error)
+
+    def _add(self, tags, file):
+        it = self.repository
+        id_ = f"{len(it.files):08x}"
+        it.files[id_] = file
+        it.saved.append(layout.Saved(id_, self.wall(), "", tuple(tags.split(","))))
+        return id_
+
+    async def send(self, node, job):
+        self.repository.jobs.append(job)
+        self._add(job["tags"], "a pass ahead")
+        await self._call(job.get("volume") or job.get("path") or "image")
+        if not self.reaches(node):
+            raise Unavailable("it is unreachable")
+        return self._add(job["tags"], "consistent")
+
+    async def put(self, schedule, tags, docs):
+        await self._call("point")
+        return self._add(tags, docs)
+
+    async def listing(self, schedule):
+        await self._call("snapshots")
+        if not self.repository.exists:
+            raise Unavailable(restic.MISSING)
+        return sorted(self.repository.saved, key=lambda each: each.time)
+
+    async def restic(self, schedule, command, *args):
+        await self._call(command)
+        it = self.repository
+        it.exists |= command == "init"
+        if command == "check":
+            it.calls.append(args[0])
+        elif command == "forget":
+            it.saved = [each for each in it.saved if each.id not in args]
+            it.after_forget()
