@@ -26,6 +26,7 @@ from edgek.store.replica import ReplicaSide
 from edgek.store.watch import Hub, Replay, Watch
 
 DOCUMENTS_CACHED = 1024  # decoded documents; about 4 kB each
+EMPTY_LISTINGS_MAX = 1024
 
 
 class ReadSide:
@@ -41,6 +42,8 @@ class ReadSide:
         self._pending: dict[bytes, Pending] = {}
         self._cache: OrderedDict[ObjectKey, Document] = OrderedDict()
         self._shown: dict[ObjectKey, Document] = {}  # objects with a provisional status on top
+        # Kinds and namespaces without objects. Admission asks for the quotas at every write.
+        self._empty: set[tuple[str, str]] = set()
         self._held = False  # whether one of those statuses is this node's and not yet persisted
         self.replica = ReplicaSide(core, self._present, self.get)
         self._hub = Hub(limits.watch_buffer_events_max, self.revision())
@@ -81,6 +84,8 @@ class ReadSide:
         limit: int = 0,
         after: ObjectKey | None = None,
     ) -> Listing:
+        if (kind, namespace) in self._empty:
+            return Listing(self.revision(), (), None, 0)
         start, stop = layout.kind_range(kind, namespace)
         if after is not None:
             start = max(start, layout.after_key(after))
@@ -93,6 +98,10 @@ class ReadSide:
                 continue
             last = key
             docs.append(value if not isinstance(value, bytes) else self._decoded(key, value))
+        if not docs and after is None:
+            if len(self._empty) >= EMPTY_LISTINGS_MAX:
+                self._empty.clear()
+            self._empty.add((kind, namespace))
         return Listing(self.revision(), tuple(docs), last if remaining else None, remaining)
 
     def tombstoned(self, uid: str) -> bool:
@@ -167,6 +176,7 @@ class ReadSide:
         self._revision = group.revision
         events = group.events
         for event in events:
+            self._empty.difference_update((event.key[:2], (event.key.kind, "")))
             if event.type is EventType.DELETED:
                 self._cache.pop(event.key, None)
             elif event.key in self._cache:
@@ -191,6 +201,7 @@ class ReadSide:
         if group.origin is not None:  # earlier revisions have another prefix
             self._prefix = group.origin.prefix
             self._cache.clear()
+            self._empty.clear()
             self._shown.clear()
             self._hub.restart()
 

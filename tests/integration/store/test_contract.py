@@ -521,6 +521,18 @@ async def test_list_is_sorted_by_namespace_and_name_and_pages(store):
     assert store.list("ReplicaSet").docs == ()
 
 
+async def test_a_list_that_was_empty_shows_what_is_written_later(store):
+    for write in (Create(key(), deployment()), event("e"), Create(key(), deployment())):
+        places = (write.key.kind, ""), (write.key.kind, write.key.namespace)
+        assert [store.list(*place).docs for place in places] == [(), ()]
+        (written,) = await store.commit([write])
+        assert store.list(write.key.kind, after=write.key).docs == ()
+        assert [store.list(*place).docs for place in places] == [(written.doc,)] * 2
+        assert store.list(write.key.kind, "other").revision == written.revision
+        await store.commit([Delete(write.key)])
+        assert store.list(write.key.kind, "other").revision == store.revision()
+
+
 async def test_list_merges_what_is_only_in_memory(store):
     for name in ("m", "a", "z"):
         await store.commit([event(name)])
