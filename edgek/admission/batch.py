@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, cast
 
 import trio
@@ -60,9 +60,12 @@ class Batch:
         self._deleting = frozenset(deleting)
         self._new_labels = _namespace_labels(documents)
         self._found: dict[ObjectKey, Object | None] = {}
-        self._services = Index([Service])
         self._tally = Tally(self._deleting)
         self._rules: dict[tuple[str, str], tuple[Object, ...]] = {}
+
+    @cached_property
+    def _services(self) -> Index:
+        return Index([Service])
 
     async def admit(
         self,
@@ -75,24 +78,23 @@ class Batch:
     ) -> Document:
         """The document to store. `old` is the stored one, if any. Raises as the chain does."""
         request = Request(
-            doc, old, self, self._config, subresource, apply, validated=validated, home=self._home
-        )
-        if self._rights is not None:
-            request = evolve(request, rights=self._rights)
+            doc, old, self, self._config, subresource, apply,
+            validated=validated, home=self._home, rights=self._rights, tally=self._tally,
+        )  # fmt: skip
         request = await offload(partial(chain.run, request, chain.STEPS[:1]), doc, old)
         addresses = requests_addresses(request.doc)
         namespace = request.key.namespace
         counts = namespace and not self._tally.used and self.list(ResourceQuota, namespace)
-        compares = counts or request.key.kind == WorkloadPolicy.KIND
+        compares = counts or request.doc["kind"] == WorkloadPolicy.KIND
         if (addresses or compares) and self._cache is not None:  # It must show the latest writes.
             with trio.move_on_after(CATCH_UP_S):
                 await self._cache.wait_revision(self._store.revision())
-        request = chain.run(evolve(request, tally=self._tally), chain.STEPS[1:])
+        request = chain.run(request, chain.STEPS[1:])
         if addresses and self._cache is not None:  # A join's import also has allocated ports.
             request = record_node_ports(request)
         if addresses:
             self._services.put(request.typed())
-        if self._rights is not None and request.key.kind in ("Role", "ClusterRole"):
+        if self._rights is not None and request.doc["kind"] in ("Role", "ClusterRole"):
             self._found[request.key] = request.typed()  # A binding in the same file may name it.
         self.warnings += request.warnings
         return request.doc

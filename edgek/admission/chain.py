@@ -88,7 +88,7 @@ def record_approval(request: Request) -> Request:
 
     What an administrator states is kept, so that an import or a copy approves nothing.
     """
-    if request.key.kind not in ("Ingress", "Middleware") or request.delete:
+    if request.doc["kind"] not in ("Ingress", "Middleware") or request.delete:
         return request
     from edgek.routes.powers import APPROVED, reaches_out
 
@@ -111,7 +111,7 @@ def namespace_lifecycle(request: Request) -> Request:
     terminating namespace only their pods are refused; the rest is deleted with the namespace.
     """
     name = request.key.namespace
-    exempt = request.by_controller and request.key.kind != "Pod"
+    exempt = request.by_controller and request.doc["kind"] != "Pod"
     if request.operation != "create" or not name or exempt:
         return request
     namespace = request.view.find(ObjectKey("Namespace", "", name))

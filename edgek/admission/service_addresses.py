@@ -74,7 +74,7 @@ def check(request: Request) -> Request:
 
 def check_pool(request: Request) -> Request:
     """Refuses an IPAddressPool that overlaps the cluster's own ranges."""
-    if request.key.kind != IPAddressPool.KIND or request.config is None or request.delete:
+    if request.doc["kind"] != IPAddressPool.KIND or request.config is None or request.delete:
         return request
     for n, text in enumerate(request.doc["spec"]["addresses"]):
         for setting in ("pod_cidr", "service_cidr", "ipv6_prefix"):
@@ -104,7 +104,7 @@ def record_move(request: Request) -> Request:
 
     Without the mark it would keep its address, like one whose request an older agent ignored.
     """
-    if request.key.kind != Service.KIND or request.old is None or request.subresource:
+    if request.doc["kind"] != Service.KIND or request.old is None or request.subresource:
         return request
     old, new = structure_lenient(request.old), structure_lenient(request.doc)
     assert isinstance(old, Service)

@@ -72,11 +72,12 @@ _TEMPLATES = ("spec.template", "spec.jobTemplate.spec.template")
 def features(kind: str, doc: Mapping[str, Any]) -> Iterator[tuple[str, int]]:
     """The path and level of everything above level 1 in a document. A kind's path is "kind"."""
     yield from _fields(kind, doc)
-    for prefix, owner in (("", kind), *((f"{place}.", "Pod") for place in _TEMPLATES)):
-        place = f"{prefix}metadata.annotations"
-        for name, level in ANNOTATIONS.get(owner, {}).items():
-            if any(name in annotations for annotations in _values(doc, place)):
-                yield f"{place}[{name}]", level
+    in_templates = [(f"{place}.metadata.annotations", "Pod") for place in _templates(doc)]
+    for place, owner in (("metadata.annotations", kind), *in_templates):
+        for stated in _values(doc, place):
+            for name, level in ANNOTATIONS.get(owner, {}).items():
+                if name in stated:
+                    yield f"{place}[{name}]", level
 
 
 def needed(kind: str, doc: Mapping[str, Any]) -> int:
@@ -115,13 +116,17 @@ def _fields(kind: str, doc: Mapping[str, Any]) -> Iterator[tuple[str, int]]:
     tables = [("", doc, KIND_FIELDS.get(kind, {}))]
     if kind == "Pod":
         tables.append(("spec.", doc.get("spec", {}), POD_FIELDS))
-    for place in _TEMPLATES:
+    for place in _templates(doc):
         for spec in _values(doc, f"{place}.spec"):
             tables += [(f"{place}.spec.", spec, table) for table in (POD_FIELDS, TEMPLATE_FIELDS)]
     for prefix, root, table in tables:
         for path, level in table.items():
             if _values(root, path):
                 yield prefix + path, level
+
+
+def _templates(doc: Mapping[str, Any]) -> tuple[str, ...]:
+    return _TEMPLATES if "spec" in doc else ()
 
 
 def _values(root: Any, path: str) -> list[Any]:

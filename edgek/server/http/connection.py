@@ -41,6 +41,7 @@ log = logging.getLogger(__name__)
 READ_BYTES = 65_536
 WRITE_BYTES = 262_144  # one send_all, and so one stall deadline
 PIPELINE_BYTES_MAX = 65_536  # read ahead while a stream runs; then the client must wait
+_END = h11.EndOfMessage()
 
 
 @frozen(kw_only=True)
@@ -280,7 +281,7 @@ class Connection:
         out = self._head(reply.status, reply.content_type, (length, *reply.headers))
         if reply.body and not self._is_head():
             out += self._encode(h11.Data(data=reply.body))
-        await self._send(out + self._encode(h11.EndOfMessage()))
+        await self._send(out + self._encode(_END))
 
     async def _send_stream(self, stream: Stream) -> None:
         started = False
@@ -312,7 +313,7 @@ class Connection:
             return
         if not started:
             await send(b"")
-        await self._send(self._encode(h11.EndOfMessage()), stall_s)
+        await self._send(self._encode(_END), stall_s)
 
     async def _while_connected(self, stream: Stream, send: Any) -> None:
         """Runs the producer; raises BrokenResourceError as soon as the client is gone."""
@@ -401,7 +402,7 @@ class Connection:
         ]
         if self.draining:
             fields.append(("connection", "close"))
-        return self._encode(heads.response(status, fields))
+        return self._encode(heads.response(status, tuple(fields)))
 
     def _encode(self, event: Any) -> bytes:
         return self._http.send(event) or b""

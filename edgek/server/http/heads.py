@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import time
+from functools import lru_cache
 from http import HTTPStatus
 from wsgiref.handlers import format_date_time
 
 import h11
 
-from edgek.server.http.messages import Peer, Query, Request
+from edgek.server.http.messages import Headers, Peer, Query, Request
 
 _PHRASES = {status.value: status.phrase for status in HTTPStatus}
+_date = lru_cache(1)(format_date_time)
 
 
 def request(head: h11.Request, body: bytes, peer: Peer) -> Request:
@@ -24,9 +26,10 @@ def request(head: h11.Request, body: bytes, peer: Peer) -> Request:
     return Request(method, path, Query.parse(query), headers, body, peer)
 
 
-def response(status: int, fields: list[tuple[str, str]]) -> h11.Response:
+@lru_cache(16)  # h11 is slow to check the fields, and a busy server repeats them.
+def response(status: int, fields: Headers) -> h11.Response:
     """With the reason phrase, which client libraries show in their exceptions."""
-    return h11.Response(status_code=status, headers=fields, reason=_PHRASES.get(status, ""))
+    return h11.Response(status_code=status, headers=list(fields), reason=_PHRASES.get(status, ""))
 
 
 def declared_length(head: h11.Request) -> int:
@@ -43,4 +46,4 @@ def has_body(head: h11.Request) -> bool:
 
 def date() -> str:
     """The current time for a Date header (RFC 9110 §5.6.7)."""
-    return format_date_time(time.time())
+    return _date(int(time.time()))
