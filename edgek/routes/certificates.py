@@ -12,6 +12,7 @@ import os
 import re
 import ssl
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 from attrs import frozen
 
@@ -19,6 +20,9 @@ from edgek.api.core import Secret
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
 from edgek.routes.model import HTTPS, Problem
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
 
 CERTIFICATES_KEPT = 1024  # cached results, of a few kB each
 RSA_BITS_MIN = 2048  # OpenSSL's security level 2, Debian's default, refuses less
@@ -118,7 +122,9 @@ def pair(certificate: str, key: str) -> tuple[str, str]:
     except (binascii.Error, ValueError):
         return "", "tls.crt is not a PEM certificate"
     try:
-        loaded = load_pem_private_key(private, password=None)
+        loaded = load_pem_private_key(private, password=None, unsafe_skip_rsa_key_validation=True)
+        if isinstance(loaded, RSAPrivateKey) and not _is_sound(loaded):
+            return "", "tls.key is damaged"
         belongs = loaded.public_key() == first.public_key()
     except UnsupportedAlgorithm as error:
         return "", f"the key type is not supported: {error}"
@@ -131,6 +137,30 @@ def pair(certificate: str, key: str) -> tuple[str, str]:
     pem = f"{chain.decode('latin-1').strip()}\n{private.decode('latin-1').strip()}\n"
     why = _refused(pem)
     return ("", f"OpenSSL refuses it: {why}") if why else (pem, "")
+
+
+def _is_sound(key: RSAPrivateKey) -> bool:
+    """Return whether the key's numbers agree (RFC 8017, section 3.2) and its signature holds.
+
+    The library's own check tests the primes for 50 ms or more. A starting agent would spend that on
+    every certificate, and answer no other host meanwhile.
+    """
+    from cryptography.exceptions import InvalidSignature
+    from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
+    from cryptography.hazmat.primitives.hashes import SHA256
+
+    numbers = key.private_numbers()
+    n, e, p, q = numbers.public_numbers.n, numbers.public_numbers.e, numbers.p, numbers.q
+    if min(p, q, e) < 3 or p * q != n or n % 2 == 0 or numbers.iqmp * q % p != 1:
+        return False
+    for prime, exponent in ((p, numbers.dmp1), (q, numbers.dmq1)):
+        if exponent != numbers.d % (prime - 1) or exponent * e % (prime - 1) != 1:
+            return False
+    try:
+        key.public_key().verify(key.sign(b"", PKCS1v15(), SHA256()), b"", PKCS1v15(), SHA256())
+    except InvalidSignature:
+        return False
+    return True
 
 
 @lru_cache(maxsize=CERTIFICATES_KEPT)

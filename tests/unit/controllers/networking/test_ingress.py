@@ -320,3 +320,17 @@ def test_a_taken_path_does_not_name_another_namespaces_ingress(bench: Bench):
     bench.settle()
     (problem,) = problems(bench.snapshot.get(Ingress, "default", "mine"), bench.snapshot)
     assert problem.message == "web.test/ belongs to another namespace's Ingress, which is older"
+
+
+def test_a_flipped_bit_in_any_private_number_of_an_rsa_key_is_found():
+    key = rsa.generate_private_key(65537, 2048)
+    good = key_pair(key=key)
+    assert pair(good["tls.crt"], good["tls.key"])[1] == ""
+    first, *lines, last = base64.b64decode(good["tls.key"]).splitlines()
+    body = base64.b64decode(b"".join(lines))
+    for name in ("d", "p", "q", "dmp1", "dmq1", "iqmp"):
+        number = getattr(key.private_numbers(), name)
+        size = (number.bit_length() + 7) // 8
+        damaged = body.replace(number.to_bytes(size), (number ^ 4).to_bytes(size))
+        pem = base64.b64encode(first + b"\n" + base64.encodebytes(damaged) + last).decode()
+        assert pair(good["tls.crt"], pem) == ("", "tls.key is damaged")
