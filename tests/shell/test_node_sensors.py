@@ -113,6 +113,15 @@ async def test_resources_are_added_up_over_the_ready_pods(autojump_clock):
     assert await nodes.read(reader, a={}, b={}) is None
 
 
+async def test_nodes_are_asked_again_when_a_sample_is_due_or_the_pods_change(autojump_clock):
+    nodes = Nodes(obj("v1", "Pod", "p", nodeName="a"))
+    reader = resources.reader("cpu", nodes)
+    seen = [await nodes.read(reader, a={"p": {"cpu": n, "holds": 3}}) for n in range(7)]
+    assert [reading.value for reading in seen] == [0, 0, 0, 3, 3, 3, 6]
+    nodes.pods = Nodes(obj("v1", "Pod", "q", nodeName="a")).pods
+    assert await nodes.read(reader, a={"q": {"cpu": 9}}) == Reading(9, "", 1)
+
+
 def pod(name, labels, ready="True", since="2027-01-01T00:00:00Z"):
     condition = {"type": "Ready", "status": ready, "lastTransitionTime": since}
     return {**obj("v1", "Pod", name, labels), "status": {"conditions": [condition]}}
@@ -138,12 +147,13 @@ async def test_a_node_samples_only_watched_pods_and_not_every_second(autojump_cl
                 return {"p": {"c": process.pid}, "other": {"c": 1}}
 
         agent = SimpleNamespace(cache=cache, report=SimpleNamespace(pods=Pods()))
-        assert (await resources.measure(agent))["p"].keys() == {"memory"}
+        assert (await resources.measure(agent))["p"].keys() == {"memory", "holds"}
         for _ in range(8):
             await trio.sleep(1)
             usage = await resources.measure(agent)
     assert usage.keys() == {"p"}
-    assert usage["p"].keys() == {"memory", "cpu"}
+    assert usage["p"].keys() == {"memory", "cpu", "holds"}
+    assert usage["p"]["holds"] == 2
     assert sampled == [process.pid] * 2
 
 

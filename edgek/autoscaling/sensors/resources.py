@@ -3,7 +3,8 @@
 A node samples only the ready pods that an autoscaler watches, each every INTERVAL_S. CPU use is the
 mean between two samples. The first is taken after the pod became ready, so the work of starting
 never counts. Kubernetes also ignores a window that began before then (`groupPods` in
-pkg/controller/podautoscaler).
+pkg/controller/podautoscaler). An answer says how long it holds, and the nodes are not asked again
+before then.
 """
 
 from __future__ import annotations
@@ -25,8 +26,10 @@ from edgek.node.usage import Sample, between, read_container
 from edgek.pods.usage import Processes
 
 INTERVAL_S = 5.0
+EARLY_S = 0.5  # Reads come once a second, and the one at which a sample is due must ask.
 
-Usage = dict[str, dict[str, float]]  # pod uid -> "cpu" (cores) or "memory" (bytes) -> amount
+# pod uid -> "cpu" (cores), "memory" (bytes) or "holds" (seconds; older agents omit it) -> amount
+Usage = dict[str, dict[str, float]]
 
 
 def reader(resource: str, environment: Environment) -> Reader:
@@ -37,23 +40,30 @@ class _Reader:
     def __init__(self, resource: str, environment: Environment) -> None:
         self._resource = resource
         self._environment = environment
+        self._last: tuple[tuple[Pod, ...], float, Reading] | None = None  # with its expiry
 
     async def read(self) -> Reading | None:
         pods = self._environment.pods()
         if not pods:
             return Reading(0, pods=0)
+        now = trio.current_time()
+        if self._last is not None and self._last[0] == pods and now < self._last[1]:
+            return self._last[2]
         answers, silent = await self._environment.ask_nodes("resources")
-        amounts, partial = [], ""
+        amounts, partial, holds_s = [], "", INTERVAL_S
         for pod in pods:
             node = pod.spec.node_name or ""
-            amount = answers.get(node, {}).get(pod.metadata.uid, {}).get(self._resource)
-            if amount is not None:
+            use = answers.get(node, {}).get(pod.metadata.uid, {})
+            holds_s = min(holds_s, use.get("holds", 0.0))
+            if (amount := use.get(self._resource)) is not None:
                 amounts.append(amount)
             elif node in silent:
                 partial = f"no answer from {node}"
             else:
                 partial = partial or f"pod {pod.metadata.name} has not been measured yet"
-        return Reading(sum(amounts), partial, len(amounts)) if amounts else None
+        reading = Reading(sum(amounts), partial, len(amounts))
+        self._last = (pods, now + holds_s - EARLY_S, reading) if amounts else None
+        return reading if amounts else None
 
     async def aclose(self) -> None:
         pass
@@ -93,7 +103,7 @@ class _Sampler:
                 own = {pid: samples[pid] for pid in runs[uid][0]}
                 known[uid] = _Measured(runs[uid], now, own, _use(before, own, now))
         self._pods = known
-        return {uid: measured.use for uid, measured in known.items()}
+        return {uid: m.use | {"holds": m.at + INTERVAL_S - now} for uid, m in known.items()}
 
 
 _samplers: dict[object, _Sampler] = {}  # by pod manager
