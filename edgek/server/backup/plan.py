@@ -13,6 +13,7 @@ from typing import Any
 from attrs import define, evolve, field
 
 from edgek.admission.reserved import is_ensured, is_record
+from edgek.api.advice import command
 from edgek.api.codec import structure_lenient
 from edgek.api.home import HOME, HOME_KEYS
 from edgek.api.kinds import persistentvolume as pv
@@ -29,6 +30,8 @@ VOLUME, CLAIM = "PersistentVolume", "PersistentVolumeClaim"
 NAME_CHARS_MAX = 253
 _OF_HOSTS = ("Node", "Member", "Event")
 _MADE_AGAIN = ("Pod", "EndpointSlice", "Endpoints")  # if they have a controller
+_SUSPENDED = ("BackupSchedule", "GitSource")  # They would save or change what is not checked yet.
+_RESUME = """-p '{"spec": {"suspend": false}}'"""
 _KEEP_STATUS = ("Namespace", "Service")  # A Service's status has its external address.
 _DROPPED_MARKS = (*HOME_KEYS, pv.HOLD, pv.MOVE, pv.MOVE_CANCELLED, pv.MOVE_FAILED)
 _DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX)  # They are about the old cluster's volumes.
@@ -96,6 +99,9 @@ def make(
             doc["metadata"]["annotations"][RESTORED] = _epoch_of(doc, created)
         elif key.kind == CLAIM:
             plan.warnings += _losses(chosen[key])
+        elif key.kind in _SUSPENDED:
+            created[key] = {**doc, "spec": {**doc["spec"], "suspend": True}}
+            plan.notes.append(f"{key} is suspended; to resume it: {command('patch', key, _RESUME)}")
     for doc in created.values():
         referents = {text: keys[text] for text in strings(doc) if text in keys}
         # An older Service or Ingress wins a conflict, which one of a running cluster must not lose.
@@ -161,7 +167,7 @@ def _of_namespace(docs: dict[ObjectKey, Document], name: str) -> dict[ObjectKey,
     inside = {key: doc for key, doc in docs.items() if key.namespace == name}
     own = ObjectKey("Namespace", "", name)
     if own not in docs and not inside:
-        hint = "`edgek backup verify` lists its namespaces"
+        hint = "`edgek backup verify` lists those of a file; a repository may have an older --point"
         raise NotFound(f"restore namespace {name}: the backup does not have it", hint=hint)
     needed = {own}
     for key, doc in inside.items():
