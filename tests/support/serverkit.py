@@ -255,6 +255,25 @@ class LocalSession:
         return await self._process.wait()
 
 
+async def start_here(argv):
+    """Stands in for `PodIO.start_as_root`, without its namespaces."""
+
+    @asynccontextmanager
+    async def running():
+        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        process = await trio.lowlevel.open_process(argv, **pipes)
+        try:
+            async with LocalSession(process) as session:
+                yield session
+        finally:
+            with trio.CancelScope(shield=True):
+                await process.wait()
+                for pipe in (process.stdin, process.stdout, process.stderr):
+                    await pipe.aclose()
+
+    return running()
+
+
 class BusyboxPodIO(FakePodIO):
     """Runs busybox's applets on this machine's files: what a small image has."""
 

@@ -4,7 +4,6 @@ import fcntl
 import io
 import json
 import os
-import subprocess
 import tarfile
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
@@ -16,7 +15,7 @@ from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.storage.replicas import copy_name
 from edgek.server.backup import replicas
 from edgek.store.api import Delete
-from tests.support.serverkit import LocalSession, serving
+from tests.support.serverkit import serving, start_here
 from tests.unit.controllers.storage.test_replicas import copied, current, replica, running
 
 pytestmark = pytest.mark.real_clock
@@ -38,24 +37,8 @@ async def replica_here(place, size=1):
 
         return call
 
-    @asynccontextmanager
-    async def running_here(argv):
-        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-        process = await trio.lowlevel.open_process(argv, **pipes)
-        try:
-            async with LocalSession(process) as session:
-                yield session
-        finally:
-            with trio.CancelScope(shield=True):
-                await process.wait()
-                for pipe in (process.stdin, process.stdout, process.stderr):
-                    await pipe.aclose()
-
-    async def start_as_root(argv):
-        return running_here(argv)
-
     local = SimpleNamespace(copies=SimpleNamespace(list=giving([copy]), path=giving(data)))
-    pod_io = SimpleNamespace(start_as_root=start_as_root)
+    pod_io = SimpleNamespace(start_as_root=start_here)
     async with serving(store=bench.store, pod_io=pod_io, volumes=giving(local), cluster=1) as world:
         yield world, bench, f"{BASE}/backup/replicas?volume={current(bench).key.name}"
 
