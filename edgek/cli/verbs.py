@@ -76,7 +76,7 @@ SECTIONS = {
         "keys": ("cluster.keys:keys", "List or rotate the keys that encrypt gossip"),
         "backup": (
             "backup.backup:backup",
-            "Write the cluster into an encrypted file, or check one",
+            "Write or check a backup file, or list off-site backups",
         ),
         "restore": ("backup.restore:restore", "Rebuild a cluster or a namespace from a backup"),
     },

@@ -1,4 +1,4 @@
-"""`edgek backup FILE` and `edgek backup verify FILE`."""
+"""`edgek backup FILE`, `edgek backup verify FILE` and `edgek backup list`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli import options
-from edgek.cli.backup import age, archive, common
+from edgek.cli.backup import age, archive, common, repository
 from edgek.cli.backup.archive import Backup, Document
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
@@ -26,17 +26,17 @@ from edgek.cli.output import formats as output
 from edgek.util.atomic import draft
 from edgek.util.humanize import binary_size, counted
 
-PARTIAL = 3  # the exit code after a backup that lacks something
-
 
 @click.command(
     epilog=options.examples("""
 edgek backup shelf.age --passphrase-file pass.txt             objects, keys and imported images
 edgek backup shelf.age --passphrase-file pass.txt --volumes   and the data in volumes
 edgek backup verify shelf.age --passphrase-file pass.txt      check it and list its contents
+edgek backup list                                             the off-site backups
+edgek backup list --repository /mnt/usb --credentials keys/   those in any repository
 """)
 )
-@click.argument("words", metavar="[verify] FILE", nargs=-1, required=True)
+@click.argument("words", metavar="[verify] FILE | list", nargs=-1, required=True)
 @common.passphrase_option
 @click.option("--volumes", is_flag=True, help="Include the data in volumes.")
 @click.option(
@@ -44,19 +44,26 @@ edgek backup verify shelf.age --passphrase-file pass.txt      check it and list 
     help="Write a new file even if an image or volume cannot be read, and exit with 3.",
 )  # fmt: skip
 @common.bandwidth_option
+@repository.source_options
 @cluster.form_option
 def backup(
-    words: tuple[str, ...], passphrase_file: str, volumes: bool, partial: bool, bytes_per_s: int,
-    form: str,
+    words: tuple[str, ...], passphrase_file: str | None, volumes: bool, partial: bool,
+    bytes_per_s: int, form: str, **source: str | None,
 ) -> None:  # fmt: skip
     """Write the whole cluster into one encrypted file, or verify such a file.
 
     The file gets its name only when it is complete, verified and on disk. `edgek restore` reads it.
+    `list` shows the points in time that BackupSchedules have saved; see `edgek help offsite`.
     """
+    if words == ("list",) and passphrase_file is None:  # With one, it is the name of a file.
+        repository.show(source["schedule"], source["repository"], source["credentials"], form)
+        return
+    if any(value is not None for value in source.values()):
+        raise click.UsageError("a repository is only for `list`, which takes no --passphrase-file")
     *verb, path = words
     if verb not in ([], ["verify"]) or words == ("verify",):
-        raise click.UsageError("expected FILE or verify FILE")
-    passphrase = age.read_passphrase(passphrase_file)
+        raise click.UsageError("expected FILE, verify FILE or list")
+    passphrase = common.passphrase(passphrase_file)
     if verb:
         with common.opened(path) as file:
             found = common.verified(file, passphrase, path)
@@ -73,7 +80,7 @@ def backup(
     for problem in found.missing:
         sys.stderr.write(printable(f"edgek: the backup lacks {problem}\n"))
     if found.missing:
-        raise SystemExit(PARTIAL)
+        raise SystemExit(common.PARTIAL)
 
 
 def _create(path: str, passphrase: bytes, volumes: bool, partial: bool, bytes_per_s: int) -> Backup:

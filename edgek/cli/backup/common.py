@@ -10,13 +10,14 @@ from typing import IO
 
 import click
 
-from edgek.cli.backup import archive
+from edgek.cli.backup import age, archive
 from edgek.cli.cluster.common import BASE
 from edgek.cli.failure import Failure
 from edgek.cli.output.bar import progress_bar
 from edgek.runtime import image_names
 
 PATH = f"{BASE}/backup"
+PARTIAL = 3  # the exit code after a backup or a restore that lacks something
 
 
 def _bandwidth(_context: click.Context, _parameter: click.Parameter, text: str) -> int:
@@ -29,12 +30,18 @@ def _bandwidth(_context: click.Context, _parameter: click.Parameter, text: str) 
 
 
 passphrase_option = click.option(
-    "--passphrase-file", required=True, metavar="FILE", help="The file with the passphrase."
+    "--passphrase-file", metavar="FILE", help="The file with the passphrase of the backup's FILE."
 )
 bandwidth_option = click.option(
     "--bandwidth", "bytes_per_s", default="0", metavar="RATE", callback=_bandwidth,
     help="Transfer at most this many bytes a second, for example 10M.",
 )  # fmt: skip
+
+
+def passphrase(path: str | None) -> bytes:
+    if path is None:
+        raise click.UsageError("Missing option '--passphrase-file'.")
+    return age.read_passphrase(path)
 
 
 def transfer(
@@ -75,7 +82,8 @@ def lacks(found: archive.Backup, namespace: str | None) -> list[str]:
     if namespace:
         inside = [doc for doc in found.objects if doc["metadata"].get("namespace") == namespace]
         images = {name for image in _images(inside) for name in image_names.meanings(image)}
-        own = (f"the volume {namespace}/", *(f"image {name}: " for name in images))
+        own: tuple[str, ...] = (f"the volume {namespace}/", f"claim {namespace}/")
+        own += tuple(f"image {name}{end}" for name in images for end in (": ", " on node "))
         missing = [problem for problem in missing if problem.startswith(own)]
     return [f"the backup lacks {problem}" for problem in missing]
 

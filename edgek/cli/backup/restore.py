@@ -10,62 +10,117 @@ import json
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import replace
 from typing import IO
 from urllib.parse import urlencode
 
 import click
 
 from edgek.cli import options
-from edgek.cli.backup import age, archive, common
+from edgek.cli.backup import age, archive, common, repository
 from edgek.cli.backup.archive import Backup, Document
+from edgek.cli.backup.repository import Repository
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster.join import UNREACHABLE, watching_folder_of
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
+from edgek.storage.offsite import layout
 from edgek.util.humanize import counted
 
 RESTART_S = 120.0
+CLAIM = "PersistentVolumeClaim"
 
 
 @click.command(
     epilog=options.examples("""
 edgek restore shelf.age --passphrase-file pass.txt                    on a freshly installed host
 edgek restore shelf.age --passphrase-file pass.txt --namespace shop   into a running cluster
+edgek restore --repository s3:https://HOST/BUCKET --credentials keys/ from an off-site backup
+edgek restore --schedule nightly --point 4be1d07a -n shop --claim db  one claim of that point
 """)
 )
-@click.argument("path", metavar="FILE")
+@click.argument("path", metavar="[FILE]", required=False)
 @common.passphrase_option
+@repository.source_options
+@click.option("--point", metavar="ID", help="The repository's point in time, if not the newest.")
 @click.option("-n", "--namespace", metavar="NAME", help="Restore only this namespace.")
+@click.option("--claim", metavar="NAME", help="Restore only this claim of the namespace.")
+@click.option(
+    "--partial", is_flag=True,
+    help="Go on without a volume or image that the repository cannot give, and exit with 3.",
+)  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Show what would be restored, and change nothing.")
 @common.bandwidth_option
 def restore(
-    path: str, passphrase_file: str, namespace: str | None, dry_run: bool, bytes_per_s: int
-) -> None:
-    """Rebuild a cluster on this empty host from a file of `edgek backup`.
+    path: str | None, passphrase_file: str | None, point: str | None, namespace: str | None,
+    claim: str | None, partial: bool, dry_run: bool, bytes_per_s: int, **source: str | None,
+) -> None:  # fmt: skip
+    """Rebuild a cluster on this empty host from a file of `edgek backup`, or from a repository.
 
     The restored volumes are on this host, and other hosts then join it. With --namespace, that
     namespace's missing objects and volumes are added to a running cluster, and nothing is replaced.
     """
+    if "" in (namespace, claim):
+        raise click.UsageError(f"--{'claim' if namespace else 'namespace'} needs a name")
+    if claim and not namespace:
+        raise click.UsageError("--claim needs --namespace")
     if namespace is None:
         Client().require_socket("restore", "run it on the empty host, or add --namespace")
-    elif not namespace:
-        raise click.UsageError("--namespace needs a name")
-    passphrase = age.read_passphrase(passphrase_file)
-    with common.opened(path) as file:
-        found = common.verified(file, passphrase, path)
+    is_off_site = partial or any(value is not None for value in (point, *source.values()))
+    if is_off_site == (path is not None) or (is_off_site and passphrase_file):
+        raise click.UsageError("expected either FILE, or a --schedule or --repository")
+    unread, claim = list[str](), claim and f"{namespace}/{claim}"
+    with ExitStack() as stack:
+        if path is None:
+            off_site = Repository(bytes_per_s=bytes_per_s, **source)
+            found = off_site.read(point, claim)
+        else:
+            passphrase = common.passphrase(passphrase_file)
+            file = stack.enter_context(common.opened(path))
+            found = common.verified(file, passphrase, path)
+        found = _only_claim(found, claim) if claim else found
         plan = _send_objects(found, namespace, {}, dry_run=True)
+        if claim and f"{CLAIM} {claim}" in plan["kept"]:
+            hint = f"`edgek volume recover {claim}` gives it the data of a copy"
+            raise Failure(f"the claim {claim} exists, and is left as it is", hint)
         if not dry_run:
             if namespace is None:
                 _send_authority(found)
-            with age.decrypting(file, passphrase, path) as plain:
-                staged = _send_data(found, plan, plain, bytes_per_s)
-            plan = _send_objects(found, namespace, staged, dry_run=False) | {
-                "images": plan["images"]
-            }
+            if path is None:
+                staged = _fetch_data(found, plan, off_site, unread if partial else None)
+            else:
+                with age.decrypting(file, passphrase, path) as plain:
+                    staged = _send_data(found, plan, plain, bytes_per_s)
+            images = {"images": plan["images"]}
+            plan = _send_objects(found, namespace, staged, dry_run=False) | images
+    _report(found, plan, namespace, unread, dry_run=dry_run)
+    if unread:
+        raise SystemExit(common.PARTIAL)
+
+
+def _only_claim(found: Backup, name: str) -> Backup:
+    """The claim loses its owners, which are not restored. The agent picks its volume and class."""
+    objects, claims = list[Document](), list[Document]()
+    for doc in found.objects:
+        meta = doc["metadata"]
+        if not meta.get("namespace"):
+            objects.append(doc)
+        elif (doc["kind"], f"{meta['namespace']}/{meta['name']}") == (CLAIM, name):
+            claims.append({**doc, "metadata": {**meta, "ownerReferences": []}})
+    volumes = {claim["spec"].get("volumeName") for claim in claims}
+    if not volumes.intersection(item["name"] for item in found.volumes):
+        hint = f"`edgek volume recover {name}` lists the copies that have some"
+        raise Failure(f"the backup of {found.header['created']} has no data of claim {name}", hint)
+    return replace(found, objects=objects + claims, missing=[])
+
+
+def _report(
+    found: Backup, plan: Document, namespace: str | None, unread: list[str], *, dry_run: bool
+) -> None:
     gaps = [gap for name, gap in common.gaps(found).items() if name in plan["volumes"]]
-    for warning in (*plan["warnings"], *gaps, *common.lacks(found, namespace)):
+    for warning in (*plan["warnings"], *gaps, *common.lacks(found, namespace), *unread):
         sys.stderr.write(printable(f"Warning: {warning}\n"))
     lines = [f"{name} exists and is left as it is" for name in plan["kept"]]
     lines.append(
@@ -74,6 +129,11 @@ def restore(
         f"of {found.header['created']} on node {plan['node']}"
     )
     lines += [*plan.get("notes", ()), *_access(plan, namespace)]
+    lines += (
+        f"the path {item['path']} of node {item['node']} is left to you: "
+        f"`restic restore {item['snapshot']} --target DIR` fetches it"
+        for item in (() if namespace else found.header.get("paths", ()))
+    )
     if namespace is None and not dry_run:
         lines.append(
             "To add the other hosts, run `edgek token create` here and `edgek join` there."
@@ -139,6 +199,34 @@ def _send_data(found: Backup, plan: Document, plain: IO[bytes], bytes_per_s: int
             query = urlencode({"volume": name, "directory": plan["volumes"][name]})
             data = common.transfer(what, chunks, bytes_per_s, item["sizeBytes"])
             staged[name] = _upload(f"backup/volumes?{query}", data)["copy"]
+    return staged
+
+
+def _fetch_data(
+    found: Backup, plan: Document, source: Repository, unread: list[str] | None
+) -> dict[str, str]:
+    """As `_send_data`. With `unread`, what cannot be read is noted there and left out."""
+
+    @contextmanager
+    def reading(what: str) -> Iterator[None]:
+        try:
+            yield
+        except Failure as failure:
+            if unread is None:
+                hints = failure.hint, "try again or another --point, or add --partial to go without"
+                message = f"nothing was restored: {what}: {failure.message}"
+                raise Failure(message, "; ".join(filter(None, hints))) from None
+            unread.append(f"{what} is not restored: {failure.message}")
+
+    staged, wanted, plan["images"] = dict[str, str](), plan["images"], []
+    for item in (item for item in found.volumes if item["name"] in plan["volumes"]):
+        with reading(f"the volume {common.volume_name(item)}"):
+            staged[item["name"]] = source.fetch(item, plan["volumes"][item["name"]])
+    for item in (item for item in found.images if item["path"] in wanted):
+        with reading(what := f"image {item['name']}"):
+            data = source.file(what, item["snapshot"], layout.IMAGE)
+            _upload(f"images?{urlencode({'name': item['name']})}", data)
+            plan["images"].append(item["path"])
     return staged
 
 

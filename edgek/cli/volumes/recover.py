@@ -18,7 +18,7 @@ from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import Place, one_line
 
 Item = dict[str, Any]
-EMPTY = "empty"
+EMPTY, BACKUP = "empty", "backup"
 
 
 @click.command(
@@ -26,6 +26,7 @@ EMPTY = "empty"
 edgek volume recover data                          list the copies; a terminal then asks for one
 edgek volume recover data --from replica-4f02c1    go on from that copy
 edgek volume recover data --from replica --force   from its only replica; the old host is off
+edgek volume recover data --from backup-7d1c90e2   from an off-site backup
 edgek volume recover data --from empty             start again without data
 """)
 )
@@ -34,7 +35,7 @@ edgek volume recover data --from empty             start again without data
     "--from", "source", metavar="COPY", default="",
     help="The copy to go on from, or its kind or name if only one has that, or `empty`.",
 )  # fmt: skip
-@click.option("--node", metavar="NODE", default="", help="The node of that copy or empty volume.")
+@click.option("--node", metavar="NODE", default="", help="The copy's node, or the new volume's.")
 @click.option("--force", is_flag=True, help="Go on although the old host may still be running.")
 @options.namespace_option
 @cluster.form_option
@@ -45,7 +46,11 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     choose again. `edgek help recovery` has more.
     """
     place = snapshots.parse_claim(claim, namespace)
-    listing = _listing(place)
+    # A recovery from another copy does not wait for a repository that is unreachable.
+    is_backup = source.startswith(BACKUP) or "/" in source.removeprefix("pv/")
+    listing = _listing(place, is_backup or not source)
+    for problem in listing.get("unread", ()):
+        sys.stderr.write(f"Warning: {one_line(problem)}\n")
     for silent in listing["silent"]:
         sys.stderr.write(f"Warning: node {silent['node']} is left out: {silent['message']}\n")
     asks = form == "text" and options.on_terminal(sys.stdin) and options.on_terminal()
@@ -61,17 +66,17 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
         force = click.confirm(
             f"Warning: {listing['risk']}.\nIs that host switched off?", abort=True
         )
-    query = {"from": chosen["id"], "node": chosen["node"], "force": str(force).lower()}
+    query = {"from": chosen["id"], "node": node or chosen["node"], "force": str(force).lower()}
     with progress_bar() as bar:
         *_, done = snapshots.records("POST", snapshots.url("recover", place, **query), bar.show)
     del done["op"]
     _report(done, place, form)
 
 
-def _listing(place: Place) -> Item:
+def _listing(place: Place, backups: bool) -> Item:
     try:
         with closing(Client()) as client:
-            return client.get(snapshots.url("recover", place))
+            return client.get(snapshots.url("recover", place, backups=str(backups).lower()))
     except Failure as failure:
         if "no such path" not in failure.message:
             raise
@@ -133,12 +138,14 @@ def _no_copy(listing: Item, name: str) -> Failure:
 
 
 def _choose(listing: Item, source: str, node: str) -> Item:
-    items = [item for item in listing["items"] if node in ("", item["node"])]
+    items = [
+        item for item in listing["items"] if node in ("", item["node"]) or item["kind"] == BACKUP
+    ]
     found = [item for item in items if source == item["id"]] or [
         item for item in items if source.removeprefix("pv/") in (item["kind"], item["name"])
     ]
     volumes = [item for item in found if not item["covered"]]
-    if len(volumes) == 1 and len({item["epoch"] for item in found}) == 1:
+    if source != BACKUP and len(volumes) == 1 and len({item["epoch"] for item in found}) == 1:
         found = volumes  # The others are replicas and snapshots that went to the trash with it.
     if len(found) != 1:
         names = ", ".join(f"{item['id']} on {item['node']}" for item in found or listing["items"])

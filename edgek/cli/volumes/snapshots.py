@@ -202,10 +202,10 @@ def _run(method: str, action: str, place: Place, **query: object) -> Record:
     return {key: value for key, value in done.items() if key != "op"}
 
 
-def records(method: str, path: str, show: Show) -> Iterator[Record]:
+def records(method: str, path: str, show: Show, body: bytes = b"") -> Iterator[Record]:
     """Yield the records of an answer up to "done". A "data" record has its bytes as `data`."""
     with closing(Client()) as client:
-        answer = client.stream(path) if method == "GET" else client.request(method, path, b"")
+        answer = client.stream(path) if method == "GET" else client.request(method, path, body)
         chunks, buffer = answer.chunks(), bytearray()
 
         def read_more() -> None:

@@ -1,7 +1,8 @@
 """Lists every known copy of a claim's data, and words the advice for a claim in trouble.
 
 The functions are pure. The store knows the volumes and the replicas. Only their own hosts know
-snapshots, the trash and orphaned directories, so the caller passes those in if it has asked.
+snapshots, the trash and orphaned directories, and only a repository its backups, so the caller
+passes those in if it has asked.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from edgek.controllers.storage import replicas
 from edgek.controllers.storage.space import report_on
 
 BOUND, RELEASED, REPLICA = "bound", "released", "replica"
-SNAPSHOT, TRASH, ORPHAN = "snapshot", "trash", "orphan"
+SNAPSHOT, TRASH, ORPHAN, BACKUP = "snapshot", "trash", "orphan", "backup"
 NO_DISK = "its disk is not there or cannot be used"
 _WORDS = {BOUND: "volume", RELEASED: "released volume", TRASH: "trash entry"}
 
@@ -30,13 +31,13 @@ _WORDS = {BOUND: "volume", RELEASED: "released volume", TRASH: "trash entry"}
 @frozen(kw_only=True)
 class KnownCopy:
     kind: str
-    name: str  # of the volume, the VolumeReplica, the snapshot or the entry
+    name: str  # of the volume, the VolumeReplica, the snapshot or the entry; or SCHEDULE/ID
     node: str  # "" for a shared volume
     time: float | None  # of its data; None if that is unknown, or the volume is in use
     epoch: int  # of the volume whose data it has
     reachable: bool = True
     problem: str = ""  # why its node cannot read it
-    taken: bool = False  # It is an entry of the trash that was a replica or a snapshot.
+    taken: bool = False  # It is a backup, or a replica or a snapshot that is in the trash.
     origin: tuple[str, int] = ("", 0)  # its claim's uid and its epoch, even if that claim is gone
 
     def is_usable(self) -> bool:
@@ -62,8 +63,8 @@ def ranked(found: Iterable[KnownCopy]) -> list[KnownCopy]:
 
 
 def is_covered(copy: KnownCopy, among: Iterable[KnownCopy]) -> bool:
-    """Return whether a trashed replica or snapshot was taken from one of these volumes, or from an
-    earlier one. Their times cannot tell, as a volume has that of its last write."""
+    """Return whether a `taken` copy is from one of these volumes, or from an earlier one.
+    Their times cannot tell, as a volume has that of its last write."""
     uid, epoch = copy.origin
     volumes = (each.origin for each in among if each.is_usable() and not each.taken)
     return copy.taken and any(of_uid == uid and of_epoch >= epoch for of_uid, of_epoch in volumes)

@@ -28,6 +28,7 @@ from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import pod_grace_s, with_annotations
 from edgek.controllers.storage import losses, promotion, replicas, switch
 from edgek.controllers.storage.known_copies import (
+    BACKUP,
     BOUND,
     RELEASED,
     REPLICA,
@@ -46,6 +47,8 @@ _HOLD = "it is being recovered, at most until "
 
 
 def short_name(copy: KnownCopy) -> str:
+    if copy.kind == BACKUP:  # It has the same name on every node.
+        return f"{BACKUP}-{copy.name.rpartition('/')[2]}"
     return f"{copy.kind}-{zlib.crc32(f'{copy.node}/{copy.name}'.encode()) >> 8:06x}"
 
 

@@ -8,6 +8,7 @@ POST offsite?schedule=...         sends one source of a BackupSchedule to its re
 POST authority                    makes the CA of a backup that of this empty host
 POST volumes?volume=&directory=   unpacks a tar archive, which no pod sees yet
 POST objects[?dryRun=All]         JSON lines: a request, and then every object of a backup
+POST repository                   reads a restic repository; see `repository.py`
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.errors import NotFound, Unavailable
-from edgek.server.backup import images, offsite, replicas, restore, volumes
+from edgek.server.backup import images, offsite, replicas, repository, restore, volumes
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Request, Send, Stream
 from edgek.server.native.insight import caught_up
@@ -91,4 +92,5 @@ _HANDLERS: dict[tuple[str, str], Callable[[Context, Request], Awaitable[Answer]]
     ("POST", "authority"): restore.authority,
     ("POST", "volumes"): volumes.load,
     ("POST", "objects"): restore.objects,
+    ("POST", "repository"): repository.serve,
 }

@@ -18,7 +18,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.errors import BadRequest, Conflict, EdgekError, Unavailable
 from edgek.server.backup import streams
 from edgek.server.context import Context
-from edgek.server.http.messages import Answer, Reply, Request, Send
+from edgek.server.http.messages import Answer, Query, Reply, Request, Send
 from edgek.server.volumes import lookup
 from edgek.storage import archive
 from edgek.storage.layout import records
@@ -80,28 +80,35 @@ async def _pack(context: Context, volume: PersistentVolume, send: Send) -> None:
 
 
 async def load(context: Context, request: Request) -> Answer:
-    """Unpack the body into a hidden folder of a class directory, and answer with its name. What an
+    async def unpack(target: str) -> None:
+        await run(context, [*ARCHIVE, "unpack", target], source=request.upload)
+
+    return Reply.json({"copy": await stage(context, request.query, unpack)})
+
+
+async def stage(context: Context, query: Query, fill: Callable[[str], Awaitable[None]]) -> str:
+    """Have `fill` create a hidden folder in a class directory, and return its name. What an
     interrupted restore has left of the same volume is removed first."""
-    local, directory = await lookup.node_volumes(context), request.query.get("directory")
+    local, directory = await lookup.node_volumes(context), query.get("directory")
     if not os.path.isabs(directory):
         raise BadRequest("restore volume: the query needs an absolute directory")
     await local.copies.prepare(directory, shared=False)
-    stem = f".restoring-{hashlib.sha256(request.query.get('volume').encode()).hexdigest()[:16]}"
+    stem = f".restoring-{hashlib.sha256(query.get('volume').encode()).hexdigest()[:16]}"
     name, folder = f"{stem}-{os.urandom(8).hex()}", f"{directory}/{MARKER}"
     rm = ["rm", "-rf", "--one-file-system", "--"]
     find = ["find", folder, "-maxdepth", "1", "-name", f"{stem}-*"]
     await run(context, [*find, "-exec", *rm, "{}", "+"])
     try:
-        await run(context, [*ARCHIVE, "unpack", f"{folder}/{name}"], source=request.upload)
+        await fill(f"{folder}/{name}")
     except BaseException:
         with trio.move_on_after(CLEANUP_S, shield=True), suppress(EdgekError):
             await run(context, [*rm, f"{folder}/{name}"])
         raise
-    return Reply.json({"copy": name})
+    return name
 
 
 async def activate(local: NodeVolumes, unpacked: str, doc: Document) -> None:
-    """Make what `load` has unpacked the directory of a volume that is not stored yet."""
+    """Make what `stage` has made the directory of a volume that is not stored yet."""
     volume = structure_lenient(doc)
     assert isinstance(volume, PersistentVolume)
     if not _UNPACKED.fullmatch(unpacked):

@@ -1,6 +1,6 @@
 """`edgek volume recover`: lists the copies of a claim on all nodes, and goes on from one of them.
 
-GET  recover                       the copies, best first, and the nodes that did not answer
+GET  recover[?backups=false]       the copies, best first, and the nodes that did not answer
 POST recover?from=&node=&force=    answered with "progress" records, and then "done" or "error"
 
 Each node speaks for its own copies. A crash before the switch leaves at most an orphaned directory,
@@ -11,6 +11,7 @@ namespace may have had another tenant.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -31,6 +32,7 @@ from edgek.cache import claims
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import known_copies, losses, promotion, recovery, replicas, switch
 from edgek.controllers.storage.known_copies import (
+    BACKUP,
     BOUND,
     ORPHAN,
     RELEASED,
@@ -43,10 +45,11 @@ from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, PeerUnavail
 from edgek.server.context import Context, admission
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
 from edgek.server.streams import forward
-from edgek.server.volumes import lookup, trash
-from edgek.server.volumes.snapshots import PROGRESS_S, record
+from edgek.server.volumes import backups, lookup, trash
+from edgek.server.volumes.snapshots import record, reported
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
+from edgek.storage.offsite import reader
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Create, Document, Write
 
@@ -65,6 +68,7 @@ class Found:
     directory: str = ""  # of a class; "" for a volume
     stored: str = ""  # the name of a replica's or a snapshot's copy
     entry: Entry | None = None
+    backup: backups.Backup | None = None
 
 
 async def serve(context: Context, request: Request) -> Answer:
@@ -80,28 +84,7 @@ async def serve(context: Context, request: Request) -> Answer:
         raise NotFound(f"there is no node {node}", hint="`edgek members` lists them")
     if lookup.is_elsewhere(context, request, node, f"the copy {name}"):
         return _forwarded(context, request, node, key)
-
-    finished = trio.Event()
-
-    async def beat(send: Send) -> None:
-        """It is not cancelled, because a TLS stream cannot be used after a cancelled send."""
-        with suppress(trio.BrokenResourceError):
-            while not finished.is_set():
-                await send(record("progress", phase="Recovering"))
-                with trio.move_on_after(PROGRESS_S):
-                    await finished.wait()
-
-    async def produce(send: Send) -> None:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(beat, send)
-            try:
-                last = record("done", **await go_on(context, key, name, force=query.flag("force")))
-            except EdgekError as error:
-                last = record("error", message=error.message, hint=error.hint)
-            finished.set()
-        await send(last)
-
-    return Stream(produce, "application/octet-stream", paged=True)
+    return reported("Recovering", lambda _: go_on(context, key, name, force=query.flag("force")))
 
 
 def _forwarded(context: Context, request: Request, node: str, key: ObjectKey) -> Answer:
@@ -134,7 +117,16 @@ async def listing(context: Context, request: Request, key: ObjectKey) -> Documen
     async def own(_: Context) -> list[Document]:
         return [_described(found.copy) for found in await here(context, key)]
 
-    items, silent = await trash.gather(context, request, own, "it did not answer")
+    async def off_site() -> None:
+        found, problems = await backups.of(context, _claim(context, key), backups.LISTING_S)
+        saved.extend(each.copy for each in found)
+        unread.extend(problems)
+
+    saved, unread = list[KnownCopy](), list[str]()
+    async with trio.open_nursery() as nursery:
+        if not request.peer.node and request.query.get("backups") != "false":
+            nursery.start_soon(off_site)
+        items, silent = await trash.gather(context, request, own, "it did not answer")
     if request.peer.node:
         return {"items": items, "silent": silent}
     silent = [{**s, "message": _OLDER} if _NO_ROUTE in s["message"] else s for s in silent]
@@ -142,7 +134,7 @@ async def listing(context: Context, request: Request, key: ObjectKey) -> Documen
     quiet, heard = {each["node"] for each in silent}, [*map(_copy, items)]
     answered = ({context.config.node_name} | replicas.members(snapshot)) - quiet
     unheard = [c for c in _in_store(context, claim) if c.node not in answered]
-    every = heard + [evolve(copy, reachable=not copy.node) for copy in unheard]
+    every = heard + saved + [evolve(copy, reachable=not copy.node) for copy in unheard]
     items = []
     for copy in known_copies.ranked(every):
         since = recovery.lost_since(claim, copy, snapshot, now, every)
@@ -155,7 +147,7 @@ async def listing(context: Context, request: Request, key: ObjectKey) -> Documen
         items.append({**item, "lostWrites": has, "covered": known_copies.is_covered(copy, every)})
     return {
         "namespace": key.namespace, "claim": key.name, "exists": bool(claim.metadata.uid),
-        "items": items, "silent": silent, "risk": recovery.risk(claim, snapshot),
+        "items": items, "silent": silent, "unread": unread, "risk": recovery.risk(claim, snapshot),
     }  # fmt: skip
 
 
@@ -309,7 +301,13 @@ async def _replace(
     """Stop the claim's pods and switch it to the copy. Return the risk that was taken, or ""."""
     snapshot, key, copy, new = context.cache.snapshot, claim.key, found.copy, None
     before = claims.volumes_of(claim, snapshot)
-    if copy.kind not in (BOUND, RELEASED):
+    if (backup := found.backup) is not None:  # The pods run on meanwhile.
+        attempt = evolve(copy, name=os.urandom(8).hex())  # An earlier one may have left an orphan.
+        new = recovery.successor(claim, attempt, found.directory, None, snapshot)
+        start, place = context.pod_io.start_as_root, found.directory
+        async with reader.fetched(start, backup.access, volumes, backup.snapshot, place) as data:
+            await volumes.snapshots.place(data, new)
+    elif copy.kind not in (BOUND, RELEASED):
         recorded = found.entry.volume if found.entry else None
         new = recovery.successor(claim, copy, found.directory, recorded, snapshot)
         if copy.kind == SNAPSHOT:  # This takes long, so the pods run on meanwhile.
@@ -334,30 +332,49 @@ async def _replace(
 
 
 async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolumes) -> Found:
-    me, snapshot, claim = context.config.node_name, context.cache.snapshot, _claim(context, key)
+    me, claim = context.config.node_name, _claim(context, key)
     hint = f"`{known_copies.recover_command(key)}` lists its copies"
     if name == recovery.EMPTY:
         if not claim.metadata.uid:
             raise NotFound(f"the claim {key.name} does not exist", hint="apply its manifest again")
-        of_class = volumes.classes().get(recovery.class_name(claim, snapshot))
-        if of_class is None or of_class.is_shared():
-            raise Conflict(f"the storage class of the claim {key.name} makes no local volumes")
-        directory = volumes.class_directory(of_class)
-        try:
-            await volumes.inspect_directory(directory, shared=False)
-        except Unavailable as error:
-            problem = error.message
-        else:
-            problem = recovery.disk_problem(me, directory, snapshot)
-        if problem:
-            raise Conflict(f"node {me} can take no volume: {problem}", hint="give another --node")
-        return Found(KnownCopy(kind=name, name=name, node=me, time=None, epoch=0), directory)
+        copy = KnownCopy(kind=name, name=name, node=me, time=None, epoch=0)
+        return Found(copy, await _directory_for(context, claim, volumes))
+    if name.startswith(BACKUP):
+        saved, unread = await backups.of(context, claim)
+        backup = next((each for each in saved if recovery.short_name(each.copy) == name), None)
+        if backup is None:
+            raise NotFound("; ".join((f"there is no copy {name}", *unread)), hint=hint)
+        if not claim.metadata.uid:
+            hint = f"apply its manifest and repeat this, or run `{backup.command}`"
+            raise NotFound(f"the claim {key.name} does not exist", hint=hint)
+        directory = await _directory_for(context, claim, volumes)
+        return Found(evolve(backup.copy, node=me), directory, backup=backup)
     found = next((f for f in await here(context, key) if recovery.short_name(f.copy) == name), None)
     if found is None:
         raise NotFound(f"node {me} has no copy {name} of the claim {key.name}", hint=hint)
     if found.copy.problem:
         raise Conflict(f"the copy {name} is unusable: {found.copy.problem}", hint=hint)
     return found
+
+
+async def _directory_for(
+    context: Context, claim: PersistentVolumeClaim, volumes: NodeVolumes
+) -> str:
+    """Return the class directory for a new volume of the claim on this node. Raises Conflict."""
+    me, snapshot = context.config.node_name, context.cache.snapshot
+    of_class = volumes.classes().get(recovery.class_name(claim, snapshot))
+    if of_class is None or of_class.is_shared():
+        raise Conflict(f"the storage class of the claim {claim.key.name} makes no local volumes")
+    directory = volumes.class_directory(of_class)
+    try:
+        await volumes.inspect_directory(directory, shared=False)
+    except Unavailable as error:
+        problem = error.message
+    else:
+        problem = recovery.disk_problem(me, directory, snapshot)
+    if problem:
+        raise Conflict(f"node {me} can take no volume: {problem}", hint="give another --node")
+    return directory
 
 
 async def _create_claim(context: Context, key: ObjectKey, volume_name: str) -> None:

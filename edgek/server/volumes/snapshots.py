@@ -114,6 +114,35 @@ def record(op: str, **fields: object) -> bytes:
     return json.dumps({"op": op, **fields}).encode() + b"\n"
 
 
+def reported(phase: str, work: Callable[[Send], Awaitable[Document]]) -> Stream:
+    """Answer with "progress" records while `work` runs, and then with "done" or "error"."""
+    finished, turn = trio.Event(), trio.Lock()
+
+    async def produce(send: Send) -> None:
+        async def say(data: bytes) -> None:
+            with suppress(trio.BrokenResourceError):  # The client has left, which cancels this.
+                async with turn:
+                    await send(data)
+
+        async def beat() -> None:
+            """It is not cancelled, because a TLS stream cannot be used after a cancelled send."""
+            while not finished.is_set():
+                await say(record("progress", phase=phase))
+                with trio.move_on_after(PROGRESS_S):
+                    await finished.wait()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(beat)
+            try:
+                last = record("done", **await work(say))
+            except EdgekError as error:
+                last = record("error", message=error.message, hint=error.hint)
+            finished.set()
+        await send(last)
+
+    return Stream(produce, "application/octet-stream", paged=True)
+
+
 def replaced(context: Context, volume: PersistentVolume) -> Document:
     """Describe a volume that has been given up, and suggest a name for a claim with its data."""
     key, snapshot = volume.claim_key(), context.cache.snapshot

@@ -32,7 +32,8 @@ _CAUSES = (
      "is unreachable; check its address, the server and the network"),
     ("Missing", "config file.*(no such file|not exist|not found)",
      f"{MISSING}; check the address, and mount its disk"),
-    ("Damaged", "contains errors|damaged|ciphertext|invalid data|does not (match|exist)|not found",
+    ("Damaged",
+     "contains errors|damaged|ciphertext|decrypting|invalid data|does not (match|exist)|not found",
      "is damaged; run `restic check` and follow its advice, or use a new repository"),
 )  # fmt: skip
 

@@ -25,6 +25,10 @@ ITEMS = [
         (("replica", "a"), ("snapshot", "a"), ("snapshot", "b"), ("bound", "dead"))
     )
 ]  # fmt: skip
+BACKUPS = [
+    {**ITEMS[0], "id": f"backup-{n}", "kind": "backup", "name": f"daily/{n}", "covered": bool(n)}
+    for n in range(2)
+]
 
 
 @pytest.fixture
@@ -37,7 +41,9 @@ def posted(monkeypatch):
         done = {"from": ITEMS[0], "kept": [], "risk": "", "majority": False, "changed": True}
         yield {"op": "done", **done}
 
-    monkeypatch.setattr(recover, "_listing", lambda _: listing)
+    monkeypatch.setattr(
+        recover, "_listing", lambda _, backups: {**listing, "items": ITEMS + BACKUPS * backups}
+    )
     monkeypatch.setattr(recover.snapshots, "records", records)
     return paths
 
@@ -50,6 +56,9 @@ def posted(monkeypatch):
         ("--from pv/name2 --force", "recovered on", "snapshot-2&node=b&force=true"),
         ("--from snapshot --node b", "recovered on", "snapshot-2&node=b&force=false"),
         ("--from snapshot", "several copies match", None),
+        ("--from backup-1", "recovered on", "backup-1&node=a&force=false"),
+        ("--from daily/1 --node c", "recovered on", "backup-1&node=c&force=false"),
+        ("--from backup", "several copies match", None),
         ("--from other", "no copy matches other", None),
         ("--from bound", "node dead did not answer", None),
     ],

@@ -7,6 +7,9 @@ from edgek.api.home import HOME
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.cli.backup.archive import Backup
+from edgek.cli.backup.restore import _only_claim
+from edgek.cli.failure import Failure
 from edgek.errors import BadRequest, NotFound
 from edgek.server.backup import plan as planning
 from edgek.testing.store import MemoryStore
@@ -152,3 +155,21 @@ async def test_an_owner_that_cannot_come_back_takes_no_data_along(namespace, own
     plan = await restore(store, namespace, docs)
     assert list(plan.filled) == ["pv-db"]
     assert get(store, "Secret", "password")
+
+
+@pytest.mark.parametrize("kind", ["BackupSchedule", "GitSource"])
+async def test_what_would_act_at_once_comes_back_suspended(kind):
+    saved = doc(kind, "site", spec={"secretRef": {"name": "keys"}})
+    plan = await restore(store := MemoryStore(), docs=[saved])
+    assert get(store, kind, "site")["spec"] == {"secretRef": {"name": "keys"}, "suspend": True}
+    assert f"to resume it: edgek patch {kind.lower()}/site -p " in plan.notes[0]
+
+
+async def test_one_claim_comes_back_alone_and_without_its_owner():
+    found = Backup({"created": BORN}, {}, DOCS, [], [{"name": "pv-scratch"}], [])
+    plan = await restore(store := MemoryStore(), "shop", _only_claim(found, "shop/scratch").objects)
+    assert [w.key.name for w in plan.writes] == ["shop", "scratch", "pvc-t-0-new"]
+    assert not get(store, "PersistentVolumeClaim", "scratch")["metadata"].get("ownerReferences")
+    for name in ("shop/lost", "other/scratch"):
+        with pytest.raises(Failure, match=f"has no data of claim {name}"):
+            _only_claim(found, name)

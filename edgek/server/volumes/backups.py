@@ -1,0 +1,71 @@
+"""A claim's copies in the repositories of the BackupSchedules, for `edgek volume recover`."""
+
+from __future__ import annotations
+
+import math
+
+import trio
+from attrs import frozen
+
+from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.controllers.storage import known_copies, replicas
+from edgek.controllers.storage.known_copies import BACKUP, BOUND, KnownCopy
+from edgek.errors import EdgekError
+from edgek.server.context import Context
+from edgek.storage.offsite import layout, sender
+from edgek.storage.offsite.sender import Access
+
+LISTING_S = 40.0  # The client waits for a minute.
+
+
+@frozen
+class Backup:
+    copy: KnownCopy  # Its node is the one that would fetch it.
+    access: Access
+    snapshot: str
+    command: str  # brings back the claim itself
+
+
+async def of(
+    context: Context, claim: PersistentVolumeClaim, limit_s: float = math.inf
+) -> tuple[list[Backup], list[str]]:
+    """Return the claim's backups, and a sentence for each repository that cannot be read."""
+    snapshot, key, found = context.cache.snapshot, claim.key, dict[str, Backup]()
+    schedules = {each.spec.repository: each for each in snapshot.list(BackupSchedule)}.values()
+    if not schedules or not (context.rights is None or context.rights.is_administrator):
+        return [], []
+    unread = {each.key.name: "its repository did not answer" for each in schedules}
+    bound = (c.node for c in known_copies.of(claim, snapshot) if c.kind == BOUND and c.is_usable())
+    node = min(replicas.members(snapshot) & set(bound), default=context.config.node_name)
+
+    async def read(schedule: BackupSchedule) -> None:
+        try:
+            access = Access.of(schedule, snapshot)
+            saved = await sender.listing(context.pod_io.start_as_root, access)
+        except EdgekError as error:
+            unread[schedule.key.name] = error.message
+            return
+        del unread[schedule.key.name]
+        command = f"edgek restore --schedule {schedule.key.name} -n {key.namespace} --claim "
+        for point in layout.points(saved):
+            for part in (p for p in point.parts if p.get("claim") == f"{key.namespace}/{key.name}"):
+                restore = f"{command}{key.name} --point {point.saved.id}"
+                found[part.id] = Backup(_copy(part, claim, node), access, part.id, restore)
+
+    with trio.move_on_after(limit_s):
+        async with trio.open_nursery() as nursery:
+            for schedule in schedules:
+                nursery.start_soon(read, schedule)
+    problems = (f"backupschedule/{name} is left out: {why}" for name, why in unread.items())
+    return list(found.values()), sorted(problems)
+
+
+def _copy(part: layout.Saved, claim: PersistentVolumeClaim, node: str) -> KnownCopy:
+    """The epochs of an earlier claim of this name, or of an earlier cluster, mean nothing."""
+    uid, _, text = part.get("origin").partition(":")
+    epoch = int(text) if text.isdecimal() else 0
+    return KnownCopy(
+        kind=BACKUP, name=f"{part.get('schedule')}/{part.id}", node=node, time=part.time,
+        epoch=epoch if uid == claim.metadata.uid else 0, taken=True, origin=(uid, epoch),
+    )  # fmt: skip

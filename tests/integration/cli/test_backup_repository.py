@@ -1,0 +1,132 @@
+"""The commands read the repository of format 1 with real restic, and never write to it."""
+
+import base64
+import json
+import shutil
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from edgek.api.codec import structure_lenient
+from edgek.api.meta import ObjectKey
+from edgek.errors import Unavailable
+from edgek.server.volumes import backups
+from edgek.storage.offsite import reader
+from edgek.storage.offsite.sender import Access
+from edgek.storage.volumes import room
+from edgek.store.api import Create
+from tests.integration.cli.test_verbs import Edgek
+from tests.support.serverkit import serving, start_here
+
+pytestmark = pytest.mark.skipif(not shutil.which("restic"), reason="needs restic")
+FIXTURE = Path(__file__).parents[3] / "fixtures" / "backup" / "repository"
+PASSWORD = "correct horse"
+VOLUME, POINT = "5ce1e573", "2c4be562"  # two snapshots of the fixture
+UID = "4e16fd15-8d53-5800-b457-438cbebcfd94"  # of its claim
+
+
+@pytest.fixture
+def place(tmp_path):
+    return Path(shutil.copytree(FIXTURE, tmp_path / "repository"))
+
+
+@asynccontextmanager
+async def agent(place):
+    async def volumes():
+        return SimpleNamespace(class_directory=lambda _: "/volumes")
+
+    cluster = SimpleNamespace(
+        describe=lambda: {"cluster": "new"}, authority=lambda: SimpleNamespace(certificate=b"")
+    )
+    pod_io = SimpleNamespace(start_as_root=start_here)
+    async with serving(pod_io=pod_io, volumes=volumes, cluster=cluster) as world:
+        edgek = Edgek(world, place.parent)
+        edgek.environment["RESTIC_PASSWORD"] = PASSWORD
+        yield edgek
+
+
+async def test_format_1_opens(place):
+    async with agent(place) as edgek:
+        source = "--repository", str(place)
+        (point,) = json.loads(await edgek("backup", "list", *source, "-o", "json"))["items"]
+        assert (point["id"], point["complete"]) == (POINT, True)
+        assert point["claims"] == [{"claim": "default/notes", "snapshot": VOLUME}]
+        said = await edgek("restore", *source, "-n", "default", "--claim=notes", "--dry-run")
+    assert "would restore 2 objects, 0 images and 1 volume" in said
+    assert sorted(p.name for p in place.rglob("*")) == sorted(p.name for p in FIXTURE.rglob("*"))
+
+
+async def test_what_cannot_be_opened_is_explained(place, tmp_path):
+    async with agent(place) as edgek:
+        assert "has no BackupSchedule" in await edgek("backup", "list", code=1)
+        said = await edgek("backup", "list", "--repository=rest:http://me:hush@nas/", code=1)
+        assert ("without a password" in said, "hush" in said) == (True, False)
+        restore = "restore", f"--repository={place}", f"--credentials={tmp_path}"
+        assert "password is missing" in await edgek(*restore, code=1)
+        (tmp_path / "RESTIC_PASSWORD").write_text("wrong\n")
+        assert "does not open with this password" in await edgek(*restore, code=1)
+
+
+async def test_recover_offers_backups_only_to_administrators(place):
+    secret = {"data": {"RESTIC_PASSWORD": base64.b64encode(PASSWORD.encode()).decode()}}
+    docs = [("v1", ObjectKey("Secret", "kube-system", "keys"), secret)] + [
+        ("edgek.dev/v1", ObjectKey("BackupSchedule", "", name),
+         {"spec": {"repository": str(at), "secretRef": {"name": "keys"}, "suspend": True}})
+        for name, at in (("disk", place), ("gone", place / "absent"))
+    ]  # fmt: skip
+    meta = {"name": "notes", "namespace": "default", "uid": UID}
+    claim = structure_lenient(
+        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta}
+    )
+    async with agent(place) as edgek:
+        world = edgek.world
+        for version, key, rest in docs:
+            named = {"name": key.name, **({"namespace": key.namespace} if key.namespace else {})}
+            doc = {"apiVersion": version, "kind": key.kind, "metadata": named, **rest}
+            await world.store.commit([Create(key, doc)])
+        await world.cache.wait_revision(world.store.revision())
+        context = SimpleNamespace(
+            cache=world.cache, config=world.config, pod_io=world.pod_io, rights=None
+        )
+        (backup,), (problem,) = await backups.of(context, claim)
+        context.rights = SimpleNamespace(is_administrator=False)
+        assert await backups.of(context, claim) == ([], [])
+    assert (backup.copy.name, backup.copy.epoch) == (f"offsite/{VOLUME}", 1)
+    assert backup.command.endswith(f"--schedule disk -n default --claim notes --point {POINT}")
+    assert problem.startswith("backupschedule/gone is left out: the repository")
+
+
+async def test_only_a_whole_volume_with_room_is_fetched(place, tmp_path, monkeypatch):
+    free, made = 1 << 30, list[Path]()
+
+    async def require(_local, _directory, size, _what):
+        if size > free:
+            raise Unavailable("no room")
+
+    @asynccontextmanager
+    async def staging(_directory):
+        made.append(tmp_path / f"staged-{len(made)}")
+        yield made[-1]
+
+    async def fetch():
+        local = SimpleNamespace(snapshots=SimpleNamespace(staging=staging))
+        access = Access(str(place), {"RESTIC_PASSWORD": PASSWORD})
+        async with reader.fetched(start_here, access, local, VOLUME, "/volumes") as data:
+            return data
+
+    monkeypatch.setattr(room, "require", require)
+    data = await fetch()
+    assert (data / "rows").read_text() == "row\n"
+    assert (data / "rows").samefile(data / "link")
+    for pack in place.glob("data/*/*"):
+        pack.chmod(0o600)
+        pack.write_bytes(bytes(pack.stat().st_size))
+    with pytest.raises(Unavailable, match="is damaged"):
+        await fetch()
+    shutil.copytree(FIXTURE, place, dirs_exist_ok=True)
+    free = 1
+    with pytest.raises(Unavailable, match="no room"):
+        await fetch()
+    assert not made[-1].exists()

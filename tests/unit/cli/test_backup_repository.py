@@ -1,0 +1,95 @@
+"""Which point in time a restore takes, and which options go together."""
+
+import re
+
+import pytest
+
+from edgek.cli.backup import repository, restore
+from edgek.cli.backup.archive import Backup
+from edgek.cli.failure import Failure
+from edgek.cli.root import run
+
+
+def point(id_, **fields):
+    usual = {"time": "T", "cluster": "c", "schedule": "s", "complete": True, "own": False}
+    return {"id": id_, "claims": [], **usual, **fields}
+
+
+@pytest.mark.parametrize(
+    ("points", "wanted"),
+    [
+        ([point("a"), point("b")], None),
+        ([point("a", complete=False), point("b")], None),
+        ([point("b", own=True), point("a", cluster="other")], None),
+        ([point("b", complete=False), point("a", cluster="other")], "b"),
+    ],
+)
+def test_the_newest_or_the_named_point_is_taken(points, wanted):
+    assert repository._chosen(points, wanted) == "b"
+
+
+@pytest.mark.parametrize(
+    ("points", "wanted", "said"),
+    [
+        ([], None, "has no backup of edgek"),
+        ([point("a")], "", "has no point in time"),
+        ([point("a"), point("b", cluster="reinstalled")], None, "several clusters or schedules"),
+        ([point("a"), point("b", schedule="other")], None, "several clusters or schedules"),
+        ([point("a"), point("b", complete=False)], None, "b of T, is partial; .* one is a of T"),
+        ([point("b", complete=False)], None, "the newest complete one is none"),
+    ],
+)
+def test_no_point_is_guessed(points, wanted, said):
+    with pytest.raises(Failure, match=said):
+        repository._chosen(points, wanted)
+
+
+def test_a_claim_comes_from_the_newest_point_that_has_it():
+    has = [{"claim": "shop/db"}]
+    points = [point("a", claims=has), point("b", claims=has, complete=False), point("c", own=True)]
+    assert repository._chosen(points, None, "shop/db") == "b"
+    with pytest.raises(Failure, match="no backup of the claim shop/other"):
+        repository._chosen(points, None, "shop/other")
+
+
+@pytest.mark.parametrize("partial", [False, True])
+def test_objects_are_created_without_a_volume_only_on_request(monkeypatch, capsys, partial):
+    volumes = [{"name": name, "namespace": "shop", "claim": name} for name in ("bad", "good")]
+    created = []
+
+    def fetch(_self, item, _directory):
+        if item["name"] == "bad":
+            raise Failure("it is damaged")
+        return "copy"
+
+    def send(_found, _namespace, staged, *, dry_run):
+        created.extend([] if dry_run else [staged])
+        plan = {"volumes": {"bad": "/v", "good": "/v"} if dry_run else staged, "images": []}
+        return plan | {"kept": [], "warnings": [], "created": 4, "node": "a"}
+
+    found = Backup({"created": "T"}, {}, [], [], volumes, [])
+    monkeypatch.setattr(repository.Repository, "read", lambda *_: found)
+    monkeypatch.setattr(repository.Repository, "fetch", fetch)
+    monkeypatch.setattr(restore, "_send_objects", send)
+    code = run(["restore", "--schedule=s", "-n", "shop", *["--partial"] * partial])
+    assert (code, created) == ((3, [{"good": "copy"}]) if partial else (1, []))
+    assert re.search("the volume shop/bad.*: it is damaged", capsys.readouterr().err)
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("restore", "expected either FILE"),
+        ("restore f", "Missing option '--passphrase-file'"),
+        ("restore f --passphrase-file p --point a", "expected either FILE"),
+        ("restore --schedule s --passphrase-file p", "expected either FILE"),
+        ("restore --schedule s --repository /r", "expected either --schedule"),
+        ("restore --schedule s --claim c", "--claim needs --namespace"),
+        ("restore --schedule s -n shop --claim=", "--claim needs a name"),
+        ("backup f", "Missing option '--passphrase-file'"),
+        ("backup f --passphrase-file p --schedule s", "only for `list`"),
+    ],
+)
+def test_options_that_do_not_go_together(capsys, words, said):
+    assert run(words.split()) == 2
+    assert said in capsys.readouterr().err
