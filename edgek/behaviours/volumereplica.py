@@ -106,6 +106,10 @@ def _why(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str
     if copy is None:
         return
     yield f"{_copy_line(replica, snapshot, now)} and holds {binary_size(copy.size_bytes)}"
+    if (written := replica.status.written_bytes_per_day) is not None:
+        yield f"its passes write {binary_size(written)} a day"
+    if replica.status.longest_freeze is not None:
+        yield f"its longest freeze of the last day took {replica.status.longest_freeze}"
     claim = replicas.claim_of(replica, snapshot)
     if claim is None or not _why_no_source(claim, volume, snapshot):
         return
@@ -144,7 +148,11 @@ def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:
     policy = spec.get("autoPromote")
     page.field("Auto Promote", f"up to an age of {policy['maxAge']}" if policy else "no")
     page.field("Copy Age", _copy_age(doc, now))
-    page.field("Problem", (doc.get("status") or {}).get("problem") or NONE)
+    status = doc.get("status") or {}
+    written = status.get("writtenBytesPerDay")
+    page.field("Written a Day", NONE if written is None else binary_size(written))
+    page.field("Longest Freeze", status.get("longestFreeze", NONE))
+    page.field("Problem", status.get("problem") or NONE)
 
 
 VOLUME_REPLICA = Behaviour(

@@ -61,7 +61,7 @@ def install(
         )
     if packages.locate(packages.RSYNC) is None:
         command = packages.install_command([packages.RSYNC])
-        report(f"Moves, snapshots and replicas of volumes need rsync. To use them, run: {command}")
+        report(f"Copies of volumes to or from edgek 2026.12.1 need rsync. For them, run: {command}")
     if packages.locate(packages.AGE) is None:
         report(f"Backups need age. To make them, run: {packages.install_command([packages.AGE])}")
     with exclusive():

@@ -28,11 +28,15 @@ BEAT = "trap exit TERM; while :; do cat /proc/uptime >> /data/beats; sleep 0.1; 
 
 def measure(bench: Bench) -> list[Row]:
     rows = []
-    for what, fill in (("1 GB", one_gigabyte), ("100,000 small files", small_files)):
+    for what, fill, goal in (
+        ("1 GB", one_gigabyte, "<= 1.2x"),
+        ("100,000 small files", small_files, "<= 1.3x"),
+        ("100,000 in one directory", flat_files, "<= 1.3x"),
+    ):
         rounds = [one_round(bench, f"{fill.__name__[:3]}-{n}", fill) for n in range(bench.rounds)]
         ours, theirs, down, restart = map(statistics.median, zip(*rounds, strict=True))
         rows += [
-            Row(f"a move of {what}, s", ours, theirs, "<= 1.3x"),
+            Row(f"a move of {what}, s", ours, theirs, goal),
             Row("  its downtime beside a restart's, s", down, restart, "<= 5 more"),
         ]
     return rows
@@ -48,6 +52,11 @@ def small_files(top: Path) -> None:
         (top / str(directory)).mkdir()
         for number in range(1000):
             (top / f"{directory}/{number}").write_bytes(os.urandom(1000))
+
+
+def flat_files(top: Path) -> None:
+    for number in range(100_000):
+        (top / str(number)).write_bytes(os.urandom(1000))
 
 
 def one_round(bench: Bench, name: str, fill: Callable[[Path], None]) -> tuple[float, ...]:
@@ -75,11 +84,16 @@ def one_round(bench: Bench, name: str, fill: Callable[[Path], None]) -> tuple[fl
     return ours, theirs, down, restart
 
 
-def manifest(name: str) -> str:
+def manifest(name: str, script: str = BEAT) -> str:
     meta, labels = {"name": name}, {"app": name}
     asked = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "2Gi"}}}
     mount = {"name": "data", "mountPath": "/data"}
-    main = {"name": "main", "image": IMAGE, "command": ["sh", "-c", BEAT], "volumeMounts": [mount]}
+    main = {
+        "name": "main",
+        "image": IMAGE,
+        "command": ["sh", "-c", script],
+        "volumeMounts": [mount],
+    }
     volume = {"name": "data", "persistentVolumeClaim": {"claimName": name}}
     pod = {"metadata": {"labels": labels}, "spec": {"containers": [main], "volumes": [volume]}}
     spec = {"selector": {"matchLabels": labels}, "strategy": {"type": "Recreate"}, "template": pod}

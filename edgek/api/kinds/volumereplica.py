@@ -60,6 +60,10 @@ class VolumeReplicaStatus:
     node: str | None = None  # The node that receives the passes.
     copy: ReplicaCopy | None = None
     problem: str | None = None  # Why the latest pass failed.
+    # What the passes of the last day wrote to the copy's disk, scaled to a day. These two start
+    # anew when the agent of the volume's node does.
+    written_bytes_per_day: int | None = None
+    longest_freeze: Duration | None = None  # Of the last day, including passes that failed.
 
 
 @frozen(kw_only=True)

@@ -1,4 +1,4 @@
-"""The programs that a worker runs: rsync, mount and a few of coreutils."""
+"""The programs that a worker runs: mount and a few of coreutils."""
 
 from __future__ import annotations
 
@@ -9,13 +9,8 @@ from contextlib import suppress
 
 from edgek.storage.copies.wire import CHUNK_BYTES, Failed
 
-# Each side chooses the options of its own rsync, so these must never change. They are --archive
-# without recursion, with hard links, ACLs, extended attributes and holes.
-RSYNC = ("-lptgoDHAXSdR", "--numeric-ids", "--inplace", "--modify-window=-1", "--from0")
-# An SELinux label belongs to its host, and ACLs are copied as such.
-RSYNC_FILTERS = ("--filter=-x security.selinux", "--filter=-x system.*")
-
 SCRATCH = "/tmp"  # `confine` mounts a private tmpfs here.
+PLACE = f"{SCRATCH}/copy"  # where the receiver has the directory of its copy
 _ST_NOSYMFOLLOW = 0x2000
 _KEPT_FLAGS = {
     os.ST_RDONLY: "ro", os.ST_NOSUID: "nosuid", os.ST_NODEV: "nodev", os.ST_NOEXEC: "noexec",

@@ -33,6 +33,7 @@ class Copy:
     taken_at: float  # when the last pass began, by the source's clock
     atomic: bool  # nothing could write to the volume during the last pass
     size_bytes: int
+    written_bytes: int | None = None  # by its latest renewal; 2026.12.1 does not count them
 
 
 @frozen(kw_only=True)

@@ -13,12 +13,15 @@ import errno
 import gzip
 import io
 import os
+import shutil
 import stat
 import struct
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import IO, Any, NamedTuple
+
+from edgek.storage.copies.wire import Failed
 
 ROOT = b"data"  # the first part of every path
 _HEAD = struct.Struct(">HIIIQqqQ??Q")
@@ -38,9 +41,6 @@ class Entry(NamedTuple):
     unstable: bool
     used: int  # the bytes of a regular file without its holes
 
-    def is_unchanged_since(self, old: Entry) -> bool:
-        return self[:-1] == old[:-1] and not self.unstable
-
     def describes(self, found: os.stat_result) -> bool:
         """Return whether a copy of this file has its attributes."""
         if (found.st_mode, found.st_uid, found.st_gid) != (self.mode, self.uid, self.gid):
@@ -59,21 +59,46 @@ def walk(root: bytes = ROOT) -> Iterator[Entry]:
         path = waiting.pop()
         try:
             found = os.lstat(path)
-            mode, ctime = found.st_mode, found.st_ctime_ns
-            if is_directory := stat.S_ISDIR(mode):
+            if stat.S_ISDIR(found.st_mode):
                 waiting += (path + b"/" + name for name in sorted(os.listdir(path), reverse=True))
         except OSError as error:
             if path != root and (is_gone(error) or path == root + b"/lost+found"):
                 continue
             raise
-        margin = _SECOND_NS // 20 + _rounding_ns(ctime)
+        margin = _SECOND_NS // 20 + _rounding_ns(ctime := found.st_ctime_ns)
         recent = began - margin <= ctime <= time.time_ns() + margin
-        yield Entry(
-            path, mode, found.st_uid, found.st_gid, found.st_size,
-            max(-(2**63), min(found.st_mtime_ns, 2**63 - 1)), ctime, found.st_ino,
-            not is_directory and found.st_nlink > 1, recent or found.st_ino in writable,
-            min(found.st_size, found.st_blocks * 512) if stat.S_ISREG(mode) else 0,
-        )  # fmt: skip
+        yield entry(path, found, recent or found.st_ino in writable)
+
+
+def entry(path: bytes, found: os.stat_result, unstable: bool = False) -> Entry:
+    mode = found.st_mode
+    return Entry(
+        path, mode, found.st_uid, found.st_gid, found.st_size,
+        max(-(2**63), min(found.st_mtime_ns, 2**63 - 1)), found.st_ctime_ns, found.st_ino,
+        found.st_nlink > 1 and not stat.S_ISDIR(mode), unstable,
+        min(found.st_size, found.st_blocks * 512) if stat.S_ISREG(mode) else 0,
+    )  # fmt: skip
+
+
+def check(path: bytes) -> None:
+    """Refuse a path from the other side that could leave the tree."""
+    first, *parts = path.split(b"/")
+    if first != ROOT or b"\0" in path or not {b"", b".", b".."}.isdisjoint(parts):
+        raise Failed(f"the other side named the invalid path {path!r}", "")
+
+
+def lstat(path: bytes | str) -> os.stat_result | None:
+    try:
+        return os.lstat(path)
+    except OSError as error:
+        if is_gone(error):
+            return None
+        raise
+
+
+def delete(path: bytes) -> None:
+    if found := lstat(path):
+        (shutil.rmtree if stat.S_ISDIR(found.st_mode) else os.unlink)(path)
 
 
 def is_gone(error: OSError) -> bool:
@@ -83,12 +108,11 @@ def is_gone(error: OSError) -> bool:
 
 def write(entries: Iterable[Entry], sink: Any) -> None:
     with gzip.open(sink, "wb", compresslevel=1) as raw, io.BufferedWriter(raw, 1 << 16) as file:
-        for entry in entries:
-            file.write(pack(entry))
+        file.writelines(map(pack, entries))
 
 
-def read(path: str) -> Iterator[Entry]:
-    with gzip.open(path) as raw, io.BufferedReader(raw, 1 << 16) as file:
+def read(source: Any) -> Iterator[Entry]:
+    with gzip.open(source, "rb") as raw, io.BufferedReader(raw, 1 << 16) as file:
         yield from unpack(file)
 
 
@@ -139,7 +163,8 @@ def _open_for_writing() -> set[int]:
                 inodes.update(int(row[4]) for row in rows if row[1].endswith(b"s"))
             for fd in os.listdir(f"/proc/{pid}/fd"):
                 with suppress(OSError):
-                    if os.lstat(f"/proc/{pid}/fd/{fd}").st_mode & stat.S_IWUSR:
+                    link = f"/proc/{pid}/fd/{fd}"  # That of a socket or a pipe is no path.
+                    if os.readlink(link)[0] == "/" and os.lstat(link).st_mode & stat.S_IWUSR:
                         inodes.add(_inode(pid, fd))
     return inodes
 

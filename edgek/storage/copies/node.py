@@ -61,6 +61,7 @@ class NodeCopies:
             "name": name, "claim_uid": volume.claim_uid(), "epoch": volume.epoch(),
             "class": volume.spec.storage_class_name or "", "pauses": pause is not None,
             "verify": verify, "moved": volume.metadata.annotations.get(MOVED, ""),
+            "version": wire.VERSION,
         }  # fmt: skip
         local = node == self._me
         pacer = (pacing.Pacer() if local else pacing.of_node(self._context.config)).limited(
@@ -229,7 +230,7 @@ class NodeCopies:
                 async with await self._start(
                     "receive", directory=directory, name=name, record=record, source=source,
                     pauses=offer["pauses"], verify=offer["verify"], moved=offer.get("moved", ""),
-                    guarded=name.startswith(replicas.PREFIX),
+                    guarded=name.startswith(replicas.PREFIX), version=offer.get("version", 1),
                 ) as session:  # fmt: skip
                     yield relay.Worker(session)
         finally:
@@ -327,7 +328,7 @@ def _holder(stored: Mapping[str, Mapping[str, Any]], name: str) -> str:
 
 
 def _copy(record: Mapping[str, Any]) -> Copy:
-    return Copy(**{key: record[key] for key in fields_dict(Copy)})
+    return Copy(**{key: record[key] for key in fields_dict(Copy) if key in record})
 
 
 def _valid(name: str) -> str:

@@ -1,43 +1,123 @@
-"""The worker on the volume's node. It only reads."""
+"""The worker on the volume's node. It changes nothing in the volume."""
 
 from __future__ import annotations
 
+import errno
+import json
 import os
-import subprocess
+import stat
 import time
+from contextlib import suppress
 
-from edgek.storage.copies import host, listing
+from edgek.storage.copies import attributes, blocks, host, listing, rsync
+from edgek.storage.copies import wire as frames
+from edgek.storage.copies.attributes import Extended
+from edgek.storage.copies.blocks import Sums
 from edgek.storage.copies.wire import Wire
 
-# What a client of version 3.2 or newer tells its server that it can do.
-_CAPABILITIES = "-e.LsfxCIvu"
+_File = tuple[os.stat_result, Extended, int | None]  # A regular file has a descriptor.
+_REPLACED = FileNotFoundError(errno.ENOENT, "it has become another kind of file")
 
 
 def send(wire: Wire, source: str) -> None:
     host.confine(data=source)
     os.chdir(host.SCRATCH)
-    taken_at = 0.0
+    taken_at, reader = 0.0, _Reader(wire)
     while True:
         message = wire.receive()
         if message["do"] == "list":
-            taken_at = time.time()
+            taken_at, reader = time.time(), _Reader(wire)
             listing.write(listing.walk(), wire)
             wire.end()
+        elif message["do"] == "fetch":
+            reader.answer(b"".join(wire.chunks()))
+        elif message["do"] == "hold":
+            paths = b"".join(wire.chunks()).split(b"\0")
+            wire.write_run(b"\0".join(path for path in paths if reader.hold(path)))
         elif message["do"] == "rsync":
-            _serve_rsync(wire, checksum=message["checksum"])
+            rsync.serve(wire, checksum=message["checksum"])
         else:
             wire.send("commit", taken_at=taken_at)
 
 
-def _serve_rsync(wire: Wire, *, checksum: bool) -> None:
-    """Its errors reach the other rsync, which reports them."""
-    (stdin, input_), (output, stdout) = os.pipe(), os.pipe()
-    host.widen(output)
-    argv = [
-        "rsync", "--server", "--sender", *host.RSYNC, *["--checksum"] * checksum, _CAPABILITIES,
-        "--ignore-missing-args", "--files-from=-", ".", ".",
-    ]  # fmt: skip
-    with subprocess.Popen(argv, stdin=stdin, stdout=stdout, stderr=subprocess.DEVNULL):
-        os.close(stdin)
-        os.close(stdout)
-        wire.join(output, input_, wire.chunks())
+class _Reader:
+    """Reads the files of one pass."""
+
+    def __init__(self, wire: Wire) -> None:
+        self._wire = wire
+        self._held = dict[bytes, _File]()
+        self._first_names = dict[tuple[int, int, int], bytes]()  # of files that have several
+
+    def hold(self, path: bytes) -> bool:
+        """Keep a file as it is now, in a reflink without a name, so that the pause can end."""
+        with suppress(OSError):  # It is then read during the pause.
+            found, extended, fd = _open(path)
+            if fd is not None:
+                with open(fd, "rb"):
+                    if blocks.may_clone(fd):
+                        clone = os.open(os.path.dirname(path), os.O_TMPFILE | os.O_RDWR)
+                        if blocks.clone(fd, clone) and not _has_changed(fd, found):
+                            self._held[path] = found, extended, clone
+                            return True
+                        os.close(clone)
+        return False
+
+    def answer(self, request: bytes) -> None:
+        for path, sums in json.loads(request).items():
+            try:
+                self._send(path.encode("latin-1"), sums and {int(at): sums[at] for at in sums})
+            except OSError as error:
+                error.filename = path.encode("latin-1")
+                raise
+            self._wire.queue(b"")
+        self._wire.flush()
+
+    def _send(self, path: bytes, sums: Sums | None) -> None:
+        queue, is_held = self._wire.queue, path in self._held
+        try:
+            found, extended, fd = self._held.pop(path) if is_held else _open(path)
+            target = _target(path) if stat.S_ISLNK(found.st_mode) else b"%d" % found.st_rdev
+        except OSError as error:
+            if listing.is_gone(error) or error.errno == errno.ENXIO:  # It has become a socket.
+                return
+            raise
+        entry, key = listing.entry(target, found), (found.st_dev, found.st_ino, found.st_ctime_ns)
+        if entry.linked and (first := self._first_names.setdefault(key, path)) != path:
+            queue(frames.LINK + listing.pack(entry._replace(path=first)))
+        else:
+            for name, value in extended.items():
+                queue(frames.EXTENDED + name + b"\0" + value)
+            queue(frames.ENTRY + listing.pack(entry))
+            if fd is not None and sums is not None:
+                for offset, length, data in blocks.differences(fd, found, sums):
+                    queue(frames.PIECE.pack(offset, length) + data)
+                if not is_held and _has_changed(fd, found):
+                    queue(frames.CHANGED)
+        if fd is not None:
+            os.close(fd)
+
+
+def _open(path: bytes) -> _File:
+    listing.check(path)
+    if not stat.S_ISREG((found := os.lstat(path)).st_mode):
+        return found, attributes.extended(path), None
+    try:
+        fd = os.open(path, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK)  # It may be a FIFO by now.
+    except BlockingIOError:  # A file server has a lease on it, and gives that up.
+        fd = os.open(path, os.O_RDONLY | os.O_NOCTTY)
+    if not stat.S_ISREG((found := os.fstat(fd)).st_mode):
+        os.close(fd)
+        raise _REPLACED
+    return found, attributes.extended(fd), fd
+
+
+def _target(path: bytes) -> bytes:
+    try:
+        return os.readlink(path)
+    except OSError as error:
+        raise _REPLACED if error.errno == errno.EINVAL else error from None
+
+
+def _has_changed(fd: int, found: os.stat_result) -> bool:
+    now = os.fstat(fd)
+    return (now.st_size, now.st_ctime_ns) != (found.st_size, found.st_ctime_ns)

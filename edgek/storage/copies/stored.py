@@ -4,6 +4,7 @@
     .edgek/copies/NAME/7/data         the files
     .edgek/copies/NAME/7/listing      what the source looked like when they were copied
     .edgek/copies/NAME/8/             an unfinished pass, which shares unchanged files with 7
+    .edgek/copies/NAME/spare/, versions/    what a replica's next pass starts from: see `spare.py`
 
 Renaming the record switches from one generation to the next. A replaced generation is removed,
 unless it has a `trash.json`. It then shares no file with its successor, and goes to the trash.
@@ -33,7 +34,7 @@ def lock(directory: str, name: str) -> str:
     return place
 
 
-def keep_only(place: str, *generations: int) -> None:
+def keep_only(place: str, *generations: int | str) -> None:
     kept = {COPY_RECORD, *map(str, generations), *on_disk.to_trash(place)}
     host.remove(*(f"{place}/{name}" for name in os.listdir(place) if name not in kept))
 
@@ -87,7 +88,7 @@ def activate(
             if in_use:
                 raise Failed(f"{target} is already the directory of a volume", "")
             on_disk.move(target, f"{target}-{os.urandom(3).hex()}")  # It is kept as an orphan.
-        # An unfinished pass shares files with the copy, and must not outlive it.
+        # A spare or an unfinished pass shares files with the copy, and must not outlive it.
         keep_only(place, copy["generation"])
         source = f"{place}/{copy['generation']}/data"
         if keep or not os.path.samefile(home, directory):

@@ -1,8 +1,13 @@
 """The stream between the two workers of a transfer: JSON messages, and runs of plain bytes.
 
-After an `offer` between the agents, the receiver leads. It sends `list` and `rsync`, which the
-sender answers with a run of bytes, and `commit`. The sender's agent reads along: it pauses the
-volume from the last `list` until `commit`, and takes `progress`, `done` and `error`.
+After an `offer` between the agents, the receiver leads. The sender's agent reads along: it pauses
+the volume from the last `list` until `commit`, and takes `progress`, `done` and `error`.
+
+    list      is answered with a run: the listing
+    hold      has a run of paths, and is answered with those that can be fetched after `commit`
+    fetch     has a run of JSON, with the sums of each path, and is answered with a run for each
+    rsync     joins two rsyncs by a run in each direction; version 1 has it in place of those two
+    commit    is answered with the time of the last listing
 """
 
 from __future__ import annotations
@@ -16,11 +21,18 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+VERSION = 2  # in the offer, where 2026.12.1 has none
 HEAD = struct.Struct(">?I")  # whether it is a message, and its length
 CHUNK_BYTES = 256 << 10
 FRAME_BYTES_MAX = 4 * CHUNK_BYTES
 
 Message = dict[str, Any]
+
+# A file's run is empty if it is gone. It is a LINK to a name that was sent before, or else has any
+# EXTENDED attributes, the ENTRY, the pieces that differ, and CHANGED if it changed meanwhile. In
+# place of its path, the entry has that other name, a symlink's target or a device's number.
+LINK, EXTENDED, ENTRY, CHANGED = b"L", b"X", b"E", b"C"
+PIECE = struct.Struct(">QI")  # offset and length; the data follows unless it is zeros
 
 
 class Failed(Exception):
@@ -40,6 +52,7 @@ class Wire:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
+        self._queued = bytearray()
 
     def send(self, do: str, **fields: Any) -> None:
         self._write(message(do, **fields))
@@ -54,6 +67,21 @@ class Wire:
     def end(self) -> None:
         """End a run of bytes."""
         self._write(_frame(False, b""))
+
+    def write_run(self, data: bytes) -> None:
+        for start in range(0, len(data), CHUNK_BYTES):
+            self.write(data[start : start + CHUNK_BYTES])
+        self.end()
+
+    def queue(self, data: bytes) -> None:
+        """Like `write`, or `end` without data, but small frames wait for others until `flush`."""
+        self._queued += _frame(False, data)
+        if len(self._queued) >= CHUNK_BYTES:
+            self.flush()
+
+    def flush(self) -> None:
+        self._write(bytes(self._queued))
+        self._queued.clear()
 
     def chunks(self) -> Iterator[bytes]:
         while data := self._read(False):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import sys
 
 from edgek.storage.copies import host, receiver, sender, stored
@@ -22,8 +21,6 @@ def main() -> None:
     host.widen(0)
     host.widen(1)
     try:
-        if do in ("send", "receive") and not shutil.which("rsync"):
-            raise Failed("rsync is not installed", "run `sudo apt install rsync` there")
         if do == "send":
             sender.send(wire, **job)
         elif do == "receive":

@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import logging
 import time
-from collections import defaultdict
-from collections.abc import Callable
-from contextlib import nullcontext
-from functools import partial
-from math import inf
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, nullcontext
+from math import ceil, inf
 from typing import Any
 
 import trio
-from attrs import define, evolve
+from attrs import define, evolve, field
 
 from edgek.api.codec import unstructure_part
+from edgek.api.duration import Duration
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.volumereplica import FREEZE_LIMIT, ReplicaCopy, VolumeReplica
@@ -65,6 +65,34 @@ async def report(
         await context.cache.wait_revision(context.store.revision())
 
 
+class Costs:
+    """What a replica's passes of the last day have cost, by the hour. Times are monotonic."""
+
+    def __init__(self) -> None:
+        self._hours = defaultdict[int, Counter[str]](Counter)
+        self._passed_at: float | None = None
+
+    def froze(self, seconds: float, now: float) -> None:
+        self._hours[int(now // 3600)] |= Counter(freeze_ms=ceil(1000 * seconds))
+
+    def passed(self, written: int | None, now: float) -> None:
+        """The first pass is left out, because it has the changes of an unknown time."""
+        if self._passed_at is not None and written is not None:
+            self._hours[int(now // 3600)].update(
+                bytes=written, ms=int(1000 * (now - self._passed_at))
+            )
+        self._passed_at = now
+
+    def status(self, now: float) -> dict[str, Any]:
+        for hour in [hour for hour in self._hours if hour < now // 3600 - 24]:
+            del self._hours[hour]
+        total = sum(self._hours.values(), Counter[str]())
+        freeze_ms = max((each["freeze_ms"] for each in self._hours.values()), default=0)
+        per_day = total["bytes"] * 86_400_000 // total["ms"] if total["ms"] else None
+        longest = Duration.parse(f"{freeze_ms}ms") if freeze_ms else None
+        return {"written_bytes_per_day": per_day, "longest_freeze": longest}
+
+
 @define
 class _Job:
     """The passes of one replica from one volume to one node. Times are monotonic."""
@@ -76,6 +104,7 @@ class _Job:
     rest_until: float = -inf
     failures: int = 0
     running: trio.CancelScope | None = None
+    costs: Costs = field(factory=Costs)
 
 
 class Sender:
@@ -126,7 +155,9 @@ class Sender:
             return None
         async with self._turns[volume.claim_uid()], self._room:
             try:
-                return await self._pass(replica, volume, node, nullcontext)
+                return await self._pass(
+                    replica, volume, _Job(volume.key.name, node, 0), nullcontext
+                )
             except EdgekError as error:
                 await self._failed(replica, error)
                 return None
@@ -144,37 +175,48 @@ class Sender:
     async def _run(
         self, job: _Job, scope: trio.CancelScope, replica: VolumeReplica, volume: PersistentVolume
     ) -> None:
+        limit_s = (replica.spec.freeze_limit or FREEZE_LIMIT).seconds
+
+        @asynccontextmanager
+        async def pause() -> AsyncIterator[None]:
+            async with self._copies.freeze(volume, limit_s):
+                began = trio.current_time()
+                try:
+                    yield
+                finally:
+                    job.costs.froze(trio.current_time() - began, trio.current_time())
+
         with scope:
             async with self._turns[volume.claim_uid()], self._room:
                 job.began = trio.current_time()
                 try:
-                    limit_s = (replica.spec.freeze_limit or FREEZE_LIMIT).seconds
-                    pause = partial(self._copies.freeze, volume, limit_s)
-                    await self._pass(replica, volume, job.node, pause)
+                    await self._pass(replica, volume, job, pause)
                     job.failures, job.retry_at = 0, inf
                 except EdgekError as error:
                     job.failures += 1
                     delay_s = backoff_s(job.failures, RETRY_S, replica.spec.interval_s())
                     job.retry_at = trio.current_time() + delay_s
-                    await self._failed(replica, error)
+                    await self._failed(replica, error, **job.costs.status(trio.current_time()))
         job.running, job.rest_until = None, trio.current_time() + REST_S
         self._wake()
 
     async def _pass(
-        self, replica: VolumeReplica, volume: PersistentVolume, node: str, pause: Pause
+        self, replica: VolumeReplica, volume: PersistentVolume, job: _Job, pause: Pause
     ) -> Copy:
-        await report(self._context, replica, durable=True, node=node)
+        await report(self._context, replica, durable=True, node=job.node)
         name = replicas.copy_name(replica, self._context.snapshot)
-        copy = await self._copies.send(volume, node, name, pause=pause)
-        await report(self._context, replica, node=node, copy=described(copy), problem=None)
+        copy = await self._copies.send(volume, job.node, name, pause=pause)
+        job.costs.passed(copy.written_bytes, now := trio.current_time())
+        fields = {"node": job.node, "copy": described(copy), **job.costs.status(now)}
+        await report(self._context, replica, problem=None, **fields)
         return copy
 
-    async def _failed(self, replica: VolumeReplica, error: EdgekError) -> None:
+    async def _failed(self, replica: VolumeReplica, error: EdgekError, **costs: Any) -> None:
         problem = f"the last pass failed: {error.message}"
         if problem != replica.status.problem:
             log.warning("replicas.pass_failed replica=%s error=%s", replica.key, error)
         try:
-            await report(self._context, replica, problem=problem)
+            await report(self._context, replica, problem=problem, **costs)
         except EdgekError as refusal:
             log.warning("replicas.not_reported replica=%s error=%s", replica.key, refusal)
 

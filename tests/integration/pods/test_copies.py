@@ -1,4 +1,4 @@
-"""Copies of volumes with the real workers and rsync, between two nodes that share a process."""
+"""Copies of volumes with the real workers, between two nodes that share a process."""
 
 import os
 import shutil
@@ -23,7 +23,6 @@ from tests.support.podman_rig import NODE
 from tests.support.volume_rig import volume_rig
 
 pytestmark = [
-    pytest.mark.skipif(not shutil.which("rsync"), reason="rsync is not installed"),
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root to map many users"),
 ]
 FAR = "far"
@@ -268,13 +267,13 @@ async def test_a_directory_that_becomes_a_symlink_brings_in_no_host_file(pair, t
         session = await send(do, **job)
         pass_on = session.send_stdin
 
-        async def swap_before_rsync(data):
-            if b'"rsync"' in data and not swapped:
+        async def swap_before_reading(data):
+            if b'"fetch"' in data and not swapped:
                 swapped.append((top / "dir").rename(top / "away"))
                 (top / "dir").symlink_to(host)
             await pass_on(data)
 
-        session.send_stdin = swap_before_rsync
+        session.send_stdin = swap_before_reading
         return session
 
     def check():
@@ -307,8 +306,9 @@ async def test_refusals(pair, monkeypatch):
     with pytest.raises(Conflict, match="has been replaced by"):
         await pair.send()
     monkeypatch.setattr(
-        node_module, "_START", f"import os; os.environ['PATH'] = ''; {node_module._START}"
+        node_module, "_START", f"import shutil; shutil.which = lambda _: None; {node_module._START}"
     )
+    monkeypatch.setattr(node_module.wire, "VERSION", 1)
     with pytest.raises(Unavailable, match="rsync is not installed"):
         await pair.send(volume=newer)
 

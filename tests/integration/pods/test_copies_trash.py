@@ -98,7 +98,7 @@ async def test_only_the_volume_of_a_move_overwrites_an_earlier_epoch(pair, moved
     assert all(current.isdisjoint(inodes(entry.path)) for entry in trash)
 
 
-@pytest.mark.parametrize("step", ["receiver._Build.commit", "on_disk.trash_copy"])
+@pytest.mark.parametrize("step", ["receiver.Build.commit", "on_disk.trash_copy"])
 async def test_a_crash_around_the_commit_loses_no_generation(pair, monkeypatch, step):
     await replicated(pair)
     before = await pair.copied()

@@ -1,4 +1,4 @@
-"""Stands in for the workers that copy volumes with rsync. They speak the protocol of `wire.py`, so
+"""Stands in for the workers that copy volumes. They speak the protocol of `wire.py`, so
 the agents' part of a transfer is the real one, and so is all that `stored.py` does to a copy."""
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """One node's replica tasks: the passes, the reported age, freeing, and the wait after a boot."""
 
 import time
+from contextlib import nullcontext
 
 import pytest
 import trio
@@ -18,6 +19,7 @@ from edgek.replication.copies import Copies
 from edgek.storage.copies.interface import Copy
 from edgek.storage.layout import records
 from edgek.storage.replicas import task  # noqa: F401  (An import would let virtual time pass.)
+from edgek.storage.replicas.sender import Costs
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Create, Delete, PutStatus
 from tests.support.memberkit import member
@@ -34,17 +36,19 @@ class FakeCopies:
 
     def __init__(self):
         self.here, self.sent, self.listings, self.failure = {}, [], 0, ""
-        self.trashed = []
+        self.trashed, self.freeze_s = [], 0.25
 
     async def send(self, volume, node, name, *, pause):
         self.sent.append(trio.current_time())
-        await trio.sleep(1)
+        async with pause():
+            await trio.sleep(self.freeze_s)
+        await trio.sleep(1 - self.freeze_s)
         if self.failure:
             raise Unavailable(self.failure)
         return copy_of(volume, node, name, time.time() + len(self.sent))
 
     def freeze(self, volume, limit_s):
-        raise AssertionError("only `send` freezes")
+        return nullcontext()
 
     async def list(self):
         self.listings += 1
@@ -67,7 +71,7 @@ class FakeCopies:
 def copy_of(volume, node, name, taken_at):
     return Copy(
         name=name, node=node, claim_uid=volume.claim_uid(), epoch=1, taken_at=taken_at,
-        atomic=True, size_bytes=1,
+        atomic=True, size_bytes=1, written_bytes=1000,
     )  # fmt: skip
 
 
@@ -113,6 +117,27 @@ async def test_passes_follow_the_interval_and_only_the_first_is_synced(
         assert status(rig).copy.time > first.time
         assert {(type(w), w.durable) for w in writes} == {(PutStatus, False)}
         assert copies.listings == listings
+
+
+async def test_the_status_has_the_bytes_a_day_and_the_longest_freeze(node, autojump_clock, copies):
+    async with node() as rig:
+        await replicated(rig)
+        await rig.until(lambda: status(rig).copy)
+        assert status(rig).written_bytes_per_day is None
+        await trio.sleep(130)
+        assert status(rig).written_bytes_per_day == pytest.approx(1000 * 24 * 60, rel=0.02)
+        assert status(rig).longest_freeze.ms == pytest.approx(250, abs=1)
+        copies.freeze_s, copies.failure = 0.75, "the freeze ran out"
+        await trio.sleep(60)
+        assert status(rig).longest_freeze.ms == pytest.approx(750, abs=1)
+
+
+def test_costs_are_forgotten_after_a_day():
+    costs = Costs()
+    costs.froze(9.0, 0)
+    for hour in range(30):
+        costs.passed(10**9 if hour < 3 else 100, hour * 3600)
+    assert costs.status(29 * 3600) == {"written_bytes_per_day": 2400, "longest_freeze": None}
 
 
 @pytest.mark.slow

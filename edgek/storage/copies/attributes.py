@@ -1,0 +1,49 @@
+"""A file's owner, mode, time, ACLs and extended attributes. A symlink is never followed."""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+import time
+
+from edgek.storage.copies.listing import Entry
+
+Extended = dict[bytes, bytes]
+_ACLS = ("system.posix_acl_access", "system.posix_acl_default")
+
+
+def extended(file: bytes | int) -> Extended:
+    """An SELinux label belongs to its host, and the rest of `system` to its file system."""
+    follow = isinstance(file, int)
+    try:
+        return {
+            os.fsencode(name): os.getxattr(file, name, follow_symlinks=follow)
+            for name in os.listxattr(file, follow_symlinks=follow)
+            if name in _ACLS or not name.startswith(("system.", "security.selinux"))
+        }
+    except OSError as error:
+        if error.errno == errno.ENODATA:  # One was removed meanwhile.
+            return extended(file)
+        if error.errno == errno.EOPNOTSUPP:
+            return {}
+        raise
+
+
+def match(found: os.stat_result, entry: Entry, wanted: Extended) -> bool:
+    is_same = entry.describes(found) and found.st_mtime_ns == entry.mtime_ns
+    return is_same and extended(entry.path) == wanted
+
+
+def apply(file: bytes | int, entry: Entry, wanted: Extended) -> None:
+    """The owner comes first, because a new one clears set-id bits and capabilities."""
+    follow = isinstance(file, int)
+    os.chown(file, entry.uid, entry.gid, follow_symlinks=follow)
+    present = extended(file)
+    for name in present.keys() - wanted.keys():
+        os.removexattr(file, name, follow_symlinks=follow)
+    for name, value in wanted.items() - present.items():
+        os.setxattr(file, name, value, follow_symlinks=follow)
+    if not stat.S_ISLNK(entry.mode):
+        os.chmod(file, stat.S_IMODE(entry.mode))
+    os.utime(file, ns=(time.time_ns(), entry.mtime_ns), follow_symlinks=follow)

@@ -1,0 +1,149 @@
+"""Finds and writes the blocks in which two versions of a file differ. Holes are never read.
+
+The sizes and the digest are part of the wire format.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import hashlib
+import mmap
+import os
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from itertools import groupby
+
+from edgek.storage.layout.on_disk import FICLONE
+
+PAGE, BLOCK, SEGMENT = 4 << 10, 64 << 10, 1 << 20  # the units of holes, of digests and of reads
+LARGE = 1 << 20  # A smaller file is simply read or written again.
+_DIGEST = 32  # hexadecimal digits of SHA-256; they are zero for a block of zeros
+_ZEROS, _ZERO_PAGE = memoryview(bytes(BLOCK)), bytes(PAGE)
+_READ_AHEAD = 16  # segments
+_FIDEDUPERANGE = 0xC0189436  # ioctl_fideduperange(2)
+
+Sums = dict[int, str]  # by the offset of each segment that is no hole: the digests of its blocks
+Piece = tuple[int, int, bytes]  # an offset, a length, and the data, which is empty for zeros
+
+
+def sums(fd: int, offsets: Iterable[int] | None = None) -> Sums:
+    """Return the sums of a file, or of some of its segments."""
+    found = os.fstat(fd)
+    wanted = list(_segments(fd, found) if offsets is None else offsets)
+    return {offset: digests for offset, _, digests in _hashed(fd, found.st_size, wanted)}
+
+
+def differences(fd: int, found: os.stat_result, theirs: Sums) -> Iterator[Piece]:
+    """Read a file once, and yield in order the blocks that a version with these sums lacks."""
+    size, offsets = found.st_size, _segments(fd, found)
+    if not theirs:
+        for offset in offsets:
+            yield from _pieces(offset, _read(fd, offset, size), zeros=False)
+        return
+    wanted = sorted({*offsets, *(offset for offset in theirs if offset < size)})
+    for offset, data, ours in _hashed(fd, size, wanted):
+        if ours != (other := theirs.get(offset, "").ljust(len(ours), "0")):
+            for at in range(0, len(data), BLOCK):
+                digest = slice(first := at // BLOCK * _DIGEST, first + _DIGEST)
+                if ours[digest] != other[digest]:
+                    yield from _pieces(offset + at, data[at : at + BLOCK], zeros=True)
+
+
+def catch_up(basis: int, fd: int, start: int, end: int) -> int:
+    """Make a range of `fd` equal to that of `basis`, and return the bytes that this wrote."""
+    written = 0
+    while (start := min(_next_data(basis, start, end), _next_data(fd, start, end))) < end:
+        new, old = _read(basis, start, end), _read(fd, start, end)
+        new = new.ljust(min(SEGMENT, end - start), b"\0")
+        for at in range(0, len(new), BLOCK) if new != old else ():
+            if (block := new[at : at + BLOCK]) != old[at : at + BLOCK]:
+                written += sum(write(fd, each) for each in _pieces(start + at, block, zeros=True))
+        start += SEGMENT
+    return written
+
+
+def write(fd: int, piece: Piece) -> int:
+    """Return the bytes written. Zeros become a hole if the file system can punch one."""
+    offset, length, data = piece
+    if not data and _next_data(fd, offset, offset + length) < offset + length:
+        data = bytes(length)
+        if not length % mmap.PAGESIZE:  # The kernel would round it up.
+            with suppress(OSError, ValueError), mmap.mmap(fd, length, offset=offset) as mapped:
+                mapped.madvise(mmap.MADV_REMOVE)
+                return 0
+    done = 0
+    while done < len(data):
+        done += os.pwrite(fd, data[done:], offset + done)
+    return done
+
+
+def may_clone(fd: int) -> bool:
+    """Return False if the file system has no reflinks. Unlike a trial, this writes nothing."""
+    with suppress(OSError):
+        return bool(fcntl.ioctl(fd, _FIDEDUPERANGE, bytes(24)))
+    return False
+
+
+def clone(source: int, target: int) -> bool:
+    """Make an empty file a reflink of another, if the file system can."""
+    try:
+        fcntl.ioctl(target, FICLONE, source)
+    except OSError:
+        return False
+    return True
+
+
+def _pieces(offset: int, data: bytes, *, zeros: bool) -> Iterator[Piece]:
+    """Split data into runs of pages with and without content, none longer than a block."""
+    for block in range(0, len(data), BLOCK):
+        start, pages = block, range(block, min(block + BLOCK, len(data)), PAGE)
+        for is_zero, run in groupby([data.startswith(_ZERO_PAGE, at) for at in pages]):
+            end = min(start + PAGE * len(list(run)), len(data))
+            if zeros or not is_zero:
+                yield offset + start, end - start, b"" if is_zero else data[start:end]
+            start = end
+
+
+def _hashed(fd: int, size: int, offsets: Sequence[int]) -> Iterator[tuple[int, bytes, str]]:
+    """Yield each segment's offset, data and digests. All cores work, as pods may be frozen."""
+
+    def one(offset: int) -> tuple[int, bytes, str]:
+        view = memoryview(data := _read(fd, offset, size))
+        digests = (
+            "0" * _DIGEST
+            if data.startswith(_ZEROS[: len(data) - at], at)
+            else hashlib.sha256(view[at : at + BLOCK]).hexdigest()[:_DIGEST]
+            for at in range(0, len(data), BLOCK)
+        )
+        return offset, data, "".join(digests)
+
+    if len(offsets) <= _READ_AHEAD:
+        yield from map(one, offsets)
+        return
+    from concurrent.futures import ThreadPoolExecutor  # It is slow to import.
+
+    with ThreadPoolExecutor(min(4, len(os.sched_getaffinity(0)))) as pool:
+        for start in range(0, len(offsets), _READ_AHEAD):
+            yield from pool.map(one, offsets[start : start + _READ_AHEAD])
+
+
+def _segments(fd: int, found: os.stat_result) -> Iterator[int]:
+    offset, size, has_holes = 0, found.st_size, found.st_blocks * 512 < found.st_size
+    while (offset := _next_data(fd, offset, size) if has_holes else offset) < size:
+        yield (offset := offset - offset % SEGMENT)
+        offset += SEGMENT
+
+
+def _next_data(fd: int, offset: int, end: int) -> int:
+    try:
+        return os.lseek(fd, offset, os.SEEK_DATA)
+    except OSError as error:
+        return end if error.errno == errno.ENXIO else offset
+
+
+def _read(fd: int, offset: int, end: int) -> bytes:
+    data, length = b"", min(SEGMENT, end - offset)
+    while len(data) < length and (more := os.pread(fd, length - len(data), offset + len(data))):
+        data += more
+    return data

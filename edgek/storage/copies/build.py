@@ -1,0 +1,194 @@
+"""The generation of a copy that is being built, and what it lacks of the source's listing.
+
+The working directory is the complete generation until `branch`, and nothing may be written before
+that. Afterwards the two share their unchanged files, so a file with a second name is never written.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+import tempfile
+import time
+from collections.abc import Iterator, Mapping
+from typing import IO, Any
+
+from edgek.storage.copies import blocks, host, listing, spare, stored
+from edgek.storage.copies.host import PLACE
+from edgek.storage.copies.listing import ROOT, Entry
+from edgek.storage.copies.wire import Failed, Wire
+from edgek.storage.layout import on_disk
+from edgek.storage.layout.on_disk import FREE_SPACE, SPARE_BYTES, TO_TRASH
+from edgek.util.humanize import binary_size
+
+PROGRESS_S = 0.25
+# In a generation: its listing, and the paths that may not match that.
+_LISTING, _UNSURE = "listing", "unsure"
+
+
+class Entries:
+    """Entries in a temporary file, because there may be millions."""
+
+    def __init__(self) -> None:
+        self.file, self.count = _spooled(), 0
+
+    def add(self, entry: Entry) -> None:
+        self.file.write(listing.pack(entry))
+        self.count += 1
+
+    def __iter__(self) -> Iterator[Entry]:
+        self.file.seek(0)
+        return listing.unpack(self.file)
+
+
+class Build:
+    def __init__(self, wire: Wire, previous: int, compare_all: bool) -> None:
+        self._wire, self._previous, self.generation = wire, previous, previous
+        self._compare_all, self._files, self._size = compare_all, 0, 0
+        self._phase, self._done, self._total, self._shown = "", 0, 0, 0.0
+        self.written = 0  # bytes
+        self.unsure = set[bytes]()
+        self.parted = set[bytes]()  # names whose file may have other names than at the source
+        self.large = dict[bytes, bool]()  # the large files, and whether they are unstable
+        self._listing = _spooled()
+        stored.keep_only(PLACE, previous + 1, *(str(previous), *spare.NAMES) * bool(previous))
+        if previous:
+            os.chdir(f"{PLACE}/{previous}")
+            with open(_UNSURE, "rb") as file:
+                self.unsure = set(file.read().split(b"\0")[:-1])
+        if os.path.isdir(f"{PLACE}/{previous + 1}") or not previous:
+            self.generation += 1
+            os.makedirs(f"{PLACE}/{self.generation}", exist_ok=True)
+            os.chdir(f"{PLACE}/{self.generation}")
+            listing.write(self._unfinished(), self._listing)
+        else:
+            self._listing = open(_LISTING, "rb")  # noqa: SIM115
+
+    @property
+    def is_new(self) -> bool:
+        return self.generation != self._previous
+
+    def _unfinished(self) -> Iterator[Entry]:
+        """List what an earlier pass has left. A power cut may have left any content in a file, so
+        only those that it shares with the complete generation are trusted."""
+        old = f"{PLACE}/{self._previous}/"
+        before = listing.read(old + _LISTING) if self._previous else iter(())
+        after = listing.walk() if os.path.lexists(ROOT) else iter(())
+        for known, found in listing.pairs(before, after):
+            twin = listing.lstat(os.fsencode(old) + known.path) if known else None
+            if known and found and twin and twin.st_ino == found.inode:
+                yield known
+            elif found:
+                yield found._replace(inode=0, unstable=True)
+
+    def branch(self) -> None:
+        """Start the new generation. Its name marks it as unfinished, and is synced first."""
+        if not self.is_new:
+            spare.mirror(self._previous)
+            on_disk.move(spare.TREE, new := f"{PLACE}/{self._previous + 1}")
+            os.chdir(new)
+            self.generation += 1
+
+    def compare(self, *, last: bool) -> tuple[Entries, Entries]:
+        """Get a new listing. Return what is gone, and what is new or may have changed."""
+        self._phase, self._total = "Finishing" if last else "Copying", self._done
+        self._wire.send("list", last=last)
+        before, self._listing = self._listing, _spooled()
+        for data in self._wire.chunks():
+            self._listing.write(data)
+        before.seek(0)
+        self._listing.seek(0)
+        gone, wanted, differs = Entries(), Entries(), bool(self.unsure)
+        linked, changed = dict[int, list[Entry]](), set[int]()
+        self._files, self._size, self.large, self.parted = 0, 0, {}, set(self.unsure)
+        for old, new in listing.pairs(listing.read(before), listing.read(self._listing)):
+            is_same = old is not None and new is not None and old[:-1] == new[:-1]
+            differs = differs or not is_same
+            if new is None:
+                assert old is not None
+                gone.add(old)
+                continue
+            self._size += 0 if new.linked and new.inode in linked else new.used
+            self._files += not stat.S_ISDIR(new.mode)
+            if new.size >= blocks.LARGE and stat.S_ISREG(new.mode):
+                self.large[new.path] = new.unstable
+            if old is not None and old.linked and old.inode != new.inode:
+                self.parted.add(new.path)
+            if new.linked:
+                linked.setdefault(new.inode, []).append(new)
+            if not is_same or new.unstable or self._compare_all or new.path in self.unsure:
+                listing.check(new.path)
+                if new.linked:
+                    changed.add(new.inode)
+                else:
+                    wanted.add(new)
+        for entry in (entry for inode in changed for entry in linked[inode]):
+            wanted.add(entry)  # Only names that are fetched together are linked.
+        before.close()
+        self.unsure, self._compare_all = set(), False
+        if differs:
+            self.branch()
+        return gone, wanted
+
+    def expect(self, total: int, needed: int) -> None:
+        """Announce the bytes to be compared, and require room for those that are new."""
+        self._total += total
+        _require_room("the copy", needed)
+        self._show()
+
+    def advance(self, size: int | None = None) -> None:
+        """Count bytes that have arrived, or without a size all that were expected."""
+        self._done = self._total if size is None else min(self._done + size, self._total)
+        if size is None or time.monotonic() - self._shown >= PROGRESS_S:
+            self._show()
+
+    def _show(self) -> None:
+        self._shown = time.monotonic()
+        self._wire.send("progress", phase=self._phase, done=self._done, total=self._total)
+
+    def guard(self, previous: Mapping[str, Any], record: Mapping[str, Any], moved: str) -> None:
+        """Mark the previous generation for the trash if it may be better than the new one."""
+        old = f"{PLACE}/{self._previous}"
+        host.remove(f"{old}/{TO_TRASH}")  # A crash may have come before the commit.
+        if not self.is_new:
+            return
+        files = sum(not stat.S_ISDIR(e.mode) for e in listing.read(f"{old}/{_LISTING}"))
+        shares = (self._files, files), (self._size, previous["size_bytes"])
+        if (kept := stored.record_if_kept(previous, record, moved, shares)) is None:
+            return
+        # Either generation may become a volume, whose pods would then write into shared files.
+        if not on_disk.probe(PLACE).get("reflinks"):
+            _require_room("to keep the previous generation, the copy", self._size)
+            self.written += self._size
+        stored.duplicate(data := ROOT.decode(), draft := f"{PLACE}/draft")
+        host.remove(data)
+        os.rename(draft, data)
+        host.sync_file_system(PLACE)
+        on_disk.write(f"{old}/{TO_TRASH}", kept)
+
+    def commit(self, record: Mapping[str, Any]) -> dict[str, Any]:
+        if self.is_new:
+            self._listing.seek(0)
+            with open(_LISTING, "wb") as file:
+                shutil.copyfileobj(self._listing, file)
+                self.written += file.tell()
+            with open(_UNSURE, "wb") as file:
+                file.writelines(path + b"\0" for path in self.unsure)
+            host.sync_file_system(PLACE)
+        record = {**record, "size_bytes": self._size, "generation": self.generation}
+        record["written_bytes"] = self.written
+        on_disk.write(f"{PLACE}/{on_disk.COPY_RECORD}", record)
+        return record
+
+
+def _spooled() -> IO[bytes]:
+    return tempfile.SpooledTemporaryFile(4 << 20, dir=PLACE)
+
+
+def _require_room(what: str, needed: int) -> None:
+    if needed and needed + SPARE_BYTES > shutil.disk_usage(PLACE).free:
+        spare.prune(())
+        if needed + SPARE_BYTES > (free := shutil.disk_usage(PLACE).free):
+            sizes = f"{binary_size(needed + SPARE_BYTES)}, and {binary_size(free)}"
+            raise Failed(f"{what} needs {sizes} are free", FREE_SPACE)

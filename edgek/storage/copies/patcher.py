@@ -1,0 +1,267 @@
+"""Fetches files from `sender.py`, and writes only the blocks that differ.
+
+A file is written in place only if it has no other name. Otherwise it is the basis of a new file,
+which is its spare version, a reflink or empty, and gets from the basis what the sender leaves out.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import io
+import json
+import os
+import stat
+import time
+from collections.abc import Callable, Iterator
+from itertools import chain, islice
+
+from edgek.storage.copies import attributes, blocks, host, listing, spare
+from edgek.storage.copies import wire as frames
+from edgek.storage.copies.attributes import Extended
+from edgek.storage.copies.blocks import LARGE, SEGMENT, Piece, Sums
+from edgek.storage.copies.build import Build, Entries
+from edgek.storage.copies.listing import Entry
+from edgek.storage.copies.wire import Wire
+from edgek.storage.layout.on_disk import FICLONE
+
+BATCH = 4096  # files in one request
+LATER_MAX = 256  # files whose copying may outlast the pause; each keeps two descriptors open
+_DRAFT = f"{host.PLACE}/draft"
+
+
+class Patcher:
+    def __init__(self, wire: Wire, build: Build, local: bool) -> None:
+        self._wire, self._build, self._reflinks = wire, build, local
+        self._sums = dict[bytes, Sums]()  # of large files, so that a pause need not read them
+        self._times = dict[bytes, int]()  # the mtimes that changed directories must get
+        self._cloned, self._linked = set[bytes](), set[bytes]()  # in this pass
+        self._held = list[Entry]()  # files that the sender has made reflinks of
+        self._later = list[Callable[[], None]]()
+        self._bases = set[int]()  # the inodes that `_later` reads
+        self._paused = False
+
+    def fetch(self, gone: Entries, wanted: Entries, *, last: bool, paused: bool) -> None:
+        """Do all that needs the source as it is now."""
+        self._cloned, self._linked, self._paused = set(), set(), paused
+        for entry in gone:
+            self._remove(entry.path)
+        large = self._prepare(wanted)
+        held = set[bytes]()
+        if paused and large:
+            self._wire.send("hold")
+            self._wire.write_run(b"\0".join(large))
+            held = set(b"".join(self._wire.chunks()).split(b"\0"))
+            self._held = [entry for path, entry in large.items() if path in held]
+        self._fetch(entry for entry in wanted if entry.path not in held)
+
+    def finish(self, *, last: bool) -> None:
+        """Complete the pass while the pods run, and prepare for the next one."""
+        self._paused = False
+        self._fetch(iter(self._held))
+        for complete in self._later:
+            complete()
+        for path, mtime_ns in self._times.items():
+            os.utime(path, ns=(time.time_ns(), mtime_ns), follow_symlinks=False)
+        self._times.clear()
+        if self._build.unsure:
+            self._build.branch()
+        for path, unstable in self._build.large.items():
+            if unstable and not last:
+                self._sums_of(path, listing.lstat(path))
+
+    def _prepare(self, wanted: Entries) -> dict[bytes, Entry]:
+        """Make the directories and reflinks, and check the room. Return some large files."""
+        total, needed, counted, large = 0, 0, set[int](), dict[bytes, Entry]()
+        for entry in wanted:
+            found = listing.lstat(entry.path)
+            if found and stat.S_IFMT(found.st_mode) != stat.S_IFMT(entry.mode):
+                self._remove(entry.path)
+                found = None
+            if stat.S_ISDIR(entry.mode) and not found:
+                self._touch(entry.path)
+                os.mkdir(entry.path)
+            elif self._reflinks and entry.used and not entry.linked and self._clone(entry.path):
+                self._cloned.add(entry.path)
+            elif entry.inode not in counted:
+                total, needed = total + entry.used, needed + (0 if found else entry.used)
+                if entry.linked:
+                    counted.add(entry.inode)
+                elif entry.used >= LARGE and len(large) < LATER_MAX:
+                    large[entry.path] = entry
+        self._build.expect(total, needed)
+        return large
+
+    def _clone(self, path: bytes) -> bool:
+        """Make a reflink to the source's file, if the file system can."""
+        flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY
+        source = os.fsencode(host.SCRATCH) + b"/" + path
+        try:
+            with open(os.open(source, flags), "rb") as file, open(_DRAFT, "wb") as clone:
+                fcntl.ioctl(clone, FICLONE, file.fileno())
+        except OSError as error:
+            self._reflinks &= error.errno not in (errno.EOPNOTSUPP, errno.EXDEV, errno.ENOTTY)
+            return False
+        self._touch(path)
+        os.rename(_DRAFT, path)
+        return True
+
+    def _fetch(self, entries: Iterator[Entry]) -> None:
+        while batch := [(each, listing.lstat(each.path)) for each in islice(entries, BATCH)]:
+            asked = {e.path.decode("latin-1"): self._sums_of(e.path, found) for e, found in batch}
+            self._wire.send("fetch")
+            self._wire.write_run(json.dumps(asked).encode())
+            for entry, found in batch:
+                reply = self._wire.chunks()
+                try:
+                    self._take(entry, found, reply)
+                except OSError as error:
+                    error.filename = entry.path
+                    raise
+                all(reply)  # The content of a file that was not taken is skipped.
+
+    def _sums_of(self, path: bytes, found: os.stat_result | None) -> Sums | None:
+        if path in self._cloned:
+            return None  # No content is wanted.
+        if found is None or not stat.S_ISREG(found.st_mode) or path in self._sums:
+            return self._sums.get(path, {})
+        with open(path, "rb") as file:
+            sums = blocks.sums(file.fileno())
+        if found.st_size >= LARGE:
+            self._sums[path] = sums
+        return sums
+
+    def _take(self, listed: Entry, found: os.stat_result | None, reply: Iterator[bytes]) -> None:
+        path, unsure = listed.path, self._build.unsure
+        kind, entry, extended = _head(reply)
+        if (
+            entry is None
+            or stat.S_IFMT(entry.mode) != stat.S_IFMT(listed.mode)
+            or (kind == frames.LINK and entry.path not in self._linked)
+        ):
+            unsure.add(path)
+            if not stat.S_ISDIR(listed.mode):  # The files in a directory may be unchanged.
+                self._remove(path)
+            return
+        target, entry = entry.path, entry._replace(path=path, unstable=listed.unstable)
+        if entry[:8] != listed[:8] or (kind == frames.LINK and target in unsure):
+            unsure.add(path)
+        if entry.linked:
+            self._linked.add(path)
+        if kind == frames.LINK:
+            if not (found and os.path.samestat(found, os.lstat(target))):
+                self._remove(path)
+                os.link(target, path, follow_symlinks=False)
+        elif stat.S_ISREG(entry.mode) and path not in self._cloned:
+            self._patch(entry, extended, found, self._pieces(path, reply))
+        elif found and (stat.S_ISDIR(entry.mode) or path in self._cloned):
+            if path in self._times:
+                self._times[path] = entry.mtime_ns
+            if not attributes.match(found, entry, extended):
+                self._build.branch()
+                self._describe(path, entry, extended)
+        else:
+            self._remove(path)
+            if stat.S_ISLNK(entry.mode):
+                os.symlink(target, path)
+            else:
+                os.mknod(path, entry.mode, int(target))
+            self._describe(path, entry, extended)
+
+    def _pieces(self, path: bytes, reply: Iterator[bytes]) -> Iterator[Piece]:
+        for frame in reply:
+            if frame == frames.CHANGED:
+                self._build.unsure.add(path)
+            else:
+                self._build.advance(len(frame))
+                offset, length = frames.PIECE.unpack_from(frame)
+                yield offset, length, frame[frames.PIECE.size :]
+
+    def _patch(
+        self, entry: Entry, extended: Extended, found: os.stat_result | None, new: Iterator[Piece]
+    ) -> None:
+        path, build, first = entry.path, self._build, list(islice(new, 1))
+        may_stay = not first and path not in build.parted
+        if found and may_stay and attributes.match(found, entry, extended):
+            return
+        sums = self._sums.get(path)
+        self._touch(path)
+        fd, basis = self._open(path) if found else (_create(path), None)
+        if found:
+            os.ftruncate(fd, entry.size)
+        end, gaps, touched = 0, list[tuple[int, int]](), set[int]()
+        for piece in chain(first, new):
+            build.written += blocks.write(fd, piece)
+            gaps += [(end, piece[0])] * (piece[0] > end)
+            touched.add(piece[0] - piece[0] % SEGMENT)
+            end = piece[0] + piece[1]
+        if not found and end != entry.size:
+            os.ftruncate(fd, entry.size)
+
+        def complete() -> None:
+            if basis is not None:
+                for start, stop in (*gaps, (end, entry.size)):
+                    build.written += blocks.catch_up(basis, fd, start, stop)
+                os.close(basis)
+            self._describe(fd, entry, extended)
+            if found and sums is not None and not self._paused:
+                # The segments at the old and the new end have changed with the size.
+                touched.update(n - n % SEGMENT for n in (found.st_size, entry.size))
+                kept = {offset: each for offset, each in sums.items() if offset < entry.size}
+                self._sums[path] = kept | blocks.sums(fd, sorted(touched))
+            elif entry.used >= LARGE and not (found or entry.unstable):
+                os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)  # It starts the writeback.
+            os.close(fd)
+
+        is_slow = basis is not None and entry.size >= LARGE
+        if found and is_slow and self._paused and len(self._later) < LATER_MAX:
+            self._bases.add(found.st_ino)
+            self._later.append(complete)
+        else:
+            complete()
+
+    def _open(self, path: bytes) -> tuple[int, int | None]:
+        """Return a file that only `path` names, and the basis unless it has that content."""
+        found = os.lstat(path)
+        if found.st_nlink == 1 and found.st_ino not in self._bases:
+            return os.open(path, os.O_RDWR), None
+        basis = os.open(path, os.O_RDONLY)
+        os.unlink(path)
+        if spare.take(path):
+            return os.open(path, os.O_RDWR), basis
+        if not blocks.clone(basis, fd := _create(path)):
+            return fd, basis
+        os.close(basis)
+        return fd, None
+
+    def _describe(self, file: bytes | int, entry: Entry, extended: Extended) -> None:
+        attributes.apply(file, entry, extended)
+        if not entry.describes(os.stat(file, follow_symlinks=isinstance(file, int))):
+            self._build.unsure.add(entry.path)
+
+    def _touch(self, path: bytes) -> None:
+        """Call this before anything at a path is changed."""
+        self._build.branch()
+        self._sums.pop(path, None)
+        parent = path.rpartition(b"/")[0]
+        if parent not in self._times and (found := listing.lstat(parent)):
+            self._times[parent] = found.st_mtime_ns
+
+    def _remove(self, path: bytes) -> None:
+        self._touch(path)
+        self._times.pop(path, None)
+        listing.delete(path)
+
+
+def _head(reply: Iterator[bytes]) -> tuple[bytes, Entry | None, Extended]:
+    extended = Extended()
+    for frame in reply:
+        if frame[:1] != frames.EXTENDED:
+            return frame[:1], next(listing.unpack(io.BytesIO(frame[1:]))), extended
+        name, _, value = frame[1:].partition(b"\0")
+        extended[name] = value
+    return b"", None, extended
+
+
+def _create(path: bytes) -> int:
+    return os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)

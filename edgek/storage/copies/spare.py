@@ -1,0 +1,92 @@
+"""What a replica keeps between passes, so that the next one writes only what has changed.
+
+`spare` is a tree of hard links to the complete generation, and becomes the next one. `versions` has
+an older version of each large file that has changed, and becomes its next version. Neither is
+trusted: each is compared with the complete generation before it is used, and may be removed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import stat
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+
+from edgek.storage.copies import attributes, host, listing
+from edgek.storage.copies.blocks import LARGE
+from edgek.storage.copies.host import PLACE
+
+NAMES = ("spare", "versions")
+TREE, VERSIONS = (f"{PLACE}/{name}" for name in NAMES)
+UNUSED_S = 7 * 24 * 3600.0  # after which a version is removed
+FREE_SHARE, FREE_BYTES = 0.2, 2 << 30  # With less than both free, no versions are kept.
+
+
+def mirror(generation: int) -> None:
+    """Make the spare tree equal to a generation. This writes to no file, only to directories."""
+    ours, theirs = os.fsencode(f"{PLACE}/{generation}/"), os.fsencode(f"{TREE}/")
+    os.makedirs(theirs + listing.ROOT, exist_ok=True)
+    os.makedirs(VERSIONS, exist_ok=True)
+    waiting = [listing.ROOT]
+    while waiting:
+        directory = waiting.pop()
+        models, present = _children(ours, directory), _children(theirs, directory)
+        for path, _ in present.items() - models.items():
+            if stat.S_ISREG((found := os.lstat(theirs + path)).st_mode) and found.st_size >= LARGE:
+                os.rename(theirs + path, _version(path))
+            listing.delete(theirs + path)
+        for path, inode in models.items() - present.items():
+            if inode:
+                os.link(ours + path, theirs + path, follow_symlinks=False)
+            else:
+                os.mkdir(theirs + path)
+        waiting += (path for path, inode in models.items() if not inode)
+        entry = listing.entry(theirs + directory, os.lstat(ours + directory))
+        extended = attributes.extended(ours + directory)
+        if not attributes.match(os.lstat(entry.path), entry, extended):
+            attributes.apply(entry.path, entry, extended)
+
+
+def renew(replaced: int, generation: int) -> None:
+    """Make the spare out of the generation that has been replaced."""
+    try:
+        if os.path.lexists(f"{PLACE}/{replaced}/data"):  # It may have gone to the trash.
+            host.remove(TREE)
+            os.rename(f"{PLACE}/{replaced}", TREE)
+        mirror(generation)
+    except OSError:  # The pass is complete, and the next one reports a lasting problem.
+        host.remove(TREE, VERSIONS)
+
+
+def prune(large: Iterable[bytes]) -> None:
+    """Keep versions only of these files, and only while they are used and the disk has room."""
+    disk = shutil.disk_usage(PLACE)
+    has_room = disk.free >= min(FREE_SHARE * disk.total, FREE_BYTES)
+    wanted = set(map(_version, large)) if has_room else set()
+    with suppress(FileNotFoundError), os.scandir(VERSIONS) as versions:
+        for each in versions:
+            if each.path not in wanted or time.time() - each.stat().st_ctime > UNUSED_S:
+                os.unlink(each.path)
+
+
+def take(path: bytes) -> bool:
+    """Move the older version of a file to its path, if there is one that has no other name."""
+    found = listing.lstat(version := _version(path))
+    if found is None or found.st_nlink > 1:
+        return False
+    os.rename(version, path)
+    return True
+
+
+def _version(path: bytes) -> str:
+    return f"{VERSIONS}/{hashlib.sha256(path).hexdigest()}"
+
+
+def _children(top: bytes, directory: bytes) -> dict[bytes, int]:
+    """Return the inodes by path, with 0 for a directory."""
+    paths = (directory + b"/" + name for name in os.listdir(top + directory))
+    found = ((path, os.lstat(top + path)) for path in paths)
+    return {path: 0 if stat.S_ISDIR(each.st_mode) else each.st_ino for path, each in found}

@@ -1,0 +1,116 @@
+"""The two real workers of a transfer, joined without agents. They need root."""
+
+import json
+import subprocess
+import threading
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from edgek.storage.copies import wire
+from edgek.storage.copies.node import worker_command
+from edgek.storage.layout import on_disk
+
+NAME = "replica-r"
+
+
+class Broken(Exception):
+    """The receiver has failed or died."""
+
+
+class Replica:
+    """A copy of `source` in the class directory `directory`."""
+
+    def __init__(self, source, directory):
+        self.source, self.directory = source, directory
+        self.place = directory / on_disk.COPIES / NAME
+        self.version, self.command = wire.VERSION, worker_command
+        self.stream = self.asked = b""  # what the sender and the receiver wrote in the last pass
+
+    def data(self):
+        return self.place / str(on_disk.read_copy(str(self.place))["generation"]) / "data"
+
+    def receiver(self, pauses=True):
+        record = {"name": NAME, "claim_uid": "u", "epoch": 1, "node": "b", "sender": "a"}
+        return self.command(
+            "receive", directory=str(self.directory), name=NAME, record={**record, "owner": {}},
+            pauses=pauses, verify=False, source="", guarded=True, moved="", version=self.version,
+        )  # fmt: skip
+
+    def renew(self, paused=list, resumed=list, *, first="pass", pauses=True):
+        """Make a pass, and return the record. `paused` is called before the last listing, and
+        `resumed` at the end of the pause. The receiver runs the code `first` before its job."""
+        argv = [each.replace("; main()", f"\n{first}\nmain()") for each in self.receiver(pauses)]
+        sent, self.asked = bytearray(), b""
+        with (
+            _started(argv) as receiver,
+            _started(self.command("send", source=str(self.source))) as sender,
+        ):
+            self.pids = sender.pid, receiver.pid
+
+            def forward():
+                with suppress(BrokenPipeError):
+                    while data := sender.stdout.read1():
+                        sent.extend(data)
+                        receiver.stdin.write(data)
+                        receiver.stdin.flush()
+                    receiver.stdin.close()
+
+            (thread := threading.Thread(target=forward)).start()
+            try:
+                return self._relay(receiver, sender, paused, resumed)
+            finally:
+                sender.kill()
+                thread.join()
+                self.stream = bytes(sent)
+
+    def _relay(self, receiver, sender, paused, resumed):
+        for message, frame in frames(receiver.stdout):
+            do = message.get("do")
+            if do == "error":
+                raise Broken(message["message"])
+            if do == "done":
+                return message["copy"]
+            if message.get("last"):
+                paused()
+            if do == "commit":
+                resumed()
+            if do != "progress":
+                self.asked += frame
+                sender.stdin.write(frame)
+                sender.stdin.flush()
+        raise Broken(f"code {receiver.wait()}")
+
+
+def frames(file):
+    while head := file.read(wire.HEAD.size):
+        is_message, length = wire.HEAD.unpack(head)
+        body = file.read(length)
+        yield json.loads(body) if is_message else {}, head + body
+
+
+@contextmanager
+def _started(argv):
+    process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+        process.stdout.close()
+        with suppress(BrokenPipeError):
+            process.stdin.close()
+
+
+@contextmanager
+def mounted(image: Path, kind="", size=""):
+    """Mount an image on a loop device. With `kind`, first make that file system in it."""
+    if kind:
+        eager = ["-E", "lazy_itable_init=0,lazy_journal_init=0", "-b", "4096"] * (kind == "ext4")
+        subprocess.run(["truncate", "-s", size, image], check=True)
+        subprocess.run([f"mkfs.{kind}", "-q", *eager, image], check=True)
+    (place := image.with_suffix(".mount")).mkdir(exist_ok=True)
+    subprocess.run(["mount", "-o", "loop", image, place], check=True)
+    try:
+        yield place
+    finally:
+        subprocess.run(["umount", "--lazy", place], check=True)
