@@ -7,6 +7,7 @@ import re
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 from edgek.install import packages
 
@@ -45,8 +46,8 @@ class Failure(Exception):
 
 
 class Restic:
-    def __init__(self, name: str, argv: list[str], env: dict[str, str]) -> None:
-        self._name, self._argv, self._env = name, argv, env
+    def __init__(self, name: str, argv: list[str], env: dict[str, str], ssh_log: Path) -> None:
+        self._name, self._argv, self._env, self._ssh_log = name, argv, env, ssh_log
 
     def run(self, *args: str, limit_s: float | None = None, stdout: int = subprocess.PIPE) -> bytes:
         return self.call(*args, limit_s=limit_s, stdout=stdout).stdout or b""
@@ -73,6 +74,7 @@ class Restic:
         return self.call(*args, limit_s=limit_s, stdout=stdout, allowed=allowed, unlock=False)
 
     def _failure(self, errors: bytes) -> Failure:
+        errors = self._ssh_log.read_bytes() + errors  # restic may end before it has relayed that.
         text = re.sub(r'\{"message_type".*?"message":"|"\}+', "", errors.decode(errors="replace"))
         lines = text.replace("\\n", "\n").strip().splitlines() or [""]
         found = (
@@ -96,10 +98,11 @@ def opened(
     for one in (packages.RESTIC, *[packages.SSH] * is_sftp):
         if not packages.locate(one):
             raise Failure(f"{one.apt} is not installed; run `{packages.install_command([one])}`")
-    # A line break at the end comes from the file that the Secret was made of.
-    env = {name: secret.get(name, "").strip() for name in (*_HIDDEN, "AWS_DEFAULT_REGION")}
-    if not env["RESTIC_PASSWORD"] or "\0" in "".join(env.values()):
-        raise Failure("the credentials need RESTIC_PASSWORD, and must be text", "Password")
+    # The values come from files, which are read as restic reads its --password-file.
+    secret = {name: text.removeprefix("\ufeff").strip() for name, text in secret.items()}
+    env = {name: secret.get(name, "") for name in (*_HIDDEN, "AWS_DEFAULT_REGION")}
+    if not env["RESTIC_PASSWORD"] or re.search("[\0\ufffd]", "".join(env.values())):
+        raise Failure("the credentials need RESTIC_PASSWORD, and must be UTF-8 text", "Password")
     if repository.startswith("s3:") and not all(map(env.get, _HIDDEN)):
         # Without them, restic would ask a cloud's metadata service.
         raise Failure("the credentials need AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", "Denied")
@@ -114,12 +117,13 @@ def opened(
             os.write(descriptor, secret.get(name, "").replace("\r\n", "\n").encode() + b"\n")
             return f"{os.path.realpath('/proc/self')}/fd/{descriptor}"
 
+        log = file("")
         if "ca.crt" in secret:
             argv.append(f"--cacert={file('ca.crt')}")
         if is_sftp:
             login = re.match(r"sftp:(?://(\w[\w.@:\[\]-]*)/|(\w[\w.@-]*):)", repository)
             if login is None:
                 raise Failure("expected sftp:USER@HOST:PATH or sftp://USER@HOST:PORT//PATH")
-            ssh = f"{_SSH} -i{file('identity')} -oUserKnownHostsFile={file('known_hosts')}"
+            ssh = f"{_SSH} -E{log} -i{file('identity')} -oUserKnownHostsFile={file('known_hosts')}"
             argv.append(f"--option=sftp.command={ssh} -s ssh://{login[1] or login[2]} sftp")
-        yield Restic(repository, argv, env | _ENV)
+        yield Restic(repository, argv, env | _ENV, Path(log))

@@ -2,10 +2,10 @@
 
 import base64
 import json
-import mmap
 import os
 import shutil
 import subprocess
+import sys
 from contextlib import asynccontextmanager
 from functools import partial
 from types import SimpleNamespace
@@ -33,6 +33,12 @@ pytestmark = [
     pytest.mark.timeout(600),
 ]
 SECRET = {"RESTIC_PASSWORD": "s3cret $(pass) 'word'\n"}
+MAPPER = """import mmap, os, sys
+mapped = mmap.mmap(int(sys.argv[1]), 0)
+while byte := os.read(0, 1):
+    mapped[:1] = byte
+    os.write(1, byte)
+"""
 
 
 @pytest.fixture(scope="module")
@@ -68,11 +74,11 @@ class Node:
 async def node(tmp_path, monkeypatch, nursery, repository):
     async with open_zygote() as zygote, volume_rig(tmp_path / "place", monkeypatch) as rig:
         side, node = await Side().open(rig, zygote, nursery, 100000, NODE), Node()
-        pause = int((rig.config.state_dir.parent / "libpod/tmp/pause.pid").read_text())
+        node.pause = int((rig.config.state_dir.parent / "libpod/tmp/pause.pid").read_text())
 
         async def start(argv):
             assert "s3cret" not in repr(argv)
-            return await zygote.start(pause, argv, stdin=True, in_mntns=True)
+            return await zygote.start(node.pause, argv, stdin=True, in_mntns=True)
 
         async def given(value):
             return value
@@ -103,12 +109,23 @@ async def test_a_volume_is_frozen_only_if_it_is_written_and_no_mapped_write_is_m
     await trio.sleep(0.1)  # A file that has just changed counts as being written.
     first = await node.send(volume="pvc-data")
     assert node.freezes == 0
-    with file.open("r+b") as opened, mmap.mmap(opened.fileno(), 0) as mapped:
-        mapped[:1] = b"1"  # Later writes to this page leave the file's times as they are.
-        node.before_freeze, written = partial(mapped.write, b"2"), file.stat().st_mtime_ns
+    argv = ["nsenter", f"--target={node.pause}", "--user", sys.executable, "-uIS", "-c", MAPPER]
+    with file.open("r+b") as opened:
+        container = subprocess.Popen(  # noqa: ASYNC220
+            [*argv, str(opened.fileno())], pass_fds=[opened.fileno()], bufsize=0,
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+        )  # fmt: skip
+
+    def write(byte):
+        container.stdin.write(byte)
+        container.stdout.read(1)
+
+    with container:
+        write(b"1")  # Later writes to this page leave the file's times as they are.
+        node.before_freeze = partial(write, b"2")
         second = await node.send(volume="pvc-data", parent=first, filled="true")
-        assert (node.freezes, file.stat().st_mtime_ns >= written) == (1, True)
-        mapped[:1] = b"3"
+        assert node.freezes == 1
+        write(b"3")
     await trio.sleep(0.1)
     third = await node.send(volume="pvc-data", parent=second, filled="true")
     assert run(repository, "dump", second, "/data/table")[:2] == b"20"
@@ -189,7 +206,9 @@ def test_each_failure_of_a_repository_is_named(repository, tmp_path):
     (data := tmp_path / "file").write_bytes(os.urandom(1 << 20))
     first = layout.new_id(run(repository, "backup", "--json", "--tag=edgek", str(data)))
     assert failure(repository, "snapshots", secret={"RESTIC_PASSWORD": "no"}) == "Password"
-    assert failure(repository, "snapshots", secret={}) == "Password"
+    for secret in ({}, {"RESTIC_PASSWORD": "binary \ufffd"}):
+        assert failure(tmp_path, "init", secret=secret) == "Password"
+    run(repository, "list", "keys", secret={k: f"\ufeff{v.strip()}\r\n" for k, v in SECRET.items()})
     assert failure(tmp_path, "snapshots") == "Missing"
 
     with restic.opened(str(repository), SECRET) as program:
