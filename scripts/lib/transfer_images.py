@@ -51,7 +51,7 @@ def measure(bench: Bench) -> list[Row]:
             small.append(len(gzip.compress(layers[-1], 6)) / 1e6)
     median = statistics.median
     return [
-        Row("a 300 MB image to a second host, s", median(ours), median(theirs), "<= 1.3x"),
+        Row("a 300 MB image to a second host, s", median(ours), median(theirs), "<= 1.2x"),
         Row("one small layer changed, MB on the wire", median(sent), median(small), "<= 1.2x"),
     ]
 
