@@ -105,7 +105,9 @@ def make(
     for doc in created.values():
         referents = {text: keys[text] for text in strings(doc) if text in keys}
         # An older Service or Ingress wins a conflict, which one of a running cluster must not lose.
-        born = "" if namespace else doc["metadata"].get("creationTimestamp", "")
+        # A filled volume's age tells since when it has writes that older copies lack.
+        is_new = namespace or doc in plan.filled.values()
+        born = "" if is_new else doc["metadata"].get("creationTimestamp", "")
         plan.writes.append(Create(key_of(doc), doc, referents=referents, born=born))
     return plan
 

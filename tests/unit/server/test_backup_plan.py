@@ -99,6 +99,7 @@ async def test_only_what_controllers_do_not_make_again_is_restored():
         get(store, "ReplicaSet", "web-1")["metadata"]["ownerReferences"][0]["uid"] == owner["uid"]
     )
     assert owner["creationTimestamp"] == BORN
+    assert get(store, "PersistentVolume", "pvc-t-0-new")["metadata"]["creationTimestamp"] != BORN
     assert get(store, "Job", "once")["metadata"]["annotations"] == {**RECORD, HOME: "new"}
     assert "nodeName" not in get(store, "Pod", "bare")["spec"]
 
