@@ -1,6 +1,6 @@
-# Sourced: Helm and kubectl for the tests, from conda-forge, kept in .clients.
+# Sourced: Helm, kubectl and rclone (an S3 server) for the tests, from conda-forge, kept in .clients.
 
-CLIENTS="kubernetes-helm=4 kubernetes-client=1.34"
+CLIENTS="kubernetes-helm=4 kubernetes-client=1.34 rclone"
 
 # clients_ensure: without micromamba, or if it fails, the tests use what is on PATH or skip.
 clients_ensure() {
@@ -11,6 +11,6 @@ clients_ensure() {
   if timeout 300 micromamba create -q -y -p "$PWD/.clients" -c conda-forge $CLIENTS >&2; then
     echo "$CLIENTS" >.clients/wanted
   else
-    echo "micromamba failed: tests that need Helm or kubectl may be skipped" >&2
+    echo "micromamba failed: tests that need Helm, kubectl or rclone may be skipped" >&2
   fi
 }

@@ -1,12 +1,14 @@
 """Three hosts without a registry lose one host and then all of them, and PostgreSQL keeps its rows.
 
 The image is imported on the first host, runs on the second and is replicated to the third. A fenced
-Deployment beside it is promoted without a person.
+Deployment beside it is promoted without a person. The cluster then comes back twice: from a file,
+and from an S3 server.
 """
 
 from __future__ import annotations
 
 import shutil
+import subprocess
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +22,7 @@ from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.test_many_hosts import Trio, members, until
 from tests.e2e.test_postgres import APPS, answers, import_image, pods, ready_on, servers, sql
 from tests.installed import cache
+from tests.support import clients
 
 NAME = "lost"
 CLAIM = "data-postgres-0"
@@ -63,13 +66,27 @@ spec:
           env: [{name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}]
           volumeMounts: [{name: data, mountPath: /data}]
 """
+SCHEDULE = """\
+apiVersion: edgek.dev/v1
+kind: BackupSchedule
+metadata: {name: offsite}
+spec:
+  repository: ADDRESS
+  secretRef: {name: offsite}
+  schedule: "0 0 29 2 *"
+  freezeLimit: 5m
+  keep: {last: 8, daily: 0, weekly: 0, monthly: 0}
+"""
+KEYS = {"RESTIC_PASSWORD": "horse", "AWS_ACCESS_KEY_ID": "site", "AWS_SECRET_ACCESS_KEY": "staple"}
+ROUNDS = 10
 # Every transaction adds a row to both halves, so a copy of two moments would show a difference.
 WRITER = (
     "seq 1 99999 | sed 's/.*/insert into pairs values (&), (-&); select pg_sleep(0.02);/' "
     "| psql -U postgres > /dev/null 2>&1 &"
 )
+WHOLE = "select sum(n) = 0 and count(*) = 2 * max(n) from pairs"
 pytestmark = [
-    pytest.mark.timeout(600),
+    pytest.mark.timeout(1500),
     pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),
     pytest.mark.skipif(not shutil.which("rsync"), reason="needs rsync"),
@@ -84,13 +101,22 @@ def test_postgres_survives_the_loss_of_its_host_and_of_the_cluster(tmp_path: Pat
         file = backup_arguments(three[0])
         three[0].edgek("backup", *file, "--volumes", timeout=2 * SLOW_S)
         saved = shutil.move(file[0], tmp_path)
-    with hosts(1, NAME) as (bare,), explained((bare,)):
+        if has_tools := shutil.which("restic") and clients.RCLONE:
+            with s3_server(three[0], tmp_path / "s3") as address:
+                pairs = back_up_under_writes(three[0], address)
+    with hosts(2, NAME, "--apart") as (bare, other), explained((bare, other)):
         assert "postgres" not in bare.edgek("image", "ls")
         file = backup_arguments(bare)
         Path(shutil.move(saved, file[0])).chmod(0o644)
         bare.edgek("restore", *file, timeout=2 * SLOW_S)
         until(lambda: ready_on(bare, "postgres") == [bare.name], "it runs again", SLOW_S)
         assert sql(bare, "postgres", "select count(*) from numbers") == "1500\n"
+        if not has_tools:
+            pytest.skip("the rest needs restic and rclone (scripts/test installs them)")
+        with s3_server(other, tmp_path / "s3") as address:
+            source = "--repository", address, "--credentials", credentials(other)
+            restore_from_the_repository(other, source, tmp_path / "s3", pairs)
+            go_back_to_parts_of_it(other, address)
 
 
 def run_on_the_second_and_replicate(three: Trio) -> None:
@@ -135,8 +161,7 @@ def promote_after_a_power_cut(three: Trio) -> None:
     for app in ("postgres", "notes"):
         until(lambda a=app: ready_on(first, a) == [third.name], f"{app} has moved", SLOW_S)
     assert sql(first, "postgres", "select count(*) from numbers") == "1000\n"
-    whole = "select sum(n) = 0 and count(*) = 2 * max(n) from pairs"
-    assert sql(first, "postgres", whole) == "t\n"
+    assert sql(first, "postgres", WHOLE) == "t\n"
     until(lambda: notes(first)[-1] == third.name, "the promoted pod has written")
     assert notes(first)[0] == second.name
     sql(first, "postgres", "insert into numbers select generate_series(1001, 1500)")
@@ -164,6 +189,96 @@ def let_the_second_return(three: Trio) -> None:
     until(lambda: copy_of(first, "postgres").get("epoch") == 2, "replication goes on", SLOW_S)
     first.edgek("delete", "pv", old)
     until(lambda: old in second.edgek("volume", "trash"), "the old volume is in the trash")
+
+
+def back_up_under_writes(node: Node, address: str) -> int:
+    """Return the number of pairs that were committed before the last round."""
+    sql(node, "postgres", "truncate pairs")
+    node.edgek("exec", "postgres-0", "--", "sh", "-c", WRITER)
+    keys = f"--from-file={credentials(node)}"
+    node.edgek("create", "secret", "generic", "offsite", "-n", "kube-system", keys)
+    seen = [0]
+
+    def has_succeeded(request: str | None) -> bool:
+        status = node.json("get", "backupschedule", "offsite").get("status", {})
+        return (status.get("request"), status.get("phase")) == (request, "Succeeded")
+
+    for n in range(ROUNDS):
+        began, rows = time.time(), f"generate_series({n}01 + 1500, {n}00 + 1600)"
+        sql(node, "postgres", f"insert into numbers select {rows}")
+        seen.append(int(sql(node, "postgres", "select count(*) / 2 from pairs")))
+        if n:
+            node.edgek("annotate", "backupschedule/offsite", f"edgek.dev/run={n}", "--overwrite")
+        else:
+            node.apply(SCHEDULE.replace("ADDRESS", address))
+        until(lambda n=n: has_succeeded(str(n) if n else None), f"round {n} is saved", 3 * SLOW_S)
+        until(lambda t=began: copy_time(node, "postgres") > t, f"round {n} is replicated", SLOW_S)
+    assert seen[-1] > seen[ROUNDS // 2] > 0
+    points = node.json("backup", "list")["items"]
+    assert [len(point["claims"]) for point in points if point["complete"]] == [2] * 8
+    return seen[-1]
+
+
+def restore_from_the_repository(node: Node, source: tuple, bucket: Path, pairs: int) -> None:
+    point = [p for p in node.json("backup", "list", *source)["items"] if p["complete"]][-1]
+    largest = max(bucket.glob("*/data/*/*"), key=lambda pack: pack.stat().st_size)
+    intact = largest.read_bytes()
+    largest.write_bytes(bytes(len(intact)))
+    refused = node.run("edgek", "restore", *source, check=False, timeout=4 * SLOW_S)
+    assert (refused.returncode, "is damaged" in refused.stderr) == (1, True), refused.stderr
+    assert node.json("get", "pvc,statefulsets")["items"] == []
+    largest.write_bytes(intact)
+
+    said = node.edgek("restore", *source, timeout=4 * SLOW_S)
+    assert "1 image and 2 volumes" in said
+    assert "BackupSchedule offsite is suspended" in said
+    until(lambda: ready_on(node, "postgres") == [node.name], "it runs again", SLOW_S)
+    assert sql(node, "postgres", "select count(*) from numbers") == f"{1500 + 100 * ROUNDS}\n"
+    assert sql(node, "postgres", f"{WHOLE} having max(n) >= {pairs}") == "t\n"
+    assert node.json("backup", "list", *source)["items"][-1] == point
+    assert not [*node.state_dir.glob("volumes/.edgek/.restoring-*")]
+
+
+def go_back_to_parts_of_it(node: Node, address: str) -> None:
+    node.edgek("patch", "backupschedule/offsite", "-p", f'{{"spec":{{"repository":"{address}"}}}}')
+    bound, _, older, *_ = node.json("volume", "recover", CLAIM)["items"]
+    said = node.edgek("volume", "recover", CLAIM, "--from", older["id"], timeout=2 * SLOW_S)
+    assert f"pv/{bound['name']} on node {node.name} is kept" in said
+    assert node.json("volume", "recover", CLAIM)["items"][0]["epoch"] == bound["epoch"] + 1
+    until(lambda: ready_on(node, "postgres") == [node.name], "it runs on the backup", SLOW_S)
+    assert sql(node, "postgres", "select count(*) from numbers") == f"{1400 + 100 * ROUNDS}\n"
+    assert sql(node, "postgres", WHOLE) == "t\n"
+
+    restore, written = ("restore", "--schedule=offsite", "-n", "default"), notes(node)[:2]
+    node.edgek("delete", "deployment,vr,pvc", "notes")
+    until(lambda: "notes" not in node.edgek("get", "pvc"), "the claim is gone")
+    assert "2 objects, 0 images and 1 volume" in node.edgek(*restore, "--claim=notes")
+    until(lambda: notes(node)[:2] == written != [], "the notes are back")
+    assert "notes" not in node.edgek("get", "deployments")
+    assert "0 volumes" in node.edgek(*restore)
+    assert "notes" in node.edgek("get", "deployments")
+
+
+@contextmanager
+def s3_server(node: Node, folder: Path) -> Iterator[str]:
+    """Serve the folder in the host's network namespace, and yield the repository's address."""
+    folder.mkdir(exist_ok=True)
+    key = f"--auth-key={KEYS['AWS_ACCESS_KEY_ID']},{KEYS['AWS_SECRET_ACCESS_KEY']}"
+    serve = clients.RCLONE, "serve", "s3", "-q", "--config=", f"--addr={node.address}:9000", key
+    argv = ["ip", "netns", "exec", node.netns, *serve, "--no-cleanup", folder]
+    with subprocess.Popen(argv) as server:
+        try:
+            until(lambda: node.run("ss", "-Hltn", "sport = :9000").stdout, "the server listens")
+            yield f"s3:http://{node.address}:9000/site"
+        finally:
+            server.kill()
+
+
+def credentials(node: Node) -> str:
+    (folder := node.manifests_dir / ".keys").mkdir(exist_ok=True)
+    for name, value in KEYS.items():
+        (folder / name).write_text(f"{value}\n")
+    return str(folder)
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Finds kubectl and Helm. scripts/test installs current ones into .clients, if it can."""
+"""Finds kubectl, Helm and rclone. scripts/test installs current ones into .clients, if it can."""
 
 import os
 import shutil
@@ -9,6 +9,7 @@ import pytest
 CACHED = Path(__file__).resolve().parents[2] / ".clients" / "bin"
 _PATH = os.pathsep.join((str(CACHED), os.environ.get("PATH", os.defpath)))
 KUBECTL, HELM = shutil.which("kubectl", path=_PATH), shutil.which("helm", path=_PATH)
+RCLONE = shutil.which("rclone", path=_PATH)
 
 
 def needs(program):
