@@ -138,7 +138,7 @@ class _Leader:
             try:
                 await self._back_up(problems)
             except EdgekError as error:
-                problems.insert(0, str(error))
+                problems.insert(0, f"on node {self._me}: {error}")
             except Exception as error:  # A repository must not stop one agent after another.
                 log.exception("offsite.bug key=%s", key)
                 problems.insert(0, f"{type(error).__name__}; see the log of node {self._me}")
