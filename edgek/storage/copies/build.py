@@ -38,8 +38,7 @@ class Entries:
         self.count += 1
 
     def __iter__(self) -> Iterator[Entry]:
-        self.file.seek(0)
-        return listing.unpack(self.file)
+        return listing.unpack(listing.chunks_of(self.file))
 
 
 class Build:
@@ -95,14 +94,14 @@ class Build:
         self._phase, self._total = "Finishing" if last else "Copying", self._done
         self._wire.send("list", last=last)
         before, self._listing = self._listing, _spooled()
-        for data in self._wire.chunks():
-            self._listing.write(data)
-        before.seek(0)
-        self._listing.seek(0)
+        # It is compared as it arrives, while the sender is still walking.
+        after = listing.decompress(
+            data for data in self._wire.chunks() if self._listing.write(data)
+        )
         gone, wanted, differs = Entries(), Entries(), bool(self.unsure)
         linked, changed = dict[int, list[Entry]](), set[int]()
         self._files, self._size, self.large, self.parted = 0, 0, {}, set(self.unsure)
-        for old, new in listing.pairs(listing.read(before), listing.read(self._listing)):
+        for old, new in listing.pairs(listing.decompress(listing.chunks_of(before)), after):
             is_same = old is not None and new is not None and old[:-1] == new[:-1]
             differs = differs or not is_same
             if new is None:

@@ -17,6 +17,7 @@ import shutil
 import stat
 import struct
 import time
+import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import IO, Any, NamedTuple
@@ -111,19 +112,37 @@ def write(entries: Iterable[Entry], sink: Any) -> None:
         file.writelines(map(pack, entries))
 
 
-def read(source: Any) -> Iterator[Entry]:
-    with gzip.open(source, "rb") as raw, io.BufferedReader(raw, 1 << 16) as file:
-        yield from unpack(file)
+def read(path: str) -> Iterator[Entry]:
+    with open(path, "rb") as file:
+        yield from decompress(chunks_of(file))
+
+
+def chunks_of(file: IO[bytes]) -> Iterator[bytes]:
+    file.seek(0)
+    return iter(lambda: file.read(1 << 16), b"")
+
+
+def decompress(chunks: Iterable[bytes]) -> Iterator[Entry]:
+    stream = zlib.decompressobj(16 + zlib.MAX_WBITS)  # gzip
+    yield from unpack(map(stream.decompress, chunks))
+    if not stream.eof:
+        raise Failed("a listing of the volume is incomplete", "")
 
 
 def pack(entry: Entry) -> bytes:
     return _HEAD.pack(len(entry.path), *entry[1:]) + entry.path
 
 
-def unpack(file: IO[bytes]) -> Iterator[Entry]:
-    while head := file.read(_HEAD.size):
-        length, *rest = _HEAD.unpack(head)
-        yield Entry(file.read(length), *rest)
+def unpack(chunks: Iterable[bytes]) -> Iterator[Entry]:
+    data, at = b"", 0
+    for chunk in chunks:
+        data, at = data[at:] + chunk, 0
+        while (start := at + _HEAD.size) <= len(data):
+            head = _HEAD.unpack_from(data, at)
+            if start + head[0] > len(data):
+                break
+            at = start + head[0]
+            yield Entry._make((data[start:at], *head[1:]))
 
 
 def pairs(

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import errno
 import fcntl
-import io
 import json
 import os
 import stat
@@ -257,7 +256,7 @@ def _head(reply: Iterator[bytes]) -> tuple[bytes, Entry | None, Extended]:
     extended = Extended()
     for frame in reply:
         if frame[:1] != frames.EXTENDED:
-            return frame[:1], next(listing.unpack(io.BytesIO(frame[1:]))), extended
+            return frame[:1], next(listing.unpack([frame[1:]])), extended
         name, _, value = frame[1:].partition(b"\0")
         extended[name] = value
     return b"", None, extended
