@@ -23,7 +23,8 @@ def verdict(
         return running
     since_s = max(0.0, now - update.since)
     if problem := snapshots.problem(workload, snapshot):
-        return Settled(UNSETTLED, problem, since_s, warnings=running.warnings)
+        reason, remedy = problem
+        return Settled(UNSETTLED, reason, since_s, remedy=remedy, warnings=running.warnings)
     if update.state == ROLLED_BACK:
         if not probation.is_current(update, workload):
             waits = Settled(SETTLING, "the controller has not processed the change yet")

@@ -63,8 +63,8 @@ def ask(workload: Workload, pod: Pod, snapshot: Snapshot) -> tuple[Write, ...] |
     return edit(pod, with_annotations(pod, {STOP_FOR: str(update.number)}))
 
 
-def problem(workload: Workload, snapshot: Snapshot) -> str:
-    """Return what keeps a snapshot or a restore of the workload from succeeding, or ""."""
+def problem(workload: Workload, snapshot: Snapshot) -> tuple[str, str] | None:
+    """Return what keeps a snapshot or a restore of the workload from succeeding, and the remedy."""
     update = guarded(workload, snapshot)
     old = update.good if update and update.is_open else None
     for template in filter(None, (old, as_run(workload).template())):
@@ -72,11 +72,12 @@ def problem(workload: Workload, snapshot: Snapshot) -> str:
             if template is old and not is_replaceable(volume):
                 return (
                     f"the update waits: the claim {name} is static or shared, so edgek could not "
-                    "restore it; give the workload a policy with `data: Keep`"
+                    "restore it",
+                    "give the workload a policy with `data: Keep`",
                 )
             if found := marks_of(volume, workload.metadata.uid or "").problem:
-                return found
-    return ""
+                return found, "remove that cause; edgek tries again by itself"
+    return None
 
 
 def why_not_restorable(
