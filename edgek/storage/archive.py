@@ -91,8 +91,11 @@ def _describe(path: str, name: str, found: os.stat_result) -> tarfile.TarInfo:
     else:
         with suppress(OSError):  # The file system has no extended attributes.
             for key in sorted(os.listxattr(path)):
-                if key.startswith(KEPT_XATTRS) and "=" not in key:
-                    headers[XATTR + key] = os.getxattr(path, key).decode(errors="surrogateescape")
+                if key.startswith(KEPT_XATTRS):
+                    value = os.getxattr(path, key).decode(errors="surrogateescape")
+                    # GNU tar escapes a keyword's "=" in this way.
+                    escaped = key.replace("%25", "%2525").replace("%3D", "%253D")
+                    headers[XATTR + escaped.replace("=", "%3D")] = value
     info.pax_headers = headers
     return info
 
@@ -331,7 +334,8 @@ class _Tree:
             os.chmod(path, member.mode & 0o7777)
             for key, value in member.pax_headers.items():
                 if key.startswith(XATTR) and key[len(XATTR) :].startswith(KEPT_XATTRS):
-                    _set_xattr(path, key[len(XATTR) :], value.encode(errors="surrogateescape"))
+                    unescaped = key[len(XATTR) :].replace("%3D", "=").replace("%25", "%")
+                    _set_xattr(path, unescaped, value.encode(errors="surrogateescape"))
         time_ns = int(Decimal(member.pax_headers.get("mtime", member.mtime)).scaleb(9))
         os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
 

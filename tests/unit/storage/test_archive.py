@@ -69,6 +69,13 @@ def test_a_tree_survives(tree, tmp_path):
     assert os.getxattr(tmp_path / "out/file", "user.key") == b"\xff\0\n"
 
 
+@pytest.mark.parametrize("key", ["user.a=b", "user.%3D%25=%"])
+def test_an_attribute_with_an_equals_sign_in_its_name_survives(tree, tmp_path, key):
+    os.setxattr(tree / "file", key, b"value")
+    unpack(io.BytesIO(b"".join(pack(str(tree)))), str(tmp_path / "out"))
+    assert os.getxattr(tmp_path / "out/file", key) == b"value"
+
+
 def test_packing_resumes_at_an_offset(tree):
     argv = [sys.executable, "-I", "-S", archive.__file__, "pack", tree, "3001"]
     assert subprocess.check_output(argv) == b"".join(pack(str(tree)))[3001:]
