@@ -22,9 +22,11 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import IO, Any, NamedTuple
 
+from edgek.storage.copies import host
 from edgek.storage.copies.wire import Failed
 
 ROOT = b"data"  # the first part of every path
+PATH_BYTES_MAX = 4060  # below ROOT; the rest of PATH_MAX is for the generation's directory
 _HEAD = struct.Struct(">HIIIQqqQ??Q")
 _SECOND_NS = 10**9
 
@@ -82,10 +84,14 @@ def entry(path: bytes, found: os.stat_result, unstable: bool = False) -> Entry:
 
 
 def check(path: bytes) -> None:
-    """Refuse a path from the other side that could leave the tree."""
+    """Refuse a path from the other side that could leave the tree, or that later passes could not
+    name."""
     first, *parts = path.split(b"/")
     if first != ROOT or b"\0" in path or not {b"", b".", b".."}.isdisjoint(parts):
         raise Failed(f"the other side named the invalid path {path!r}", "")
+    if len(inner := path.removeprefix(ROOT)) > PATH_BYTES_MAX:
+        what = f"a path that starts with {os.fsdecode(inner[:100])!r}"
+        raise Failed(f"{what} is longer than {PATH_BYTES_MAX:,} bytes", "shorten or remove it")
 
 
 def lstat(path: bytes | str) -> os.stat_result | None:
@@ -99,7 +105,10 @@ def lstat(path: bytes | str) -> os.stat_result | None:
 
 def delete(path: bytes) -> None:
     if found := lstat(path):
-        (shutil.rmtree if stat.S_ISDIR(found.st_mode) else os.unlink)(path)
+        try:
+            (shutil.rmtree if stat.S_ISDIR(found.st_mode) else os.unlink)(path)
+        except RecursionError:
+            host.remove(os.fsdecode(path))
 
 
 def is_gone(error: OSError) -> bool:

@@ -15,6 +15,7 @@ from random import Random
 
 import pytest
 
+from edgek.storage.copies import listing
 from edgek.storage.copies.node import worker_command
 from tests.support import release
 from tests.support.copy_workers import NAME, Broken, Replica, frames, mounted
@@ -257,6 +258,21 @@ def test_a_version_with_another_name_is_not_written(replica, tmp_path):
     put(big, 0, b"new")
     renewed(replica)
     assert (tmp_path / "elsewhere").read_bytes()[:4] == b"onex"
+
+
+def test_a_path_that_is_too_long_for_the_spare_fails_only_while_it_exists(replica):
+    with chdir(replica.source):
+        os.makedirs("/".join(["x" * 203] * 20))
+    with pytest.raises(Broken, match="longer than 4,060 bytes"):
+        replica.renew()
+    subprocess.run(["rm", "-r", "x" * 203], cwd=replica.source, check=True)
+    renewed(replica)
+
+
+def test_a_tree_that_is_deeper_than_the_stack_is_deleted(tmp_path):
+    subprocess.run(["mkdir", "-p", "a/" * 1100], cwd=tmp_path, check=True)
+    listing.delete(os.fsencode(tmp_path / "a"))
+    assert not any(tmp_path.iterdir())
 
 
 def test_the_sender_reads_nothing_outside_the_volume(replica, capfd):
