@@ -120,6 +120,8 @@ async def _listed(context: Context, path: str, repository: str) -> tuple[Path, l
             raise Unavailable("it holds files of edgek, Podman or pods", hint="list another path")
         places = [*protected.masked(), *map(Path, _OF_THE_KERNEL), real / "lost+found"]
         places += [Path(os.path.realpath(repository))] if repository.startswith("/") else []
+        if real in places:
+            raise Unavailable("it is always left out of backups", hint="list another path")
         source = Path(local.reach(str(real)))
         return source, [str(source / p.relative_to(real)) for p in places if real in p.parents]
 

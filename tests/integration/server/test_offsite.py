@@ -179,7 +179,8 @@ async def test_a_listed_path_is_saved_without_protected_places(node, repository)
     for path, words, filled in (
         (top / "link", "holds files of edgek", ""), (node.source, "holds files of edgek", ""),
         (top / "absent", "does not exist", ""), (top / "unmounted", "no files", "true"),
-        (top / "closed", "inner cannot be read", ""),
+        (top / "closed", "inner cannot be read", ""), (repository, "always left out", ""),
+        ("/proc", "always left out", ""), ("/sys", "always left out", ""),
     ):  # fmt: skip
         with pytest.raises(Unavailable, match=words):
             await node.send(path=str(path), filled=filled)
