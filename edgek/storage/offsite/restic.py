@@ -27,6 +27,8 @@ _CAUSES = (
      "is locked by another restic; wait for it to end, or 30 minutes if it was killed"),
     ("Full", "no space left|quota ?exceeded|storage ?full|insufficient storage|free (disk|drive)",
      "is full; give it more room, or set spec.repository to a larger one"),
+    ("Full", "write.*SSH_FX_FAILURE",  # OpenSSH does not say why.
+     "is probably full; give it more room, or set spec.repository to a larger one"),
     ("Denied", "denied|access key|signature|forbidden|host key|x509|read-only file system",
      "refuses access; check the credentials, and that they or user edgek may write there"),
     ("Unreachable", "dial tcp|connect to host|resolve host|connection (re|lo|cl)|time(d )?out",

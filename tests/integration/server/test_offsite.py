@@ -238,6 +238,12 @@ def test_a_full_disk_is_named(empty, tmp_path):
             program.run("backup", str(data))
 
 
+def test_a_failed_write_over_sftp_is_named(empty):
+    said = 'Fatal: unable to save snapshot: Write: sftp: "Failure" (SSH_FX_FAILURE)'  # a full disk
+    with restic.opened(str(empty), SECRET) as program:
+        assert "is probably full" in program._failure(said.encode()).message
+
+
 @pytest.mark.netns
 @gitserver.needs_sshd
 def test_sftp_works_and_names_an_unknown_or_absent_server(repository, tmp_path):
