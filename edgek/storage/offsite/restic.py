@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import subprocess
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from datetime import datetime
 from pathlib import Path
 
 from edgek.install import packages
 
 UNREAD = 3  # restic's exit code for a snapshot that lacks files
+_LOCK_S = 1800  # after which restic counts a lock that was not renewed as abandoned
 MISSING = "holds no restic repository"
 _ENV = {"PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C"}
 _HIDDEN = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
@@ -70,10 +74,24 @@ class Restic:
         if done.returncode in (0, allowed):
             return done
         failure = self._failure(done.stderr or b"restic ended with code %d" % done.returncode)
-        if failure.reason != "Locked" or not unlock:
+        if failure.reason != "Locked" or not unlock or self._has_lock_of_other_user(limit_s):
             raise failure
         self.call("unlock", limit_s=limit_s, unlock=False)  # It removes only abandoned locks.
         return self.call(*args, limit_s=limit_s, stdout=stdout, allowed=allowed, unlock=False)
+
+    def _has_lock_of_other_user(self, limit_s: float | None) -> bool:
+        """`restic unlock` takes a process on this host that it may not signal for a dead one."""
+        for name in self.run("list", "locks", "--no-lock", limit_s=limit_s).decode().split():
+            try:
+                lock = json.loads(self.run("cat", "lock", name, "--no-lock", limit_s=limit_s))
+                age_s = time.time() - datetime.fromisoformat(lock["time"]).timestamp()
+                if lock["hostname"] == os.uname().nodename and age_s < _LOCK_S:
+                    os.kill(lock["pid"], 0)
+            except PermissionError:
+                return True
+            except (ProcessLookupError, Failure):  # The process or its lock is gone.
+                continue
+        return False
 
     def _failure(self, errors: bytes) -> Failure:
         errors = self._ssh_log.read_bytes() + errors  # restic may end before it has relayed that.

@@ -203,7 +203,10 @@ def failure(repository, *args, **more):
     return caught.value.reason
 
 
-def test_each_failure_of_a_repository_is_named(repository, tmp_path):
+def test_each_failure_of_a_repository_is_named(repository, tmp_path, monkeypatch):
+    def of_another_user(_pid, _signal):
+        raise PermissionError
+
     (data := tmp_path / "file").write_bytes(os.urandom(1 << 20))
     first = layout.new_id(run(repository, "backup", "--json", "--tag=edgek", str(data)))
     assert failure(repository, "snapshots", secret={"RESTIC_PASSWORD": "no"}) == "Password"
@@ -219,6 +222,9 @@ def test_each_failure_of_a_repository_is_named(repository, tmp_path):
             other.stdin.flush()
             assert failure(repository, "forget", first) == "Locked"
             other.kill()
+    with monkeypatch.context() as patch:  # restic cannot tell that process from a dead one.
+        patch.setattr(os, "kill", of_another_user)
+        assert failure(repository, "check") == "Locked"
     run(repository, "check")  # The abandoned lock is removed.
 
     pack = max(repository.glob("data/*/*"), key=lambda path: path.stat().st_size)
