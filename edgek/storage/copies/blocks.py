@@ -10,9 +10,10 @@ import fcntl
 import hashlib
 import mmap
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import groupby
+from itertools import chain, groupby
+from typing import TypeVar
 
 from edgek.storage.layout.on_disk import FICLONE
 
@@ -25,13 +26,14 @@ _FIDEDUPERANGE = 0xC0189436  # ioctl_fideduperange(2)
 
 Sums = dict[int, str]  # by the offset of each segment that is no hole: the digests of its blocks
 Piece = tuple[int, int, bytes]  # an offset, a length, and the data, which is empty for zeros
+_T = TypeVar("_T")
 
 
 def sums(fd: int, offsets: Iterable[int] | None = None) -> Sums:
     """Return the sums of a file, or of some of its segments."""
     found = os.fstat(fd)
     wanted = list(_segments(fd, found) if offsets is None else offsets)
-    return {offset: digests for offset, _, digests in _hashed(fd, found.st_size, wanted)}
+    return dict(_map(lambda offset: (offset, _digests(_read(fd, offset, found.st_size))), wanted))
 
 
 def differences(fd: int, found: os.stat_result, theirs: Sums) -> Iterator[Piece]:
@@ -41,13 +43,17 @@ def differences(fd: int, found: os.stat_result, theirs: Sums) -> Iterator[Piece]
         for offset in offsets:
             yield from _pieces(offset, _read(fd, offset, size), zeros=False)
         return
-    wanted = sorted({*offsets, *(offset for offset in theirs if offset < size)})
-    for offset, data, ours in _hashed(fd, size, wanted):
+
+    def compare(offset: int) -> Iterator[Piece]:
+        ours = _digests(data := _read(fd, offset, size))
         if ours != (other := theirs.get(offset, "").ljust(len(ours), "0")):
             for at in range(0, len(data), BLOCK):
                 digest = slice(first := at // BLOCK * _DIGEST, first + _DIGEST)
                 if ours[digest] != other[digest]:
                     yield from _pieces(offset + at, data[at : at + BLOCK], zeros=True)
+
+    wanted = sorted({*offsets, *(offset for offset in theirs if offset < size)})
+    yield from chain.from_iterable(_map(lambda offset: list(compare(offset)), wanted))
 
 
 def catch_up(basis: int, fd: int, start: int, end: int) -> int:
@@ -105,19 +111,19 @@ def _pieces(offset: int, data: bytes, *, zeros: bool) -> Iterator[Piece]:
             start = end
 
 
-def _hashed(fd: int, size: int, offsets: Sequence[int]) -> Iterator[tuple[int, bytes, str]]:
-    """Yield each segment's offset, data and digests. All cores work, as pods may be frozen."""
+def _digests(data: bytes) -> str:
+    view = memoryview(data)
+    return "".join(
+        "0" * _DIGEST
+        if data.startswith(_ZEROS[: len(data) - at], at)
+        else hashlib.sha256(view[at : at + BLOCK]).hexdigest()[:_DIGEST]
+        for at in range(0, len(data), BLOCK)
+    )
 
-    def one(offset: int) -> tuple[int, bytes, str]:
-        view = memoryview(data := _read(fd, offset, size))
-        digests = (
-            "0" * _DIGEST
-            if data.startswith(_ZEROS[: len(data) - at], at)
-            else hashlib.sha256(view[at : at + BLOCK]).hexdigest()[:_DIGEST]
-            for at in range(0, len(data), BLOCK)
-        )
-        return offset, data, "".join(digests)
 
+def _map(one: Callable[[int], _T], offsets: Sequence[int]) -> Iterator[_T]:
+    """All cores work, as pods may be frozen. A result should not keep its segment, so that the next
+    read reuses that memory: new pages cost about half as much as the digests."""
     if len(offsets) <= _READ_AHEAD:
         yield from map(one, offsets)
         return
