@@ -5,6 +5,9 @@ A pod appends the time to a file in its volume ten times a second, and each roun
   time      edgek: the whole of `edgek volume move`, with its syncs and the pod's stop and start.
             The peer: `rsync -aHSX` to an rsync daemon, with neither encryption nor a sync.
   downtime  the longest gap in that file, beside the gap that a restart of the pod leaves
+
+The hosts and the peer share a new ext4 on a loop device. A machine's own disk may discard each
+deleted file at once, and then needs minutes to remove 100,000.
 """
 
 from __future__ import annotations
@@ -122,7 +125,7 @@ def longest_gap(volume: Path) -> float:
 
 def plain_rsync(bench: Bench, source: Path) -> float:
     second = bench.second
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as name:
+    with tempfile.TemporaryDirectory(dir=second.state_dir.parent) as name:
         (target := Path(name, "target")).mkdir()
         config = Path(name, "rsyncd.conf")
         config.write_text(f"[to]\npath = {target}\nread only = no\nuid = 0\ngid = 0\n")

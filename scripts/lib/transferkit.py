@@ -6,14 +6,16 @@ import json
 import re
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
 CLUSTER = Path(__file__).resolve().parents[1] / "cluster"
+STATE = Path("/var/lib/edgek-clusters")
 
 
 @dataclass
@@ -81,17 +83,36 @@ class Bench:
 
 
 @contextmanager
-def hosts(name: str, mbit: int, rounds: int) -> Iterator[Bench]:
-    run(CLUSTER, "down", "--name", name)
+def new_disk(place: Path, size: str) -> Iterator[None]:
+    """Mount an empty ext4. Its image has no name, so it goes with the mount."""
+    place.mkdir(parents=True, exist_ok=True)
+    with tempfile.NamedTemporaryFile(dir="/var/tmp") as image:
+        eager = "lazy_itable_init=0,lazy_journal_init=0"
+        run("mkfs.ext4", "-q", "-E", eager, image.name, size)
+        run("mount", "-o", "loop", image.name, place)
     try:
-        nodes = json.loads(run(CLUSTER, "up", "--nodes", "2", "--name", name))["nodes"]
-        bench = Bench(*map(Host, nodes), rounds)
-        for host in (bench.first, bench.second) if mbit else ():
-            shape = f"tc qdisc add dev eth0 root tbf rate {mbit}mbit burst 1mb latency 50ms"
-            run(*host.inside, *shape.split())
-        yield bench
+        device = run("findmnt", "-no", "SOURCE", place).split()[-1]
+        subprocess.run(["losetup", "--direct-io=on", device])  # Without it, data is cached twice.
+        yield
     finally:
-        run(CLUSTER, "down", "--name", name)
+        run("umount", "--lazy", place)
+        place.rmdir()
+
+
+@contextmanager
+def hosts(name: str, mbit: int, rounds: int, disk_size: str = "") -> Iterator[Bench]:
+    """With `disk_size`, the hosts share a file system of their own."""
+    run(CLUSTER, "down", "--name", name)
+    with new_disk(STATE / name, disk_size) if disk_size else nullcontext():
+        try:
+            nodes = json.loads(run(CLUSTER, "up", "--nodes", "2", "--name", name))["nodes"]
+            bench = Bench(*map(Host, nodes), rounds)
+            for host in (bench.first, bench.second) if mbit else ():
+                shape = f"tc qdisc add dev eth0 root tbf rate {mbit}mbit burst 1mb latency 50ms"
+                run(*host.inside, *shape.split())
+            yield bench
+        finally:
+            run(CLUSTER, "down", "--name", name)
 
 
 def run(*argv: object, **more) -> str:
