@@ -366,7 +366,8 @@ class Connection:
         if upgrade.raw:
             await upgrade.serve(websocket.RawSocket(self._stream, bytes(ahead)))
             return
-        socket = websocket.WebSocket(self._stream, bytes(ahead))
+        text = upgrade.subprotocol.startswith("base64.")
+        socket = websocket.WebSocket(self._stream, bytes(ahead), text=text)
 
         async def watch_client(scope: trio.CancelScope) -> None:
             await socket.wait_abandoned()

@@ -63,10 +63,16 @@ class WebSocket:
     """One open WebSocket. `receive` and `send` may run in two tasks at once."""
 
     def __init__(
-        self, stream: trio.abc.Stream, ahead: bytes = b"", *, client: bool = False
+        self,
+        stream: trio.abc.Stream,
+        ahead: bytes = b"",
+        *,
+        client: bool = False,
+        text: bool = False,
     ) -> None:
-        """`ahead`: what was read after the handshake. `client`: we asked for it."""
-        self._stream = stream
+        """`ahead`: what was read after the handshake. `client`: we asked for it. `text`: messages
+        are sent as text, in base64."""
+        self._stream, self._text = stream, text
         side = ConnectionType.CLIENT if client else ConnectionType.SERVER
         self._protocol = Connection(side, trailing_data=ahead)
         self._events: deque[Event] = deque(self._protocol.events())
@@ -100,7 +106,8 @@ class WebSocket:
         """Raises BrokenResourceError when the client is gone."""
         if self._protocol.state is not ConnectionState.OPEN:
             raise trio.BrokenResourceError("the client closed")
-        await self._write(self._protocol.send(BytesMessage(data=message)))
+        as_text = self._text and TextMessage(data=base64.b64encode(message).decode())
+        await self._write(self._protocol.send(as_text or BytesMessage(data=message)))
 
     async def close(self) -> None:
         """Sends the closing frame. It is safe to call this twice."""

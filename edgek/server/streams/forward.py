@@ -32,7 +32,7 @@ from edgek.errors import (
 )
 from edgek.server import statuses
 from edgek.server.context import Context, Remote
-from edgek.server.http.messages import TEXT, Answer, Request, Send, Socket, Stream, Upgrade
+from edgek.server.http.messages import TEXT, Request, Send, Socket, Stream, Upgrade
 from edgek.util.http_client import Connection, HTTPError, close
 
 if TYPE_CHECKING:
@@ -140,7 +140,7 @@ def socket(
     node: str,
     subprotocol: str,
     send_error: SendError | None = None,
-) -> Answer:
+) -> Upgrade:
     """Relays a WebSocket until either side closes it. An exec must end with a Status. For a
     protocol without one, `send_error` reports that the other node cannot be reached."""
 

@@ -2,10 +2,10 @@
 
 exec and attach use WebSocket with the subprotocol v5 or v4.channel.k8s.io. The first byte of a
 message is its channel: 0 stdin, 1 stdout, 2 stderr, 3 the final Status, 4 resize. In v5, 255 closes
-the channel that the next byte names. SPDY, which kubectl used before 1.31, is refused.
+the channel that the next byte names. `remote_command.py` translates SPDY to these messages.
 
-A log can also be read over WebSocket, with the subprotocol log.edgek.dev and the channels 1 and 3.
-The dashboard does so, because a browser opens only six plain connections to a site.
+A log can also be read over WebSocket. Kubernetes' subprotocols carry only its bytes. The dashboard
+uses log.edgek.dev, with the channels 1 and 3, because a browser cannot read why a handshake failed.
 
 Source: Kubernetes' remotecommand constants; KEP-4006.
 """
@@ -14,52 +14,76 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import Any
 
 import orjson
 import trio
-from attrs import frozen
+from attrs import evolve, frozen
 
 from edgek.api import codec
 from edgek.api.pod import Pod
-from edgek.errors import BadRequest, EdgekError, Unsupported
+from edgek.errors import BadRequest, EdgekError
 from edgek.printers.ages import seconds_of
 from edgek.server import statuses
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import TEXT, Answer, Query, Request, Send, Socket, Stream, Upgrade
 from edgek.server.routes import Route
-from edgek.server.streams import forward
+from edgek.server.streams import forward, remote_command
 from edgek.server.streams.pod_io import ExecSession
 from edgek.store.api import Document
 
 SUBPROTOCOLS = ("v5.channel.k8s.io", "v4.channel.k8s.io")
-LOG_PROTOCOL = "log.edgek.dev"
+LOG_PROTOCOLS = ("log.edgek.dev", "binary.k8s.io", "base64.binary.k8s.io", "")
 STDIN, STDOUT, STDERR, ERROR, RESIZE, CLOSE = 0, 1, 2, 3, 4, 255
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
 
 async def log(context: Context, route: Route, request: Request) -> Answer:
-    if LOG_PROTOCOL not in request.header("sec-websocket-protocol"):
+    if request.header("upgrade").lower() != "websocket":
         return _log(context, route, request)
+    subprotocol = subprotocol_of(request, LOG_PROTOCOLS)
 
-    async def serve(socket: Socket) -> None:
-        async def pump_out() -> None:
-            with suppress(trio.BrokenResourceError):  # the client left
-                try:
-                    produce = _log(context, route, request).produce
-                    await produce(lambda chunk: socket.send(bytes([STDOUT]) + chunk))
-                    await socket.send(bytes([ERROR]) + orjson.dumps(exit_status(0)))
-                except EdgekError as error:
-                    await forward.send_status(socket, error)
-            nursery.cancel_scope.cancel()
+    async def with_status(socket: Socket) -> None:
+        try:
+            produce = _log(context, route, request).produce
+            await produce(lambda chunk: socket.send(bytes([STDOUT]) + chunk))
+            await socket.send(bytes([ERROR]) + orjson.dumps(exit_status(0)))
+        except EdgekError as error:
+            await forward.send_status(socket, error)
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(pump_out)
-            while await socket.receive() is not None:
-                pass
-            nursery.cancel_scope.cancel()
+    if subprotocol == LOG_PROTOCOLS[0]:
+        return Upgrade(partial(_send_only, with_status), subprotocol)
+    # Only the handshake can report an error, so a short read comes before it.
+    whole = _log(context, route, request)
+    short = Query((("follow", "false"), ("limitBytes", "1"), *request.query.pairs))
+    await _log(context, route, evolve(request, query=short)).produce(_ignore)
 
-    return Upgrade(serve, subprotocol_of(request, (LOG_PROTOCOL,)))
+    async def plain(socket: Socket) -> None:
+        with suppress(EdgekError):
+            await socket.send(b"")  # Kubernetes starts with an empty message.
+            await whole.produce(socket.send)
+
+    return Upgrade(partial(_send_only, plain), subprotocol)
+
+
+async def _ignore(_chunk: bytes) -> None:
+    pass
+
+
+async def _send_only(produce: Callable[[Socket], Awaitable[None]], socket: Socket) -> None:
+    """Runs `produce` until it returns or the client leaves."""
+
+    async def discard() -> None:
+        while await socket.receive() is not None:
+            pass
+        nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(discard)
+        with suppress(trio.BrokenResourceError):  # the client left
+            await produce(socket)
+        nursery.cancel_scope.cancel()
 
 
 def _log(context: Context, route: Route, request: Request) -> Stream:
@@ -127,9 +151,8 @@ def _session(
     options: Streams,
     start: Callable[[], Awaitable[ExecSession]],
 ) -> Answer:
-    subprotocol = subprotocol_of(request)
-    if node := forward.elsewhere(context, request, pod):
-        return forward.socket(context, request, node, subprotocol)
+    is_spdy = request.header("upgrade").lower() == "spdy/3.1"
+    subprotocol = SUBPROTOCOLS[0] if is_spdy else subprotocol_of(request)
 
     async def serve(socket: Socket) -> None:
         try:
@@ -140,7 +163,11 @@ def _session(
         first = STDOUT if options.stdout else STDERR if options.stderr else ERROR
         await run_exec(session, socket, first, closes=subprotocol == SUBPROTOCOLS[0])
 
-    return Upgrade(serve, subprotocol)
+    answer = Upgrade(serve, subprotocol)
+    if node := forward.elsewhere(context, request, pod):
+        answer = forward.socket(context, evolve(request, method="GET"), node, subprotocol)
+    streams = 1 + options.stdin + options.stdout + options.stderr + options.tty
+    return remote_command.over_spdy(answer, request, streams) if is_spdy else answer
 
 
 @frozen
@@ -223,14 +250,8 @@ def _size(data: bytes) -> tuple[int, int] | None:
 
 def subprotocol_of(request: Request, supported: tuple[str, ...] = SUBPROTOCOLS) -> str:
     """Chooses the first supported subprotocol that the client offers; "" stands for none. Raises
-    BadRequest or Unsupported."""
-    upgrade = request.header("upgrade").lower()
-    if upgrade.startswith("spdy"):
-        raise Unsupported(
-            "reach pod: SPDY is not supported",
-            hint="use kubectl 1.31 or newer, or edgek exec and edgek attach",
-        )
-    if upgrade != "websocket" or not request.header("sec-websocket-key"):
+    BadRequest."""
+    if request.header("upgrade").lower() != "websocket" or not request.header("sec-websocket-key"):
         raise BadRequest("reach pod: Upgrade request required")
     if request.header("sec-websocket-version") != "13":
         raise BadRequest("reach pod: only WebSocket version 13 is supported")

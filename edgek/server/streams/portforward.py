@@ -27,7 +27,7 @@ from edgek.errors import BadRequest, EdgekError, NotFound, PeerUnavailable
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import Answer, Query, Request, Socket, Upgrade
 from edgek.server.routes import Route
-from edgek.server.streams import forward
+from edgek.server.streams import forward, spdy
 from edgek.server.streams.pods import subprotocol_of
 from edgek.server.streams.tunnel import Dial, Tunnel, port_number
 
@@ -36,11 +36,7 @@ TUNNELLED, V4, V5 = f"SPDY/3.1+{SPDY}", "v4.channel.k8s.io", "v5.channel.k8s.io"
 CLOSE = 255
 READ_BYTES = 65_536
 PORTS_MAX = 32  # in one query
-_SPDY_HEADERS = (
-    ("connection", "Upgrade"),
-    ("upgrade", "SPDY/3.1"),
-    ("x-stream-protocol-version", SPDY),
-)
+_SPDY_HEADERS = spdy.upgrade_headers(SPDY)
 
 
 async def port_forward(context: Context, route: Route, request: Request) -> Answer:
@@ -68,7 +64,6 @@ async def port_forward(context: Context, route: Route, request: Request) -> Answ
             raise PeerUnavailable(f"reach pod {route.name}: its node {node} is unreachable")
         asked = evolve(request, method="GET")
         relay = forward.socket(context, asked, node, subprotocol or V4, partial(_refuse, ports))
-        assert isinstance(relay, Upgrade)
         return evolve(relay, subprotocol=subprotocol, raw=_SPDY_HEADERS if direct else ())
     return Upgrade(serve, subprotocol, _SPDY_HEADERS if direct else ())
 

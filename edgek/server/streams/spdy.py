@@ -1,4 +1,4 @@
-"""Reads and writes the few SPDY/3.1 frames that kubectl's port-forward uses. Pure.
+"""Reads and writes the few SPDY/3.1 frames that port-forward and exec use. Pure.
 
 No maintained Python library speaks SPDY. Like Kubernetes, this ignores flow control and settings.
 The parser holds at most one control frame, and passes data on as it arrives.
@@ -16,6 +16,7 @@ from attrs import field, frozen
 
 from edgek.errors import BadRequest
 
+VERSION_HEADER = "x-stream-protocol-version"
 CONTROL_BYTES_MAX = 16_384  # of a control frame, and of its headers once they are decompressed
 REFUSED_STREAM, CANCEL = 3, 5  # reasons for a Reset
 _CONTROL = 0x8003  # the control bit and the version
@@ -75,6 +76,11 @@ class Ping:
 
 
 Frame = Open | Accept | Data | Reset | Ping
+
+
+def upgrade_headers(protocol: str) -> tuple[tuple[str, str], ...]:
+    """The headers of the 101 answer."""
+    return ("connection", "Upgrade"), ("upgrade", "SPDY/3.1"), (VERSION_HEADER, protocol)
 
 
 class Parser:

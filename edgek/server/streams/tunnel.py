@@ -13,6 +13,7 @@ Source: k8s.io/client-go/tools/portforward; KEP-4006.
 from __future__ import annotations
 
 import logging
+from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
@@ -41,14 +42,12 @@ class _Connection:
     scope: trio.CancelScope = Factory(trio.CancelScope)
 
 
-class Tunnel:
-    def __init__(self, socket: Socket, dial: Dial) -> None:
-        self._socket, self._dial = socket, dial
+class Multiplexer(ABC):
+    """The server's end of a SPDY connection, for port-forward and for exec."""
+
+    def __init__(self, socket: Socket) -> None:
+        self._socket = socket
         self._outbox, self._queued = trio.open_memory_channel[Frame](0)
-        self._unpaired: dict[str, int] = {}  # error streams by request id
-        self._connections: dict[int, _Connection] = {}  # by data stream
-        self._dialing = trio.CapacityLimiter(DIALS_MAX)
-        self._last_stream = 0
 
     async def run(self) -> None:
         """Returns when the client has left or broken the protocol."""
@@ -58,10 +57,14 @@ class Tunnel:
             try:
                 while (data := await self._socket.receive()) is not None:
                     for frame in parser.feed(data):
-                        await self._handle(frame, nursery)
+                        if isinstance(frame, Ping) and frame.number % 2:
+                            with suppress(trio.WouldBlock):  # Data also shows that we are alive.
+                                self._outbox.send_nowait(frame)
+                        else:
+                            await self._handle(frame, nursery)
                         await trio.lowlevel.checkpoint()
             except BadRequest as error:
-                log.info("port-forward ended: %s", error)
+                log.info("SPDY session ended: %s", error)
             nursery.cancel_scope.cancel()
 
     async def _write(self, scope: trio.CancelScope) -> None:
@@ -72,11 +75,33 @@ class Tunnel:
                 await self._socket.send(encoder.encode(frame))
         scope.cancel()
 
+    async def _deliver(self, inbox: trio.MemorySendChannel[bytes], frame: Data) -> None:
+        """Waits until the pod reads. Meanwhile only a write can show that the client has left."""
+        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
+            while frame.data:
+                with trio.move_on_after(PROBE_INTERVAL_S):
+                    await inbox.send(frame.data)
+                    break
+                await self._outbox.send(Ping(2))
+        if frame.last:
+            inbox.close()
+
+    @abstractmethod
+    async def _handle(self, frame: Frame, nursery: trio.Nursery) -> None:
+        """Raises BadRequest to end the connection."""
+
+
+class Tunnel(Multiplexer):
+    def __init__(self, socket: Socket, dial: Dial) -> None:
+        super().__init__(socket)
+        self._dial = dial
+        self._unpaired: dict[str, int] = {}  # error streams by request id
+        self._connections: dict[int, _Connection] = {}  # by data stream
+        self._dialing = trio.CapacityLimiter(DIALS_MAX)
+        self._last_stream = 0
+
     async def _handle(self, frame: Frame, nursery: trio.Nursery) -> None:
         match frame:
-            case Ping(number) if number % 2:
-                with suppress(trio.WouldBlock):  # The data on its way also shows that we are alive.
-                    self._outbox.send_nowait(frame)
             case Open():
                 await self._open(frame, nursery)
             case Data(stream) if stream in self._connections:
@@ -102,17 +127,6 @@ class Tunnel:
             nursery.start_soon(self._serve, frame.stream, port, received)
         else:
             await self._outbox.send(Reset(frame.stream, spdy.REFUSED_STREAM))
-
-    async def _deliver(self, inbox: trio.MemorySendChannel[bytes], frame: Data) -> None:
-        """Waits until the pod reads. Meanwhile only a write can show that the client has left."""
-        with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-            while frame.data:
-                with trio.move_on_after(PROBE_INTERVAL_S):
-                    await inbox.send(frame.data)
-                    break
-                await self._outbox.send(Ping(2))
-        if frame.last:
-            inbox.close()
 
     async def _serve(self, id_: int, port: int, received: trio.MemoryReceiveChannel[bytes]) -> None:
         connection = self._connections[id_]

@@ -75,6 +75,20 @@ async def test_kubectl_forwards_many_connections(kubectl, where, websocket, tmp_
         assert await process.wait() == 1
 
 
+@pytest.mark.parametrize("where", ["n1", "n2"])
+@pytest.mark.parametrize("kubectl", KUBECTLS)
+async def test_kubectl_execs_over_spdy(kubectl, where, tmp_path):
+    env = {"HOME": str(tmp_path), "KUBECTL_REMOTE_COMMAND_WEBSOCKETS": "false"}
+    async with two(where) as (near, _, _way):
+        argv = [kubectl, "--server", f"http://127.0.0.1:{await near.tcp_proxy()}", "exec", "web"]
+        run = partial(trio.run_process, env=env, capture_stdout=True, capture_stderr=True)
+        data = random.randbytes(2_000_000)
+        with trio.fail_after(120):
+            assert (await run([*argv, "-i", "--", "cat"], stdin=data)).stdout == data
+            done = await run([*argv, "-i", "--", "exit", "7"], stdin=data, check=False)
+        assert (done.returncode, b"going\n" in done.stderr) == (7, True)
+
+
 OFFICIAL = """
 import sys
 from kubernetes import client, stream

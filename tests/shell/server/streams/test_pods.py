@@ -62,6 +62,21 @@ async def test_a_log_over_websocket_ends_with_a_status():
         assert (text, status["code"]) == (None, 400)
 
 
+@pytest.mark.parametrize("protocol", ["", "binary.k8s.io", "base64.binary.k8s.io"])
+async def test_a_log_over_kubernetes_websocket_has_no_channels(protocol):
+    async with serving(pod_io=FakePodIO({"c": [b"one\n", b"two\n"]})) as world:
+        await world.put_pod(containers=("c", "new"))
+        client, headers = await world.client(), websocket_headers(protocol)
+        for query, status in (("container=new", 404), ("container=c&limitBytes=x", 400)):
+            assert (await client.ask("GET", f"{POD}/log?{query}", headers=headers)).status == status
+        await Exec.open(client, "container=c", protocol, verb="log")
+        reader = Connection(ConnectionType.CLIENT)
+        reader.receive_data(client.trailing() + b"".join([data async for data in client.stream]))
+        *messages, close = reader.events()
+        wanted = ["", "b25lCg==", "dHdvCg=="] if "64" in protocol else [b"", b"one\n", b"two\n"]
+        assert ([message.data for message in messages], close.code) == (wanted, 1000)
+
+
 async def test_exec_streams_output_and_ends_with_success():
     async with serving() as world:
         await world.put_pod()
@@ -168,7 +183,7 @@ async def test_exec_refuses_what_it_cannot_serve():
         await refused("command=x&container=a", socket, 400, "at least 1 of")
         await refused("command=x&container=a&stdout=1", {}, 400, "Upgrade request required")
         spdy = {"connection": "Upgrade", "upgrade": "SPDY/3.1"}
-        await refused("command=x&container=a&stdout=1", spdy, 415, "SPDY")
+        await refused("command=x&container=a&stdout=1", spdy, 400, "offer v4.channel.k8s.io")
         other = websocket_headers("chat")
         await refused("command=x&container=a&stdout=1", other, 400, "offer one of")
         waiting = POD.replace("web", "waiting")
