@@ -148,7 +148,12 @@ def default_spec(spec: JobSpec) -> JobSpec:
     policy = spec.pod_failure_policy
     if policy is not None:
         rules = (
-            evolve(r, on_pod_conditions=tuple(fill(c, status="True") for c in r.on_pod_conditions))
+            evolve(
+                r,
+                on_pod_conditions=tuple(
+                    evolve(c, status=c.status or "True") for c in r.on_pod_conditions
+                ),
+            )
             for r in policy.rules
         )
         policy = PodFailurePolicy(rules=tuple(rules))

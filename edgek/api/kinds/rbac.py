@@ -117,7 +117,8 @@ def _default_binding(binding: Binding) -> Binding:
         subject if subject.kind == "ServiceAccount" else fill(subject, api_group=GROUP)
         for subject in binding.subjects
     )
-    return evolve(binding, subjects=subjects, role_ref=fill(binding.role_ref, api_group=GROUP))
+    ref = evolve(binding.role_ref, api_group=binding.role_ref.api_group or GROUP)  # Go sends "".
+    return evolve(binding, subjects=subjects, role_ref=ref)
 
 
 def _validate_binding(found: Findings, binding: Binding) -> None:

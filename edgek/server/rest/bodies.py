@@ -1,12 +1,12 @@
 """Decodes a request body from JSON, YAML or protobuf, with a limit on its number of values.
 
 YAML takes about a hundred times as long as JSON, so it is parsed in a thread and is always limited
-to the size of one object. edgek's and Kubernetes' own clients send JSON.
+to the size of one object. edgek's own clients send JSON.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -25,25 +25,28 @@ from edgek.server.http.negotiate import media_type
 _JSON_TYPES = frozenset({"", "application/json"})
 _YAML_TYPES = frozenset({"application/yaml", "application/x-yaml", "text/yaml"})
 _PROTOBUF = "application/vnd.kubernetes.protobuf"
+_BRIEF_PROTOBUF_BYTES = 4096  # A longer body is decoded in a thread.
 _YAML = trio.CapacityLimiter(1)  # More threads would only compete for the GIL.
 
 
 async def read_body(
-    request: Request, *, many: bool = False, job_spec_of: Callable[[str, str], Any] | None = None
+    request: Request, *, many: bool = False, old: Mapping[str, Any] | None = None
 ) -> Any:
-    """The body as a document: one object, or `many`. Raises BadRequest, TooLarge, Unsupported.
+    """The body as a document: one object, or `many`. `old` is the stored object that it updates.
 
-    For `job_spec_of`, see `protobuf.read`.
-    """
+    Raises BadRequest, TooLarge, Unsupported."""
     media = media_type(request)
     if media in _JSON_TYPES:
         return read_json(request.body, many=many)
     if media in _YAML_TYPES:
         return await read_yaml(request.body, many=many)
     if media == _PROTOBUF:
-        from edgek.server.rest import protobuf  # only kubectl's create verbs send it
+        from edgek.server.rest import protobuf  # Only programs in Go send it.
 
-        return protobuf.read(request.body, job_spec_of)
+        if len(request.body) <= _BRIEF_PROTOBUF_BYTES:
+            return _bounded(protobuf.read(request.body, old))
+        reading = partial(protobuf.read, request.body, old)
+        return _bounded(await trio.to_thread.run_sync(reading, limiter=_YAML))
     hint = "send application/json"
     raise Unsupported(f"read body: {media[:80]} is not supported", hint=hint)
 

@@ -34,7 +34,7 @@ async def ephemeral_containers(context: Context, route: Route, request: Request)
         if route.verb == "get":
             return Reply.json(old)
         if route.verb == "replace":
-            asked = ensure_object(await read_body(request), kind)
+            asked = ensure_object(await read_body(request, old=old), kind)
         else:
             asked = await patched(kind, old, request)
         if revision_of(asked) not in (None, revision_of(old)):

@@ -1,249 +1,281 @@
-"""Decodes the protobuf bodies that `kubectl create KIND`, `drain` and `auth can-i` send.
+"""Decodes the protobuf requests of client-go and kubectl into the equivalent JSON documents.
 
-Responses are always JSON, and so are manifests, so a new kind needs an entry only if kubectl has a
-`create` subcommand for it. The table lists the fields that these commands can set, by number. Any
-other field is refused unless it is empty.
+Answers are always JSON. `scripts/protobuf-fields` writes `protobuf.json`, which has the JSON name,
+form and type of each field number. No message there contains itself, which bounds the depth.
 
-    name      a string           name#   a number; name? a boolean (0 and false mean unset)
-    name*     bytes, as base64   name#!  a number where 0 is a value (a pointer in Go)
-    name:T    a message T        name!:T a message that is kept even if empty
-    name[]    a list             name{}  a map of strings; name{*} a map of bytes
-    =:T       a message whose fields are inlined in JSON
+    pointer     is sent only if it is set, so 0, false and {} are values
+    optional    is always sent, and is left out of the document if it is zero
+    required    is always sent, and is in the document even if it is zero
+    inline      is a message whose fields belong to the outer object in JSON
+    list, map   are sent once for each entry
 
-Source: generated.proto of each group in k8s.io/api; runtime.Unknown in apimachinery.
+A field that the table lacks becomes the key "protobuf field N" unless it is zero, so the verbs
+treat it like an unknown field in JSON.
 """
 
 from __future__ import annotations
 
 import base64
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from copy import deepcopy
+from functools import cache
+from importlib.resources import files
 from typing import Any
 
-from edgek.errors import BadRequest, Unsupported
-from edgek.server.rest import protobuf_pods
+import orjson
+
+from edgek.api.machinery import limits, times
+from edgek.errors import BadRequest, TooLarge, Unsupported
 
 MAGIC = b"k8s\0"
-HINT = "write a manifest: kubectl apply -f and create -f send JSON"
+# Of one request. Go also sends the empty fields, so there are several for each value of JSON.
+FIELDS_MAX = 10 * limits.VALUES_MAX
+EMPTY_DEPTH_MAX = 8  # An unknown field with more levels of empty messages counts as set.
 VARINT_BYTES_MAX = 10
-EMPTY_DEPTH_MAX = 8  # of messages in each other that say nothing; what is deeper is not looked at
-_VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
+# The messages that are not objects in JSON.
+SPECIAL = ("Quantity", "IntOrString", "Time", "MicroTime", "FieldsV1", "RawExtension", "Strings")
+_VARINT, _BYTES = 0, 2
+_FIXED_SIZES = {1: 8, 5: 4}
 
-_TOP = {1: "metadata:ObjectMeta"}
-_SCALED = {1: "scaleTargetRef:ScaleTarget", 2: "minReplicas#!", 3: "maxReplicas#"}
-MESSAGES: dict[str, dict[int, str]] = {
-    "ObjectMeta": {1: "name", 2: "generateName", 3: "namespace", 11: "labels{}",
-                   12: "annotations{}", 13: "ownerReferences[]:OwnerReference",
-                   14: "finalizers[]"},
-    "OwnerReference": {1: "kind", 3: "name", 4: "uid", 5: "apiVersion", 6: "controller?!",
-                       7: "blockOwnerDeletion?!"},
-    "Namespace": _TOP,
-    "ServiceAccount": _TOP,
-    "TokenRequest": _TOP | {2: "spec:TokenRequestSpec"},
-    "TokenRequestSpec": {1: "audiences[]", 3: "boundObjectRef:BoundObject",
-                         4: "expirationSeconds#!"},
-    "BoundObject": {1: "kind", 2: "apiVersion", 3: "name", 4: "uid"},
-    "TokenReview": _TOP | {2: "spec:TokenReviewSpec"},
-    "TokenReviewSpec": {1: "token", 2: "audiences[]"},
-    "ConfigMap": _TOP | {2: "data{}", 3: "binaryData{*}", 4: "immutable?!"},
-    "Secret": _TOP | {2: "data{*}", 3: "type", 4: "stringData{}", 5: "immutable?!"},
-    "Service": _TOP | {2: "spec:ServiceSpec"},
-    "ServiceSpec": {1: "ports[]:ServicePort", 2: "selector{}", 3: "clusterIP", 4: "type",
-                    7: "sessionAffinity", 10: "externalName"},
-    "ServicePort": {1: "name", 2: "protocol", 3: "port#", 4: "targetPort:IntOrString",
-                    5: "nodePort#"},
-    "IntOrString": {1: "type#", 2: "intVal#!", 3: "strVal"},
-    "Deployment": _TOP | {2: "spec:DeploymentSpec"},
-    "DeploymentSpec": {1: "replicas#!", 2: "selector!:LabelSelector", 3: "template:PodTemplate"},
-    "Job": _TOP | {2: "spec:JobSpec"},
-    "JobSpec": {6: "template:PodTemplate"},
-    "CronJob": _TOP | {2: "spec:CronJobSpec"},
-    "CronJobSpec": {1: "schedule", 5: "jobTemplate:Job"},
-    **protobuf_pods.MESSAGES,
-    "Pod": _TOP | {2: "spec:PodSpec"},
-    "PodTemplate": _TOP | {2: "spec:PodSpec"},
-    "PodDisruptionBudget": _TOP | {2: "spec:PodDisruptionBudgetSpec"},
-    "PodDisruptionBudgetSpec": {1: "minAvailable:IntOrString", 2: "selector!:LabelSelector",
-                                3: "maxUnavailable:IntOrString"},
-    "Ingress": _TOP | {2: "spec:IngressSpec"},
-    "IngressSpec": {1: "defaultBackend:IngressBackend", 2: "tls[]:IngressTLS",
-                    3: "rules[]:IngressRule", 4: "ingressClassName"},
-    "IngressTLS": {1: "hosts[]", 2: "secretName"},
-    "IngressRule": {1: "host", 2: "=:IngressRuleValue"},
-    "IngressRuleValue": {1: "http:IngressPaths"},
-    "IngressPaths": {1: "paths[]:IngressPath"},
-    "IngressPath": {1: "path", 2: "backend:IngressBackend", 3: "pathType"},
-    "IngressBackend": {4: "service:IngressService"},
-    "IngressService": {1: "name", 2: "port:IngressPort"},
-    "IngressPort": {1: "name", 2: "number#"},
-    "PriorityClass": _TOP | {2: "value#", 3: "globalDefault?", 4: "description",
-                             5: "preemptionPolicy"},
-    "HorizontalPodAutoscaler": _TOP | {2: "spec:HPASpec"},
-    "HPASpec": _SCALED | {4: "metrics[]:MetricSpec"},
-    "MetricSpec": {1: "type", 4: "resource:ResourceMetric"},
-    "ResourceMetric": {1: "name", 2: "target:MetricTarget"},
-    "MetricTarget": {1: "type", 3: "averageValue:Quantity", 4: "averageUtilization#!"},
-    "ResourceQuota": _TOP | {2: "spec:ResourceQuotaSpec"},
-    "ResourceQuotaSpec": {1: "hard{}:Quantity", 2: "scopes[]"},
-    "Quantity": {1: "string"},
-    "autoscaling/v1 HorizontalPodAutoscaler": _TOP | {2: "spec:HPASpecV1"},
-    "HPASpecV1": _SCALED | {4: "targetCPUUtilizationPercentage#!"},
-    "ScaleTarget": {1: "kind", 2: "name", 3: "apiVersion"},
-    "DeleteOptions": {1: "gracePeriodSeconds#!", 2: "preconditions:Preconditions",
-                      3: "orphanDependents?!", 4: "propagationPolicy", 5: "dryRun[]"},
-    "Preconditions": {1: "uid", 2: "resourceVersion"},
-    "Eviction": _TOP | {2: "deleteOptions:DeleteOptions"},
-    "SelfSubjectAccessReview": _TOP | {2: "spec:AccessReviewSpec"},
-    "AccessReviewSpec": {1: "resourceAttributes:Resource", 2: "nonResourceAttributes:Path"},
-    "Resource": dict(enumerate(
-        ("namespace", "verb", "group", "version", "resource", "subresource", "name"), 1)),
-    "Path": {1: "path", 2: "verb"},
-    "SelfSubjectRulesReview": _TOP | {2: "spec:RulesReviewSpec"},
-    "RulesReviewSpec": {1: "namespace"},
-    "SelfSubjectReview": _TOP,
-    "Role": _TOP | {2: "rules[]:PolicyRule"},
-    "ClusterRole": _TOP | {2: "rules[]:PolicyRule", 3: "aggregationRule:AggregationRule"},
-    "PolicyRule": dict(enumerate(
-        ("verbs[]", "apiGroups[]", "resources[]", "resourceNames[]", "nonResourceURLs[]"), 1)),
-    "AggregationRule": {1: "clusterRoleSelectors[]:LabelSelector"},
-    "RoleBinding": _TOP | {2: "subjects[]:Subject", 3: "roleRef:RoleRef"},
-    "ClusterRoleBinding": _TOP | {2: "subjects[]:Subject", 3: "roleRef:RoleRef"},
-    "Subject": {1: "kind", 2: "apiGroup", 3: "name", 4: "namespace"},
-    "RoleRef": {1: "apiGroup", 2: "kind", 3: "name"},
-}  # fmt: skip
+Raw = int | bytes
 
 
-def read(body: bytes, job_spec_of: Callable[[str, str], Any] | None = None) -> dict[str, Any]:
-    """The equivalent JSON document. Raises BadRequest for malformed input, and Unsupported for a
-    kind or field that is not in the table.
+@cache
+def table() -> dict[str, Any]:
+    raw = orjson.loads(files(__package__).joinpath("protobuf.json").read_bytes())
+    messages = {
+        name: {int(number): tuple(field) for number, field in fields.items()}
+        for name, fields in raw["messages"].items()
+    }
+    return {"kinds": raw["kinds"], "messages": messages}
 
-    `kubectl create job --from` sends a copy of a CronJob's template, which may use any field of a
-    Job. `job_spec_of(name, uid)` gives the original, so that the table need not list them all.
-    """
+
+def message_of(version: str, kind: str) -> str | None:
+    """The kind's name in the table. DeleteOptions come with the version of any group."""
+    kinds: dict[str, str] = table()["kinds"]
+    return kinds.get(kind if kind == "DeleteOptions" else f"{version} {kind}")
+
+
+def read(body: bytes, old: Mapping[str, Any] | None = None) -> dict[str, Any]:
+    """`old` is the stored object, if the body updates one. Raises BadRequest, TooLarge, and
+    Unsupported for a kind that has no protobuf."""
     if not body.startswith(MAGIC):
         raise BadRequest("read body: not in Kubernetes' protobuf format")
-    envelope = dict(_fields(body[len(MAGIC) :]))
-    about = dict(_fields(_bytes(envelope.get(1, b""))))
+    decoder = _Decoder()
+    envelope = dict(decoder.fields(body[len(MAGIC) :]))
+    about = dict(decoder.fields(envelope.get(1, b"")))
     version, kind = (_text(about.get(number, b"")) for number in (1, 2))
-    if kind not in MESSAGES or envelope.get(3):
-        raise Unsupported(f"read body: protobuf of {kind[:80]} is not supported", hint=HINT)
-    head, data = {"apiVersion": version, "kind": kind}, _bytes(envelope.get(2, b""))
-    if kind == "Job" and job_spec_of is not None:
-        meta = _message("ObjectMeta", _bytes(dict(_fields(data)).get(1, b"")))
-        for owner in meta.get("ownerReferences", ()):
-            if owner.get("kind") == "CronJob":
-                spec = job_spec_of(owner.get("name", ""), owner.get("uid", ""))
-                return {**head, "metadata": meta, "spec": spec}
-    of_version = f"{version} {kind}"
-    return {**head, **_message(of_version if of_version in MESSAGES else kind, data)}
+    name = message_of(version, kind)
+    if name is None or envelope.get(3):  # It names a compression, which nobody implements.
+        problem = f"protobuf of kind {kind[:80]!r} in {version[:80]!r} is not supported"
+        raise Unsupported(f"read body: {problem}", hint="send application/json")
+    doc = {"apiVersion": version, "kind": kind}
+    decoder.message(name, envelope.get(2, b""), doc)
+    if old is not None and (version, kind) == (old["apiVersion"], old["kind"]):
+        _restore(name, doc, old)
+    return doc
 
 
-def _message(name: str, data: bytes) -> dict[str, Any]:
-    out: dict[str, Any] = {}
-    for number, value in _fields(data):
-        entry_spec = MESSAGES[name].get(number)
-        if entry_spec is None:
-            if _is_set(value):
-                problem = f"field {number} of a {name} in protobuf is not supported"
-                raise Unsupported(f"read body: {problem}", hint=HINT)
+def _restore(name: str, sent: dict[str, Any], old: Mapping[str, Any]) -> None:
+    """Adds to an update what the stored object has and protobuf cannot express: explicit zeros such
+    as `readOnly: false`, and fields that have no number. Without them, writing back what was read
+    would change a template and replace its pods."""
+    known = _by_key(name)
+    for key, stored in old.items():
+        form, of = known.get(key, ("", ""))
+        if key not in sent:
+            if not form or (form != "pointer" and _is_zero(of, stored)):
+                sent[key] = deepcopy(stored)
+        elif not stored or form == "map" or of not in table()["messages"]:
             continue
-        field, _, inner = entry_spec.partition(":")
-        wire = field.rstrip("#?!*[]{}")
-        form = field[len(wire) :]
-        if form.startswith("{"):
-            key, entry = _entry(_bytes(value))
-            item = _inner(inner, _bytes(entry)) if inner else _plain(entry, form.strip("{}"))
-            out.setdefault(wire, {})[key] = item
-            continue
-        plain = _inner(inner, _bytes(value)) if inner else _plain(value, form)
-        if wire == "divisor" and plain == "0":  # Go sends this for an unset one.
-            continue
-        if wire == "=":
-            out |= plain
-        elif form.endswith("[]"):
-            out.setdefault(wire, []).append(plain)
-        elif plain or form.endswith("!") or (inner == "IntOrString" and plain == 0):
-            out[wire] = plain
-    return out
+        elif form == "list":
+            before = dict(_identified(stored))
+            for identity, entry in _identified(sent[key]):
+                _restore(of, entry, before.get(identity, {}))
+        else:
+            _restore(of, sent[key], stored)
 
 
-def _inner(name: str, data: bytes) -> Any:
-    found = _message(name, data)
-    if name == "Quantity":
-        return found.get("string")
-    if name != "IntOrString":
-        return found
-    return found.get("strVal", "") if found.get("type") else found.get("intVal", 0)
+def _is_zero(of: str, value: Any) -> bool:
+    return not value or (of, value) == ("Quantity", "0")
 
 
-def _plain(value: int | bytes, form: str) -> Any:
-    if form.startswith(("#", "?")):
-        if not isinstance(value, int):
-            raise BadRequest("read body: expected a number in the protobuf")
-        signed = value - (1 << 64) if value >> 63 else value
-        return bool(value) if form.startswith("?") else signed
-    data = _bytes(value)
-    return base64.b64encode(data).decode() if form == "*" else _text(data)
+def _identified(entries: list[Any]) -> Iterator[tuple[tuple[str, int], Any]]:
+    """Identifies each entry by its name or type, and by how many before it have the same."""
+    seen = Counter[str]()
+    for entry in entries:
+        name = str(entry.get("name") or entry.get("type"))
+        seen[name] += 1
+        yield (name, seen[name]), entry
 
 
-def _entry(data: bytes) -> tuple[str, int | bytes]:
-    """Of a map: key and value are fields 1 and 2."""
-    found = dict(_fields(data))
-    return _text(found.get(1, b"")), found.get(2, b"")
+@cache
+def _by_key(name: str) -> dict[str, tuple[str, str]]:
+    found: dict[str, tuple[str, str]] = {}
+    for key, form, of in table()["messages"][name].values():
+        found |= _by_key(of) if form == "inline" else {key: (form, of)}
+    return found
 
 
-def _is_set(value: int | bytes, depth: int = 0) -> bool:
-    """Whether a value is not empty. Kubernetes also encodes every empty field."""
-    if isinstance(value, int):
-        return value != 0
-    if not value.strip(b"\0"):
-        return bool(value)
-    try:
-        return depth == EMPTY_DEPTH_MAX or any(
-            _is_set(inner, depth + 1) for _, inner in _fields(value)
-        )
-    except BadRequest:
-        return True  # text
+class _Decoder:
+    """Decodes one request, and counts its fields."""
 
+    def __init__(self) -> None:
+        self._messages = table()["messages"]
+        self._left = FIELDS_MAX
 
-def _bytes(value: int | bytes) -> bytes:
-    if isinstance(value, int):
-        raise BadRequest("read body: expected text in the protobuf")
-    return value
+    def message(self, name: str, data: Raw, out: dict[str, Any]) -> bool:
+        """Adds the message's fields to `out`. Returns whether any of them is set."""
+        known, any_set = self._messages[name], False
+        for number, raw in self.fields(data):
+            if number in known:
+                key, form, of = known[number]
+                try:
+                    any_set |= self._field(key, form, of, raw, out)
+                except _Broken as broken:
+                    raise _Broken(broken.problem, f"{key}.{broken.path}".strip(".")) from None
+            elif self._is_set(raw):
+                out[f"protobuf field {number}"] = any_set = True
+        return any_set
 
+    def _field(self, key: str, form: str, of: str, raw: Raw, out: dict[str, Any]) -> bool:
+        if form == "inline":
+            return self.message(of, raw, out)
+        if form == "map":
+            entry = dict(self.fields(raw))
+            value, _ = self._value(of, entry.get(2, b""))
+            out.setdefault(key, {})[_text(entry.get(1, b""))] = value
+            return True
+        if form == "list":
+            items = self._packed(raw) if of == "int" and isinstance(raw, bytes) else (raw,)
+            out.setdefault(key, []).extend(self._value(of, item)[0] for item in items)
+            return True
+        value, is_set = self._value(of, raw, out.pop(key, None))
+        if value is not None and (is_set or form != "optional"):
+            out[key] = value
+        return is_set or form == "pointer"
 
-def _text(value: int | bytes) -> str:
-    try:
-        return _bytes(value).decode()
-    except UnicodeDecodeError as error:
-        raise BadRequest(f"read body: text in the protobuf is not UTF-8: {error.reason}") from None
+    def _value(self, of: str, raw: Raw, earlier: Any = None) -> tuple[Any, bool]:
+        """Returns the value, and whether it is not Go's zero value. A message that is sent twice
+        is merged into the `earlier` one."""
+        value: Any
+        if of == "string":
+            value = _text(raw)
+        elif of == "int":
+            value = _integer(raw)
+        elif of == "bool":
+            value = bool(_integer(raw))
+        elif of == "bytes":
+            value = base64.b64encode(_bytes(raw)).decode()
+        elif of in SPECIAL:
+            value = self._special(of, raw)
+            return value, not _is_zero(of, value)
+        else:
+            value = earlier or {}
+            return value, self.message(of, raw, value) or bool(earlier)
+        return value, bool(value)
 
+    def _special(self, of: str, raw: Raw) -> Any:
+        if of == "Strings":
+            return [_text(item) for number, item in self.fields(raw) if number == 1]
+        parts = dict(self.fields(raw))
+        if of == "Quantity":
+            return _text(parts.get(1, b"0"))
+        if of == "IntOrString":
+            return _text(parts.get(3, b"")) if parts.get(1) else _integer(parts.get(2, 0))
+        if not parts:
+            return None
+        if of in ("Time", "MicroTime"):
+            return _time(parts, micro=of == "MicroTime")
+        text = _bytes(parts.get(1, b"")) or b"null"
+        self._spend(self._left + 1 if limits.is_over(text, self._left) else limits.count(text))
+        try:
+            return orjson.loads(text)
+        except orjson.JSONDecodeError as error:
+            raise _Broken(f"not JSON: {error}") from None
 
-# --- the wire format -------------------------------------------------------------------------
+    def _is_set(self, raw: Raw, depth: int = 0) -> bool:
+        """Whether a field of unknown type is not zero."""
+        if not raw or isinstance(raw, int):
+            return bool(raw)
+        try:
+            inner = (self._is_set(value, depth + 1) for _, value in self.fields(raw))
+            return depth == EMPTY_DEPTH_MAX or any(inner)
+        except _Broken:
+            return True  # It is text.
 
+    def fields(self, raw: Raw) -> Iterator[tuple[int, Raw]]:
+        """Yields the number and the value of each field of a message."""
+        data, at = _bytes(raw), 0
+        while at < len(data):
+            self._spend(1)
+            tag, at = _varint(data, at)
+            number, form = tag >> 3, tag & 7
+            if not number or (form not in (_VARINT, _BYTES) and form not in _FIXED_SIZES):
+                raise _Broken("not a field")
+            value, at = (_FIXED_SIZES[form], at) if form in _FIXED_SIZES else _varint(data, at)
+            if form == _VARINT:
+                yield number, value
+                continue
+            if value > len(data) - at:
+                raise _Broken("a field is cut off")
+            yield number, data[at : at + value]
+            at += value
 
-def _fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
-    """(number, value) one after the other. Raises BadRequest where it makes no sense."""
-    at = 0
-    while at < len(data):
-        tag, at = _varint(data, at)
-        number, form = tag >> 3, tag & 7
-        if form == _VARINT:
+    def _packed(self, data: bytes) -> Iterator[int]:
+        at = 0
+        while at < len(data):
+            self._spend(1)
             value, at = _varint(data, at)
-            yield number, value
-            continue
-        size = {_FIXED64: 8, _FIXED32: 4}.get(form)
-        if form == _BYTES:
-            size, at = _varint(data, at)
-        if size is None or size > len(data) - at or not number:
-            raise BadRequest("read body: broken protobuf")
-        yield number, data[at : at + size]
-        at += size
+            yield value
+
+    def _spend(self, count: int) -> None:
+        self._left -= count
+        if self._left < 0:
+            raise TooLarge(f"read body: more than {FIELDS_MAX} fields in the protobuf")
+
+
+class _Broken(BadRequest):
+    def __init__(self, problem: str, path: str = "") -> None:
+        place = f" at {path}" if path else ""
+        super().__init__(f"read body: broken protobuf{place}: {problem}")
+        self.problem, self.path = problem, path
 
 
 def _varint(data: bytes, at: int) -> tuple[int, int]:
+    if at < len(data) and data[at] < 0x80:  # as most are
+        return data[at], at + 1
     value = 0
     for index, byte in enumerate(data[at : at + VARINT_BYTES_MAX]):
         value |= (byte & 0x7F) << (7 * index)
         if byte < 0x80:
             return value & ((1 << 64) - 1), at + index + 1
-    raise BadRequest("read body: broken protobuf")
+    raise _Broken("a number has no end")
+
+
+def _integer(raw: Raw) -> int:
+    if not isinstance(raw, int):
+        raise _Broken("expected a number")
+    return raw - (1 << 64) if raw >> 63 else raw
+
+
+def _bytes(raw: Raw) -> bytes:
+    if isinstance(raw, int):
+        raise _Broken("expected text or a message, got a number")
+    return raw
+
+
+def _text(raw: Raw) -> str:
+    try:
+        return _bytes(raw).decode()
+    except UnicodeDecodeError as error:
+        raise _Broken(f"text is not UTF-8: {error.reason}") from None
+
+
+def _time(parts: dict[int, Raw], *, micro: bool) -> str:
+    try:
+        text = times.epoch_to_wire(_integer(parts.get(1, 0)))
+    except ValueError:
+        raise _Broken("expected a time in the years 1 to 9999") from None
+    return f"{text[:-1]}.{_integer(parts.get(2, 0)) // 1000 % 10**6:06}Z" if micro else text

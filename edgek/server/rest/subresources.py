@@ -175,7 +175,7 @@ def _selector(selector: Any) -> str:
 
 async def _changed(old: Document, request: Request, route: Route) -> dict[str, Any]:
     if route.verb == "replace":
-        return ensure_object(await read_body(request), kind_of(route))
+        return ensure_object(await read_body(request, old=old), kind_of(route))
     if media_type(request) == APPLY:  # A status has no owners, so this only merges.
         from edgek.api.patch.fieldsets import merge
 

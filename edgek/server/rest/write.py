@@ -59,10 +59,7 @@ _GRACE_DEFAULT_S = 30  # of a Pod, where the manifest does not say
 
 async def create(context: Context, route: Route, request: Request) -> Reply:
     kind = kind_of(route)
-    # Only kubectl is known to copy a CronJob's template without changes.
-    copies = "kubectl-create" in request.query.all("fieldManager")
-    job_spec_of = partial(_job_spec, context, route.namespace) if copies else None
-    doc = ensure_object(await read_body(request, job_spec_of=job_spec_of), kind)
+    doc = ensure_object(await read_body(request), kind)
     meta = own_metadata(doc, kind, route.namespace)
     prefix = meta.get("generateName") or ""
     if not isinstance(prefix, str):
@@ -77,13 +74,6 @@ async def create(context: Context, route: Route, request: Request) -> Reply:
             if attempt == attempts - 1:
                 raise
     raise AssertionError("the loop returns or raises")
-
-
-def _job_spec(context: Context, namespace: str, name: str, uid: str) -> Any:
-    cron = context.store.get(ObjectKey("CronJob", namespace, name))
-    if cron is None or cron["metadata"]["uid"] != uid:
-        raise NotFound(f'cronjobs.batch "{name}" not found')
-    return cron["spec"]["jobTemplate"]["spec"]
 
 
 async def _create(context: Context, route: Route, request: Request, doc: Document) -> Reply:
@@ -107,7 +97,7 @@ async def _create(context: Context, route: Route, request: Request, doc: Documen
 
 async def replace(context: Context, route: Route, request: Request) -> Reply:
     kind, old = kind_of(route), fetch(context, route)
-    doc = ensure_object(await read_body(request), kind)
+    doc = ensure_object(await read_body(request, old=old), kind)
     meta = own_metadata(doc, kind, route.namespace)
     check_identity(meta, old, route, kind)
     expected = revision_of(doc)

@@ -1,14 +1,19 @@
-"""Kubernetes' protobuf, as kubectl sends it. (What it says of each kind: test_kubectl_api.)"""
+"""The protobuf decoder. tests/reference/test_protobuf.py sends every kind to a server."""
 
 from contextlib import suppress
+from graphlib import TopologicalSorter
 
+import orjson
 import pytest
-from hypothesis import example, given
+from hypothesis import given
 from hypothesis import strategies as st
 
-from edgek.errors import BadRequest, Unsupported
+from edgek.api.files.places import DEPTH_MAX
+from edgek.errors import BadRequest, TooLarge, Unsupported
 from edgek.server.rest import protobuf
+from tests.support.protobuf import encode, envelope, field, varint
 
+MESSAGES, KINDS = protobuf.table()["messages"], protobuf.table()["kinds"]
 # `kubectl create deployment web --image=a --replicas=2`, recorded
 DEPLOYMENT = (
     b'k8s\0\n\x15\n\x07apps/v1\x12\nDeployment\x12\xa3\x01\n\x1f\n\x03web\x12\0\x1a\0"\0*\x002\0'
@@ -19,7 +24,7 @@ DEPLOYMENT = (
 )
 
 
-def test_what_is_empty_is_not_said():
+def test_empty_fields_are_left_out():
     labels = {"app": "web"}
     assert protobuf.read(DEPLOYMENT) == {
         "apiVersion": "apps/v1", "kind": "Deployment",
@@ -30,35 +35,139 @@ def test_what_is_empty_is_not_said():
     }  # fmt: skip
 
 
-def test_a_field_that_is_not_known_is_not_dropped():
-    paused = DEPLOYMENT.replace(b"(\x008\0\x1a\x0c", b"(\x008\x01\x1a\x0c")
-    with pytest.raises(Unsupported, match="field 7 of a DeploymentSpec"):
-        protobuf.read(paused)
+def read(kind, message, version="v1"):
+    doc = protobuf.read(envelope(version, kind, message))
+    assert (doc.pop("apiVersion"), doc.pop("kind")) == (version, kind)
+    return doc
 
 
-def test_an_empty_selector_is_said():
+def test_an_empty_selector_is_kept():
     """To a PodDisruptionBudget it means every pod, and none at all no pod."""
-    envelope = b"k8s\0\n\x20\n\x09policy/v1\x12\x13PodDisruptionBudget\x12"
-    budget = protobuf.read(envelope + b"\x04\x12\x02\x12\0")
-    assert budget["spec"] == {"selector": {}}
-    assert "spec" not in protobuf.read(envelope + b"\x02\x12\0")
+    budget = read("PodDisruptionBudget", field(2, field(2, b"")), "policy/v1")
+    assert budget == {"spec": {"selector": {}}}
+    assert read("PodDisruptionBudget", field(2, b""), "policy/v1") == {}
 
 
-def test_what_is_nested_without_end_is_refused():
-    inner = b"\x08\0"
-    while len(inner) < 100_000:  # a length of three bytes, and a field that no ConfigMap has
-        size = len(inner)
-        inner = b"J" + bytes([size & 127 | 128, size >> 7 & 127 | 128, size >> 14]) + inner
-    head = b"\n\x0f\n\x02v1\x12\x09ConfigMap"
-    size = len(inner)
-    raw = b"\x12" + bytes([size & 127 | 128, size >> 7 & 127 | 128, size >> 14]) + inner
-    with pytest.raises(Unsupported, match="field 9 of a ConfigMap"):
-        protobuf.read(protobuf.MAGIC + head + raw)
+def test_delete_options_may_have_any_version():
+    assert read("DeleteOptions", field(1, 0), "apps/v1") == {"gracePeriodSeconds": 0}
+
+
+def test_a_message_that_is_sent_twice_is_merged():
+    parts = (field(1, "a") + field(2, "b"), field(1, "c"), b"")
+    sent = b"".join(field(1, part) for part in parts)
+    assert read("ConfigMap", sent) == {"metadata": {"name": "c", "generateName": "b"}}
+
+
+def test_numbers_may_be_packed():
+    groups = field(4, varint(300) + varint(0)) + field(4, -1)
+    spec = read("Pod", field(2, field(14, groups)))["spec"]
+    assert spec == {"securityContext": {"supplementalGroups": [300, 0, -1]}}
+
+
+@pytest.mark.parametrize("value", [1, "text", b"\0", field(1, field(2, 1))])
+def test_an_unknown_field_that_is_set_is_kept(value):
+    assert read("ConfigMap", field(1, field(99, value))) == {
+        "metadata": {"protobuf field 99": True}
+    }
+
+
+@pytest.mark.parametrize("value", [0, "", field(1, "") + field(2, field(1, 0))])
+def test_an_unknown_field_that_is_zero_is_not_set(value):
+    assert read("ConfigMap", field(99, value)) == {}
+
+
+def test_depth_is_bounded():
+    inner = field(1, 0)
+    for _ in range(5000):
+        inner = field(9, inner)
+    assert read("ConfigMap", inner) == {"protobuf field 9": True}
+    depths = {}
+    contains = {name: {of for _, _, of in fields.values()} for name, fields in MESSAGES.items()}
+    for name in TopologicalSorter(contains).static_order():  # It raises for a cycle.
+        depths[name] = 1 + max((depths[of] for of in contains.get(name, ())), default=0)
+    assert max(depths.values()) < DEPTH_MAX
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        field(2, field(2, b"") * 101),
+        field(99, field(1, 0) * 101),
+        field(2, field(14, field(4, bytes(101)))),
+        field(1, field(17, field(7, field(1, str([0] * 60)))) * 2),
+    ],
+    ids=["list", "unknown", "packed", "JSON"],
+)
+def test_all_fields_count_towards_the_limit(message, monkeypatch):
+    read("Pod", message)
+    monkeypatch.setattr(protobuf, "FIELDS_MAX", 100)
+    with pytest.raises(TooLarge, match="more than 100 fields"):
+        read("Pod", message)
+
+
+@pytest.mark.parametrize(
+    ("message", "error"),
+    [
+        (field(2, field(2, field(1, b"\xff"))), "at spec.containers.name: text is not UTF-8"),
+        (field(2, field(4, "x")), "at spec.terminationGracePeriodSeconds: expected a number"),
+        (field(1, 7), "at metadata: expected text or a message"),
+        (field(1, field(8, field(1, 2**62))), "at metadata.creationTimestamp: expected a time"),
+        (field(1, field(17, field(7, field(1, "{")))), "managedFields.fieldsV1: not JSON"),
+        (field(1, "name")[:-1], "a field is cut off"),
+        (b"\x08" + b"\x80" * 11, "a number has no end"),
+    ],
+)
+def test_an_error_names_its_place(message, error):
+    with pytest.raises(BadRequest, match=error):
+        read("Pod", message)
+
+
+def test_other_kinds_are_refused():
+    with pytest.raises(Unsupported, match="'Autoscaler'"):
+        read("Autoscaler", b"", "edgek.dev/v1")
+
+
+def test_an_update_keeps_what_protobuf_cannot_express():
+    def pod(mounts, **spec):
+        spec["containers"] = [{"name": "c", "volumeMounts": mounts}]
+        return {"apiVersion": "v1", "kind": "Pod", "spec": spec}
+
+    first, second, other = ({"name": n, "mountPath": p} for n, p in ("va", "vb", "wc"))
+    zero = {"readOnly": False}
+    old = pod([first | zero, second | {"readOnly": True}], newer=[1], hostUsers=False, hostname="h")
+    updated = protobuf.read(encode(pod([other, first, second])), old)
+    assert updated == pod([other, first | zero, second], newer=[1])
+
+
+def is_read_or_refused(body):
+    with suppress(BadRequest, TooLarge, Unsupported):
+        doc = protobuf.read(body, protobuf.read(DEPLOYMENT))
+        assert orjson.loads(orjson.dumps(doc)) == doc
 
 
 @given(st.binary(max_size=60), st.integers(0, len(DEPLOYMENT)), st.integers(0, 40))
-@example(b"", 0, 0)
 def test_any_bytes_are_read_or_refused(noise, at, cut):
-    for data in (noise, protobuf.MAGIC + noise, DEPLOYMENT[:at] + noise + DEPLOYMENT[at + cut :]):
-        with suppress(BadRequest, Unsupported):
-            assert protobuf.read(data)["kind"] in protobuf.MESSAGES
+    for body in (noise, protobuf.MAGIC + noise, DEPLOYMENT[:at] + noise + DEPLOYMENT[at + cut :]):
+        is_read_or_refused(body)
+
+
+def noisy(name, rng):
+    """Returns a message with real field numbers, in which a few values have the wrong type."""
+    known, out = MESSAGES.get(name, {}), b""
+    for number in rng.choices([*known, 1, 2], k=rng.randrange(4)):
+        _, form, of = known.get(number, ("", "", rng.choice(["int", "string"])))
+        if of in ("int", "bool") or rng.random() < 0.02:
+            value = rng.choice([0, 1, -1, 2**31, 2**63])
+        elif of in ("string", "bytes"):
+            value = rng.choice(["", "a", "0", "[]", "é"])
+        else:
+            value = noisy(of, rng)
+        out += field(number, field(1, "key") + field(2, value) if form == "map" else value)
+    return out
+
+
+@given(st.randoms(use_true_random=True))
+def test_any_fields_are_read_or_refused(rng):
+    for kind, name in rng.sample(sorted(KINDS.items()), 5):
+        version, _, kind = kind.rpartition(" ")
+        is_read_or_refused(envelope(version, kind, noisy(name, rng)))
