@@ -230,6 +230,15 @@ async def test_the_verbs_that_send_protobuf(kubectl):
     assert ingress["rules"][0] == {"host": "a.b", "http": {"paths": [path]}}
 
 
+async def test_auth_reconcile_updates_a_role(kubectl):
+    await kubectl("create", "role", "reader", "--verb=get", "--resource=pods")
+    wanted = ("create", "role", "reader", "--verb=list", "--resource=pods", "--dry-run=client")
+    manifest = await kubectl(*wanted, "--namespace=default", "-o=yaml")
+    await kubectl("auth", "reconcile", "-f-", stdin=manifest.encode())
+    role = kubectl.world.store.get(ObjectKey("Role", "default", "reader"))
+    assert [rule["verbs"] for rule in role["rules"]] == [["get"], ["list"]]
+
+
 async def test_debug_adds_an_ephemeral_container_and_attaches(kubectl):
     key = ObjectKey("Pod", "default", "pod")
 
