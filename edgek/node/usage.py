@@ -52,7 +52,7 @@ def between(first: Sample, second: Sample, window_s: float) -> Use:
 
 def read_host(root: Path = Path("/")) -> Sample:
     """The whole machine."""
-    ticks = [int(n) for n in _text(root / "proc/stat").partition("\n")[0].split()[1:9]]
+    ticks = [int(n) for n in read_text(root / "proc/stat").partition("\n")[0].split()[1:9]]
     idle = sum(ticks[3:5])
     memory = dict(_lines(root / "proc/meminfo"))
     used = _kilobytes(memory.get("MemTotal")) - _kilobytes(memory.get("MemAvailable"))
@@ -61,10 +61,9 @@ def read_host(root: Path = Path("/")) -> Sample:
 
 def read_container(pid: int, root: Path = Path("/")) -> Sample | None:
     """The container whose first process this is; None when it has gone."""
-    group = _cgroup(pid, root)
-    if group is None or OWN_GROUP not in str(group):
+    if (group := own_cgroup(pid, root)) is None:
         return _read_tree(pid, root)
-    cpu = dict(line.split() for line in _text(group / "cpu.stat").splitlines())
+    cpu = dict(line.split() for line in read_text(group / "cpu.stat").splitlines())
     cpu_s = int(cpu.get("usage_usec", 0)) / 1e6
     pids, held = tuple(_processes(group)), working_set(group)
     if held is None:
@@ -93,29 +92,29 @@ def _descendants(pid: int, root: Path) -> Iterator[int]:
             continue  # it has ended
         yield pid
         for name in names:
-            waiting += map(int, _text(tasks / name / "children").split())
+            waiting += map(int, read_text(tasks / name / "children").split())
 
 
 def _cpu_s(pid: int, root: Path) -> float:
     """Of the process and of its children that have ended."""
-    fields = _text(root / "proc" / str(pid) / "stat").rpartition(")")[2].split()
+    fields = read_text(root / "proc" / str(pid) / "stat").rpartition(")")[2].split()
     return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
 def working_set(group: Path) -> int | None:
     """Bytes; None for a cgroup that does not tell."""
-    charged = _text(group / "memory.current")
+    charged = read_text(group / "memory.current")
     if not charged.isdigit():
         return None
-    stat = dict(line.split() for line in _text(group / "memory.stat").splitlines())
+    stat = dict(line.split() for line in read_text(group / "memory.stat").splitlines())
     return max(0, int(charged) - int(stat.get("inactive_file", 0)))
 
 
-def _cgroup(pid: int, root: Path) -> Path | None:
-    """Its directory in the unified hierarchy."""
-    lines = _text(root / "proc" / str(pid) / "cgroup").splitlines()
+def own_cgroup(pid: int, root: Path) -> Path | None:
+    """The directory of a container's own cgroup in the unified hierarchy, if it has one."""
+    lines = read_text(root / "proc" / str(pid) / "cgroup").splitlines()
     own = next((line[3:] for line in lines if line.startswith("0::")), None)
-    if own is None:
+    if own is None or OWN_GROUP not in own:
         return None
     places = (root / mount / own.lstrip("/") for mount in CGROUP_MOUNTS)
     return next((place for place in places if (place / "cgroup.procs").exists()), None)
@@ -123,7 +122,7 @@ def _cgroup(pid: int, root: Path) -> Path | None:
 
 def _processes(group: Path) -> Iterator[int]:
     for folder, _, _ in os.walk(group):
-        yield from (int(pid) for pid in _text(Path(folder, "cgroup.procs")).split())
+        yield from (int(pid) for pid in read_text(Path(folder, "cgroup.procs")).split())
 
 
 def _own_bytes(pid: int, root: Path) -> int:
@@ -133,7 +132,7 @@ def _own_bytes(pid: int, root: Path) -> int:
 
 def _lines(path: Path) -> Iterator[tuple[str, str]]:
     """ "Name:  value" """
-    for line in _text(path).splitlines():
+    for line in read_text(path).splitlines():
         name, _, value = line.partition(":")
         yield name, value.strip()
 
@@ -143,7 +142,7 @@ def _kilobytes(text: str | None) -> int:
     return int(text.split()[0]) * 1024 if text else 0
 
 
-def _text(path: Path) -> str:
+def read_text(path: Path) -> str:
     try:
         return path.read_text(errors="replace").strip()
     except OSError:

@@ -16,7 +16,7 @@ from attrs import evolve
 from edgek.access.principal import AUTHENTICATED, PRINCIPAL_HEADER
 from edgek.errors import EdgekError, Forbidden
 from edgek.server import audit, routes, statuses
-from edgek.server.context import Context
+from edgek.server.context import Context, kind_of
 from edgek.server.http.messages import Answer, Handler, Reply, Request
 from edgek.server.http.negotiate import APPLY, media_type
 from edgek.server.native import handlers as native
@@ -87,6 +87,10 @@ async def dispatch(context: Context, route: Route, request: Request) -> Answer:
         return discovery.page(route, request)
     if request.method != "GET":
         WRITER.set(writer_of(request))
+    if context.rights and route.verb == "list" and kind_of(route).name in read.API_SERVICE_KINDS:
+        from edgek.server.rest import api_service
+
+        context = api_service.viewing(context, kind_of(route).name)
     if route.kind is not None and route.kind.name == "Endpoints":
         from edgek.server.rest import endpoints
 
@@ -165,6 +169,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.rest.subresources import evict as serve
         case "prometheus":
             from edgek.server.native.prometheus import serve
+        case "nodeproxy":
+            from edgek.server.native.prometheus import proxy as serve
         case "cluster":
             from edgek.server.native.cluster import serve
         case "images":

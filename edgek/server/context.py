@@ -127,7 +127,7 @@ def shown(context: Context, doc: Document) -> Document:
     use the result as the base of a write."""
     presence = context.cache.presence
     if doc["kind"] == Node.KIND:
-        return present_node(doc, presence)
+        return _with_port(present_node(doc, presence), context.config.api_port)
     if presence.away and doc["kind"] == Pod.KIND:
         return present_pod(doc, presence)
     if "aggregationRule" in doc:
@@ -175,6 +175,13 @@ def find_kind(word: str) -> Kind:
     if kind is None:
         raise NotFound(f'the server doesn\'t have a resource type "{word}"')
     return kind
+
+
+def _with_port(node: Document, port: int) -> Document:
+    """A host's Node with the port at which Prometheus looks for kubelet's metrics."""
+    status = node.get("status") or {}
+    endpoints = {"daemonEndpoints": {"kubeletEndpoint": {"Port": port}}}
+    return {**node, "status": {**status, **endpoints}} if status.get("addresses") else node
 
 
 def _with_aggregated_rules(context: Context, doc: Document) -> Document:

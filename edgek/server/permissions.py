@@ -156,7 +156,7 @@ def refuse_powers(key: ObjectKey, rights: Rights, new: Object | None = None) -> 
 # The key is the route's `native` if it has one, and otherwise its `verb`.
 RULES: dict[str, Rule] = {
     "page": _path,
-    "prometheus": _path,
+    "prometheus": _for_each_object,  # Its handler knows the node that the permission may name.
     "list": _list,
     "get": _object,
     "create": _object,
@@ -170,6 +170,7 @@ RULES: dict[str, Rule] = {
     "attach": _enter_pod,
     "portforward": _enter_pod,
     "proxy": _proxy,
+    "nodeproxy": _proxy,
     "token": _token,
     "tokenreview": _token_review,
     "metrics": _metrics,

@@ -3,6 +3,7 @@
     /api/v1/pods                                        all namespaces
     /api/v1/namespaces/NS/pods[/NAME[/SUBRESOURCE]]
     /api/v1/namespaces/NS/{pods,services}/NAME[:PORT]/proxy/...
+    /api/v1/nodes/NAME/proxy/...                        the metrics of any node
     /apis/GROUP/VERSION/...                             the same for named groups
     /apis/edgek.dev/v1/{apply,status,why,describe}/...  edgek's own verbs
     /apis/edgek.dev/v1/{cluster,tokens,join,...}/...    cluster administration
@@ -18,7 +19,7 @@
     /apis/authorization.k8s.io/v1/...                   access reviews
     /apis/edgek.dev/v1/dashboard/{link,login,watch}     the live page's sessions and watches
     /ui/...                                             the live page's files
-    /metrics                                            Prometheus metrics
+    /metrics[/cadvisor]                                 Prometheus metrics
 
 Source: Kubernetes API concepts, "Resource URIs".
 """
@@ -102,6 +103,9 @@ def parse(method: str, path: str) -> Route:
             if namespace and name:  # The rest of the path is the pod's, and may be anything.
                 _allow(method, _PROXIED)
                 return Route("proxy", _BY_PATH["", "v1", of], namespace, name, "proxy")
+        case ("api", "v1", "nodes", name, "proxy", *_) if name:
+            _allow(method, ("GET", "HEAD"))
+            return Route("nodeproxy", KINDS.by_name["Node"], "", name, "proxy", rest=parts[5:])
     if len(parts) > SEGMENTS_MAX or "" in parts[:-1]:
         raise NotFound("find path: no such path")
     match parts:
@@ -166,9 +170,9 @@ def parse(method: str, path: str) -> Route:
         case ("ui", *_):
             _allow(method, ("GET", "HEAD"))
             return Route("ui")
-        case ("metrics",):
+        case ("metrics",) | ("metrics", "cadvisor"):
             _allow(method, ("GET", "HEAD"))
-            return Route("prometheus")
+            return Route("prometheus", rest=parts)
         case (page, *rest) if page in _PAGES:
             _allow(method, ("GET", "HEAD"))
             return Route("page", page=page, rest=tuple(rest))

@@ -1,6 +1,6 @@
 # Sourced: Helm, kubectl and rclone (an S3 server) for the tests, from conda-forge, kept in .clients.
 
-CLIENTS="kubernetes-helm=4 kubernetes-client=1.34 rclone"
+CLIENTS="kubernetes-helm=4 kubernetes-client=1.34 rclone prometheus"
 
 # clients_ensure: without micromamba, or if it fails, the tests use what is on PATH or skip.
 clients_ensure() {

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import base64
 import json
+import re
+import shutil
 import subprocess
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from urllib.parse import urlencode
 
 import pytest
 import yaml
 
 from edgek.security import api_certificates, authority
 from tests.e2e.conftest import ROOT, Node, cluster, hosts
+from tests.support.clients import PROMETHEUS, needs
 from tests.support.laptop import EDGEK, KUBECTL, Laptop, plugged_into
 from tests.support.polling import pause
 
@@ -140,6 +145,39 @@ def test_ports_and_files_of_a_pod_of_another_host(hello: Trio, tmp_path: Path) -
     other.edgek("cp", str(file), f"{pod}:/tmp/some")
     other.edgek("cp", f"{pod}:/tmp/some", str(tmp_path / "back"))
     assert (tmp_path / "back").read_bytes() == file.read_bytes()
+
+
+@needs("prometheus")
+def test_prometheus_in_a_pod_has_every_target_up(three: Trio) -> None:
+    first = three[0]
+    manifest = (ROOT / "fixtures" / "prometheus" / "prometheus.yaml").read_text()
+
+    def values(query: str, label: str) -> dict[str, float]:
+        url = "http://127.0.0.1:9090/api/v1/query?" + urlencode({"query": query})
+        argv = ("exec", "-n", "monitoring", "prometheus", "--", "wget", "-qO-", url)
+        done = first.run("edgek", *argv, check=False)
+        found = [] if done.returncode else json.loads(done.stdout)["data"]["result"]
+        return {series["metric"][label]: float(series["value"][1]) for series in found}
+
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as tools:
+        Path(tools).chmod(0o755)
+        shutil.copy(PROMETHEUS, tools)
+        try:
+            first.apply(manifest.replace("/opt/prometheus", tools))
+            jobs = dict.fromkeys(re.findall(r"job_name: (\S+)", manifest), 3)
+            until(lambda: values("sum by (job) (up)", "job") == jobs, "three targets each", 180)
+            for name, selector in (
+                ("container_cpu_usage_seconds_total", 'image!="", pod=~"exporter-.*"'),
+                ("container_memory_working_set_bytes", 'container="web", pod=~"exporter-.*"'),
+                ("container_network_transmit_bytes_total", 'pod=~"exporter-.*"'),
+                ("machine_memory_bytes", ""),
+            ):
+                query = f'count by (instance) ({name}{{job=~"cadvisor.*", {selector}}})'
+                both_jobs = {node.name: 2 for node in three}
+                until(lambda q=query, n=both_jobs: values(q, "instance") == n, name)
+        finally:
+            first.edgek("delete", "-f", "-", "--ignore-not-found", "--timeout=90s", input=manifest)
+            everywhere(three, lambda n: "monitoring" not in n.edgek("get", "namespaces"))
 
 
 @pytest.fixture

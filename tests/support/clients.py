@@ -9,6 +9,7 @@ import pytest
 CACHED = Path(__file__).resolve().parents[2] / ".clients" / "bin"
 _PATH = os.pathsep.join((str(CACHED), os.environ.get("PATH", os.defpath)))
 KUBECTL, HELM = shutil.which("kubectl", path=_PATH), shutil.which("helm", path=_PATH)
+PROMETHEUS = shutil.which("prometheus", path=_PATH)
 RCLONE = shutil.which("rclone", path=_PATH)
 
 

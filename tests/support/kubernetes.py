@@ -60,13 +60,16 @@ class ControlPlane:
 
 
 @contextmanager
-def control_plane(*, controllers: bool = True, stock: bool = False) -> Iterator[ControlPlane]:
+def control_plane(
+    *, controllers: bool = True, stock: bool = False, endpoints: bool = False
+) -> Iterator[ControlPlane]:
     """Start the API server and, with `controllers`, the controller manager and the scheduler.
 
     They run in a new network namespace. The calling thread is in it until the block ends, and so
     are the threads and processes that it starts. A Node stays as the caller writes it: nothing
     taints it or expects heartbeats from it. With `stock`, etcd syncs its writes and the API server
-    has its watch cache, as a benchmark needs.
+    has its watch cache, as a benchmark needs. With `endpoints`, it lists its own address in the
+    Endpoints `kubernetes`.
     """
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kubernetes")))
@@ -86,7 +89,8 @@ def control_plane(*, controllers: bool = True, stock: bool = False) -> Iterator[
         start(
             "kube-apiserver",
             "--etcd-servers=http://127.0.0.1:2379 --cert-dir=. --bind-address=127.0.0.1 "
-            "--advertise-address=192.0.2.1 --endpoint-reconciler-type=none "
+            "--advertise-address=192.0.2.1 "
+            f"--endpoint-reconciler-type={'lease' if endpoints else 'none'} "
             "--token-auth-file=tokens.csv --authorization-mode=RBAC "
             "--service-account-key-file=sa.key --service-account-signing-key-file=sa.key "
             "--service-account-issuer=https://kubernetes.default.svc "

@@ -166,6 +166,10 @@ class FakePodIO:
     sessions: list[FakeSession] = field(factory=list)
     measured: Measured = NOTHING_RUNS
     held: dict[str, dict[str, Sample]] = field(factory=dict)
+    pids: dict[str, dict[str, int]] = field(factory=dict)
+
+    def processes(self):
+        return self.pids
 
     async def readings(self):
         return self.held

@@ -5,6 +5,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Mapping
 from datetime import datetime
+from typing import Any, ClassVar
 
 from attrs import field, frozen
 
@@ -158,9 +159,11 @@ class NodeStatus:
     grants: tuple[Grant, ...] = ()  # What root has allowed the node's pods.
 
     UNSUPPORTED = {
-        "config daemonEndpoints declaredFeatures features phase runtimeHandlers volumesAttached "
+        "config declaredFeatures features phase runtimeHandlers volumesAttached "
         "volumesInUse": "edgek does not report it",
+        "daemonEndpoints": "it cannot be set, and reads as the setting api_port",
     }
+    IGNORED: ClassVar[dict[str, Any]] = {"daemonEndpoints": (dict,)}
 
 
 @frozen(kw_only=True)

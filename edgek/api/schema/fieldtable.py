@@ -61,7 +61,8 @@ def _fields(name: str, cls: type) -> Iterator[Row]:
         else:
             why = unsupported.reasons(cls).get(wire, "")
             if values := unsupported.ignored_values(cls).get(wire):
-                shown = ("any number" if v is int else f"`{json.dumps(v)}`" for v in values)
+                words = {int: "any number", dict: "any value"}
+                shown = (words[v] if isinstance(v, type) else f"`{json.dumps(v)}`" for v in values)
                 why += f" (ignored: {', '.join(shown)})"
             yield wire, PLANNED if f"{name}.{wire}" in unsupported.PLANNED else NO, why
 

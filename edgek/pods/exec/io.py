@@ -57,7 +57,11 @@ class NodePodIO:
         self._config = config
         self._zygote = zygote
         self.pods: Pods | None = None
-        self._gauge = Gauge(lambda: self.pods.processes() if self.pods is not None else {})
+        self._gauge = Gauge(self.processes)
+
+    def processes(self) -> Mapping[str, Mapping[str, int]]:
+        """See PodIO."""
+        return self.pods.processes() if self.pods is not None else {}
 
     async def readings(self) -> Mapping[str, Mapping[str, Sample]]:
         """See PodIO."""

@@ -1,4 +1,4 @@
-"""Serves this node's metrics in Prometheus' text format at /metrics.
+"""Serves this node's metrics in Prometheus' text format, at the paths of kubelet.
 
 Every value is one that the agent or the kernel keeps anyway, and it is read only during a scrape. A
 client library would add a second set of counters and 2 MB of memory. Container metrics have the
@@ -16,18 +16,31 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from attrs import frozen
+import trio
+from attrs import evolve, frozen
 
+from edgek.access.authorizer import Access
+from edgek.api.core import Node
+from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.state import container_statuses
 from edgek.behaviours.registry import summary
+from edgek.cache import claims
+from edgek.cache.snapshot import Snapshot
+from edgek.errors import NotFound, PeerUnavailable
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, WARNING, Summary
+from edgek.node.counters import Reading
 from edgek.node.usage import Sample
-from edgek.server.context import Context
+from edgek.server.context import Context, fetch
 from edgek.server.http.messages import Reply, Request
+from edgek.server.native import cadvisor
 from edgek.server.routes import Route
+from edgek.server.streams import forward
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+PAGES = (("metrics",), ("metrics", "cadvisor"))
+PAGE_BYTES_MAX = 16 << 20  # of another node's page; a container takes about 8 kB
+KUBELET_PORT = "10250"  # Some scrape configurations name it in the path of the proxy.
 Labels = Mapping[str, str]
 Samples = Iterable[tuple[Labels, float]]
 
@@ -45,16 +58,57 @@ class Family:
         return "counter" if self.name.endswith("_total") else "gauge"
 
 
-async def serve(context: Context, _route: Route, _request: Request) -> Reply:
-    held = await context.pod_io.readings()
-    pods = context.cache.snapshot.on_node(context.config.node_name)
-    families = [
-        *agent(context.config.node_name, context.status_source()),
-        *settledness(summary(context.cache.snapshot, context.now())),
-        *containers(pods, held),
-        *process(),
-    ]
+async def serve(context: Context, route: Route, _request: Request) -> Reply:
+    """Accepts the permission that kubelet asks for, or else the one that the API server does."""
+    of_node = Access.to("get", ObjectKey(Node.KIND, "", context.config.node_name), "metrics")
+    if context.rights is not None and not context.rights.allows(of_node):
+        by_path = route.rest == ("metrics",)
+        context.rights.require(Access("get", path="/metrics") if by_path else of_node)
+    return await _page(context, route.rest)
+
+
+async def proxy(context: Context, route: Route, request: Request) -> Reply:
+    """Serves nodes/proxy. It leads only to the metrics, so it gives no way into a node's pods."""
+    name, _, port = route.name.removeprefix("https:").partition(":")
+    fetch(context, evolve(route, name=name))
+    if route.rest not in PAGES or port not in ("", KUBELET_PORT, str(context.config.api_port)):
+        raise NotFound("proxy request: a node serves only /metrics and /metrics/cadvisor")
+    if name == context.config.node_name:
+        return await _page(context, route.rest)
+    if context.remote is None or request.peer.node:
+        raise PeerUnavailable(f"ask node {name}: this node cannot forward the request")
+    # The client needs only nodes/proxy, so this node asks in its own name.
+    asked = Request("GET", "/" + "/".join(route.rest))
+    try:
+        body = await forward.fetch(evolve(context, rights=None), asked, name, PAGE_BYTES_MAX)
+    except NotFound as error:
+        hint = "upgrade edgek on that node"
+        raise NotFound(f"ask node {name}: it has no {asked.path}", hint=hint) from error
+    return Reply(200, body, CONTENT_TYPE)
+
+
+async def _page(context: Context, page: tuple[str, ...]) -> Reply:
+    name, snapshot = context.config.node_name, context.cache.snapshot
+    node, pods = snapshot.get(Node, "", name), tuple(snapshot.on_node(name))
+    if page == ("metrics",):
+        families = [
+            *agent(name, context.status_source()),
+            *settledness(summary(snapshot, context.now())),
+            *volumes(node, pods, snapshot),
+            *containers(pods, await context.pod_io.readings()),
+            *process(),
+        ]
+    else:
+        found = await trio.to_thread.run_sync(cadvisor.read, node, pods, context.pod_io.processes())
+        families = _grouped(found, "As cAdvisor defines it.")
     return Reply(200, render(families).encode(), CONTENT_TYPE)
+
+
+def _grouped(readings: Iterable[Reading], help_: str) -> list[Family]:
+    samples: dict[str, list[tuple[Labels, float]]] = {}
+    for name, labels, value in readings:
+        samples.setdefault(name, []).append((labels, value))
+    return [Family(name, help_, each) for name, each in samples.items()]
 
 
 def render(families: Iterable[Family]) -> str:
@@ -83,6 +137,7 @@ def agent(node: str, status: Mapping[str, Any]) -> Iterator[Family]:
     yield Family("edgek_info", "The agent of this node.", [
         ({"node": node, "version": str(status.get("version", ""))}, 1),
     ])  # fmt: skip
+    yield Family("kubelet_node_name", "The node's name.", [({"node": node}, 1)])
     health = status.get("health", {})
     yield Family("edgek_part_healthy", "Whether a part of the agent is healthy.", [
         ({"part": part}, int(values["ok"])) for part, values in health.items()
@@ -149,6 +204,10 @@ def containers(pods: Iterable[Pod], held: Mapping[str, Mapping[str, Sample]]) ->
         for pod in pods
         for name, reading in sorted(held.get(pod.metadata.uid or "", {}).items())
     ]
+    yield Family("kubelet_running_pods", "Pods that have a running container.",
+                 [({}, sum(map(bool, held.values())))])  # fmt: skip
+    yield Family("kubelet_running_containers", "Running containers.",
+                 [({"container_state": "running"}, len(readings))])  # fmt: skip
     yield Family("container_cpu_usage_seconds_total", "Processor time used.",
                  [(labels, r.cpu_s) for labels, r in readings])  # fmt: skip
     yield Family("container_memory_working_set_bytes", "Working set memory.",
@@ -159,6 +218,21 @@ def containers(pods: Iterable[Pod], held: Mapping[str, Mapping[str, Sample]]) ->
         ({**_names(pod), "container": status.name}, status.restart_count)
         for pod in pods for status in container_statuses(pod)
     ])  # fmt: skip
+
+
+def volumes(node: Node | None, pods: Iterable[Pod], snapshot: Snapshot) -> list[Family]:
+    """The claims that this node's pods use, once their volumes have been measured."""
+    used = {v.name: v.used_bytes for v in node.status.volumes} if node is not None else {}
+    named = {c.key: c for pod in pods for c in claims.claims_of(pod, snapshot).values() if c}
+    found: list[Reading] = []
+    for key, claim in named.items():
+        volume = claims.volume_of(claim, snapshot)
+        if volume is not None and (taken := used.get(volume.metadata.name)) is not None:
+            labels = {"namespace": key.namespace, "persistentvolumeclaim": key.name}
+            size = volume.capacity_bytes()
+            figures = {"capacity": size, "used": taken, "available": max(0, size - taken)}
+            found += [(f"kubelet_volume_stats_{k}_bytes", labels, n) for k, n in figures.items()]
+    return _grouped(found, "Of the size of the claim's volume, as last measured.")
 
 
 def _names(pod: Pod) -> dict[str, str]:

@@ -159,8 +159,8 @@ def _subresources(kind: Kind) -> list[tuple[str, str, str, str, tuple[str, ...]]
         found.append(("token", "TokenRequest", "authentication.k8s.io", "v1", ("create",)))
     if kind.scale:
         found.append(("scale", "Scale", "autoscaling", "v1", ("get", "patch", "update")))
-    if kind.name in ("Pod", "Service"):
-        verbs = ("create", "delete", "get", "patch", "update")
+    if kind.name in ("Pod", "Service", "Node"):
+        verbs = ("get",) if kind.name == "Node" else ("create", "delete", "get", "patch", "update")
         found.append(("proxy", f"{kind.name}ProxyOptions", "", "", verbs))
     return [*found, *(_POD_EXTRA if kind.name == "Pod" else ())]
 

@@ -10,7 +10,6 @@ from typing import Any
 
 from attrs import evolve
 
-from edgek.access.accounts import api_needed
 from edgek.api.meta import ObjectKey
 from edgek.api.presentation import present
 from edgek.api.registry import KINDS, Kind
@@ -31,6 +30,7 @@ from edgek.store.api import Document, Revision
 from edgek.util.timeslice import TimeSlice
 
 PAGE = 500  # objects read at once while a selector is looking for its limit
+API_SERVICE_KINDS = ("Service", "Endpoints", "EndpointSlice")
 
 
 async def get(context: Context, route: Route, request: Request) -> Reply:
@@ -75,22 +75,16 @@ async def _find(context: Context, route: Route, request: Request) -> Document:
 
 
 def unstored(context: Context, kind: str, namespace: str) -> list[Document]:
-    """Return the `default` ServiceAccounts, or the `kubernetes` Service while it is in use."""
-    if kind == "Service":
-        wanted = (
-            namespace in ("", "default")
-            and context.store.get(ObjectKey(kind, "default", "kubernetes")) is None
-            and api_needed(context.cache.snapshot, context.config.node_name)
-        )
-    else:
-        wanted = kind == "ServiceAccount"
-    if not wanted:
-        return []
-    from edgek.server.rest.service_accounts import api_service, default_accounts
+    """Return the `default` ServiceAccounts, or this kind's part of the `kubernetes` Service."""
+    if kind == "ServiceAccount":
+        from edgek.server.rest.service_accounts import default_accounts
 
-    return (
-        [api_service(context)] if kind == "Service" else default_accounts(context.store, namespace)
-    )
+        return default_accounts(context.store, namespace)
+    if kind not in API_SERVICE_KINDS or namespace not in ("", "default"):
+        return []
+    from edgek.server.rest.api_service import computed
+
+    return [doc] if (doc := computed(context, kind)) else []
 
 
 async def _with_readings(
@@ -122,7 +116,8 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
     if (want.shape in ("Table", "Text") or kind.name == "ClusterRole") and "continue" not in meta:
         docs += filter(selection.selects, built_in(kind.name, context.store).values())
     # A program that lists Services would try to change or delete the built-in one.
-    if "continue" not in meta and (kind.name != "Service" or want.shape in ("Table", "Text")):
+    hidden = kind.name in API_SERVICE_KINDS and want.shape not in ("Table", "Text")
+    if "continue" not in meta and not hidden:
         more = list(filter(selection.selects, unstored(context, kind.name, route.namespace)))
         docs = sorted((*docs, *more), key=lambda doc: _key(selection, doc)) if more else docs
     if kind.name in ("Node", "ClusterRole") or context.cache.presence.away:

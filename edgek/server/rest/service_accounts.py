@@ -1,7 +1,6 @@
-"""Serves TokenRequests and TokenReviews, and the objects that exist without being stored.
+"""Serves TokenRequests and TokenReviews, and each namespace's `default` ServiceAccount.
 
-Those are each namespace's `default` ServiceAccount, which is stored when somebody first changes it,
-and the `kubernetes` Service.
+That account exists without being stored, until somebody first changes it.
 """
 
 from __future__ import annotations
@@ -12,9 +11,8 @@ from typing import Any, cast
 import orjson
 from attrs import evolve
 
-from edgek.access import accounts, tokens
+from edgek.access import tokens
 from edgek.admission import gate
-from edgek.api.codec import unstructure
 from edgek.api.machinery import times
 from edgek.api.machinery.rules import subdomain_problem
 from edgek.api.meta import ObjectKey
@@ -62,15 +60,6 @@ def default_accounts(store: Store, namespace: str) -> list[Document]:
             }
             found.append({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": own})
     return found
-
-
-def api_service(context: Context) -> Document:
-    config = context.config
-    doc = unstructure(accounts.api_service(accounts.api_address(config), config.api_port))
-    home = context.store.get(ObjectKey("Namespace", "", "default"))
-    if home is not None:
-        doc["metadata"]["creationTimestamp"] = home["metadata"]["creationTimestamp"]
-    return doc
 
 
 class _WithDefault:

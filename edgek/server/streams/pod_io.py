@@ -36,6 +36,10 @@ class ExecSession(Protocol):
 
 
 class PodIO(Protocol):
+    def processes(self) -> Mapping[str, Mapping[str, int]]:
+        """The pid of each running container, by pod uid and container name."""
+        ...
+
     async def readings(self) -> Mapping[str, Mapping[str, Sample]]:
         """The counters of each running container, by pod uid and container name."""
         ...

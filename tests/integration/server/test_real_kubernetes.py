@@ -1,9 +1,15 @@
 """The real kube-apiserver accepts edgek's exports, and gives edgek's answers about quotas."""
 
+import json
+import os
+
 import pytest
 import trio
 
 from edgek.api.registry import KINDS
+from tests.e2e.test_apps import until
+from tests.reference import exchanges
+from tests.shell.server import test_scraping as scraping
 from tests.support import kubernetes, quotakit
 from tests.support.controllerkit import Bench
 from tests.support.exportkit import apply_apps, export_of
@@ -94,3 +100,14 @@ def test_it_finds_the_same_quotas_and_ranges_invalid(plane):
         assert (
             plane.request("POST", f"{quotakit.path(doc)}?dryRun=All", json=doc).status_code == 422
         )
+
+
+def test_it_describes_itself_as_recorded():
+    """EDGEK_REWRITE=1 renews the recording."""
+    with kubernetes.control_plane(controllers=False, endpoints=True) as own:
+        paths = {kind: scraping.api_path(kind) for kind in scraping.THREE}
+        until(lambda: all(own.request("GET", path).ok for path in paths.values()), True)
+        found = {kind: exchanges.flatten(own.call("GET", path)) for kind, path in paths.items()}
+    if os.environ.get("EDGEK_REWRITE"):
+        scraping.RECORDING.write_text(json.dumps(found, indent=1) + "\n")
+    assert found == json.loads(scraping.RECORDING.read_text())
