@@ -1,4 +1,4 @@
-"""Preserves fields that a newer edgek wrote and this one does not know.
+"""Preserves unknown fields that a newer edgek wrote, and drops others if a client asks for that.
 
 A client that reads an object, changes a label and sends it back also sends such fields. Those that
 have the same value in the stored document are removed before strict decoding and put back
@@ -12,8 +12,8 @@ from typing import Any, get_args, get_origin
 
 import attrs
 
-from edgek.api.machinery import fields
-from edgek.api.meta import PRIMITIVE, Object
+from edgek.api.machinery import fields, unsupported
+from edgek.api.meta import PRIMITIVE, Object, ObjectMeta
 from edgek.api.registry import KINDS
 
 Preserved = tuple[tuple[str | int, ...], Any]  # (path in the new document, value)
@@ -32,6 +32,27 @@ def graft(doc: dict[str, Any], preserved: list[Preserved]) -> None:
         for step in path[:-1]:
             at = at[step] if isinstance(step, int) else at.setdefault(step, {})
         at[path[-1]] = value
+
+
+def prune(value: Any, of: Any, dropped: list[str], path: str = "") -> Any:
+    """A copy of a value of type `of` without unknown fields, whose paths are added to `dropped`.
+
+    Kubernetes' fields that edgek does not implement stay, so that they are still refused."""
+    if isinstance(value, list) and get_origin(of) is tuple:
+        return [prune(v, get_args(of)[0], dropped, f"{path}[{n}]") for n, v in enumerate(value)]
+    if not isinstance(value, dict) or not attrs.has(of):
+        return value
+    known, out = fields.by_wire(of), {}
+    kept = (*fields.wire_names(of), *unsupported.reasons(of))
+    for key, entry in value.items():
+        at = fields.join(path, str(key)[:80])
+        if key in known:
+            out[key] = prune(entry, known[key].type, dropped, at)
+        elif key in kept or (of is ObjectMeta and key == "managedFields"):
+            out[key] = entry
+        else:
+            dropped.append(at)
+    return out
 
 
 def _split(

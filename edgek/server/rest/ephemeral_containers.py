@@ -17,8 +17,9 @@ from edgek.server.context import Context, admission, dry_run, fetch, key_of, kin
 from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.bodies import ensure_object, read_body
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
-from edgek.server.rest.write import conflict, preview
+from edgek.server.rest.write import conflict, known_fields, preview
 from edgek.server.routes import Route
+from edgek.server.statuses import warning_headers
 from edgek.store.api import Document, Replace
 from edgek.util.timeslice import offload
 
@@ -39,18 +40,19 @@ async def ephemeral_containers(context: Context, route: Route, request: Request)
             asked = await patched(kind, old, request)
         if revision_of(asked) not in (None, revision_of(old)):
             raise conflict(kind, route.name)
+        asked, warnings = await known_fields(request, kind, asked, old)
         containers = (asked.get("spec") or {}).get(FIELD) or []
         new = await offload(partial(_with, old, containers), old, containers)
         await admission(context).admit(new, old, subresource=route.subresource)
         if dry_run(request):
-            return Reply.json(preview(new, old))
+            return Reply.json(preview(new, old), 200, warning_headers(warnings))
         uid = old["metadata"].get("uid")
         write = Replace(key_of(route), new, expected=revision_of(old), uid=uid, base=old)
         try:
             (written,) = await context.store.commit([write])
         except Conflict:
             continue
-        return Reply.json(written.doc)
+        return Reply.json(written.doc, 200, warning_headers(warnings))
     raise conflict(kind, route.name)
 
 

@@ -26,6 +26,7 @@ from edgek.server.rest.write import (
     check_identity,
     conflict,
     edited_owners,
+    known_fields,
     own_metadata,
     preview,
 )
@@ -53,6 +54,7 @@ async def patch(context: Context, route: Route, request: Request) -> Reply:
         if revision_of(doc) not in (None, revision_of(old)):
             raise conflict(kind, route.name)
         batch = admission(context)
+        doc, batch.warnings = await known_fields(request, kind, doc, old)
         admitted = await batch.admit(doc, old)
         headers = warning_headers(batch.warnings)
         if dry_run(request):

@@ -39,7 +39,7 @@ from edgek.server.http.negotiate import APPLY, media_type
 from edgek.server.native.insight import caught_up
 from edgek.server.rest.bodies import ensure_object, read_body, read_yaml
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
-from edgek.server.rest.write import DeleteOptions, conflict
+from edgek.server.rest.write import DeleteOptions, conflict, known_fields
 from edgek.server.routes import Route
 from edgek.server.writers import manager_of
 from edgek.store.api import Document, PutStatus, Scale, Write
@@ -55,12 +55,16 @@ async def status(context: Context, route: Route, request: Request) -> Reply:
         old = fetch(context, route)
         doc = as_stored(await _changed(old, request, route), old)
         expected = _expected(doc, old, route)
+        # Operators such as kopf note their progress in fields of their own.
+        sent = {"status": doc.get("status")}
+        doc, warnings = await known_fields(request, kind, sent, default="Warn")
+        headers = statuses.warning_headers(warnings)
         if (doc.get("status") or {}) == old.get("status", {}):
-            return Reply.json(old)
+            return Reply.json(old, 200, headers)
         new = await offload(partial(_with_status, old, doc.get("status") or {}), old, doc)
         await admission(context).admit(new, old, subresource=route.subresource)
         if dry_run(request):
-            return Reply.json({**old, "status": new.get("status", {})})
+            return Reply.json({**old, "status": new.get("status", {})}, 200, headers)
         write = PutStatus(
             key_of(route), new.get("status", {}), uid=old["metadata"].get("uid"), expected=expected
         )
@@ -70,7 +74,7 @@ async def status(context: Context, route: Route, request: Request) -> Reply:
             if route.verb == "replace":
                 break
             continue
-        return Reply.json(written.doc)
+        return Reply.json(written.doc, 200, headers)
     raise conflict(kind, route.name)
 
 

@@ -1,7 +1,4 @@
-"""Serves create, replace, delete and deletecollection, each as one store commit.
-
-An unknown field is always an error, whatever `fieldValidation` says.
-"""
+"""Serves create, replace, delete and deletecollection, each as one store commit."""
 
 from __future__ import annotations
 
@@ -15,7 +12,7 @@ from attrs import frozen
 
 from edgek.admission import gate
 from edgek.admission.reserved import is_ensured
-from edgek.api.machinery import times
+from edgek.api.machinery import times, unknown_fields
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import Kind
 from edgek.controllers.lifecycle.gc import FOREGROUND, ORPHAN
@@ -79,6 +76,7 @@ async def create(context: Context, route: Route, request: Request) -> Reply:
 async def _create(context: Context, route: Route, request: Request, doc: Document) -> Reply:
     kind = kind_of(route)
     batch = admission(context)
+    doc, batch.warnings = await known_fields(request, kind, doc)
     admitted = await batch.admit(doc, None)
     headers = statuses.warning_headers(batch.warnings)
     key = ObjectKey(kind.name, route.namespace, admitted["metadata"]["name"])
@@ -102,6 +100,7 @@ async def replace(context: Context, route: Route, request: Request) -> Reply:
     check_identity(meta, old, route, kind)
     expected = revision_of(doc)
     batch = admission(context)
+    doc, batch.warnings = await known_fields(request, kind, doc, old)
     admitted = await batch.admit(doc, old)
     headers = statuses.warning_headers(batch.warnings)
     if dry_run(request):
@@ -272,6 +271,26 @@ def grace_of(doc: Document, asked_s: int | None) -> int:
         return asked_s
     stated = spec.get("terminationGracePeriodSeconds")
     return _GRACE_DEFAULT_S if stated is None else int(stated)
+
+
+async def known_fields(
+    request: Request, kind: Kind, doc: Document, old: Document | None = None, default: str = ""
+) -> tuple[Any, tuple[str, ...]]:
+    """Applies `fieldValidation=Warn` or `Ignore`, and returns the document and the warnings.
+
+    Otherwise unknown fields stay in the document, and admission refuses them."""
+    mode, dropped = request.query.get("fieldValidation") or default, list[str]()
+    if mode not in ("Warn", "Ignore"):
+        return doc, ()
+
+    def pruned() -> Any:
+        rest, newer = unknown_fields.split(doc, old or {})
+        rest = unknown_fields.prune(rest, kind.cls, dropped)
+        unknown_fields.graft(rest, newer)
+        return rest
+
+    doc = await offload(pruned, doc, old)
+    return doc, tuple(f'unknown field "{path}"' for path in dropped if mode == "Warn")
 
 
 def own_metadata(doc: dict[str, Any], kind: Kind, namespace: str) -> dict[str, Any]:
