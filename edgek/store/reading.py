@@ -128,6 +128,10 @@ class ReadSide:
         )
         return self._hub.add(kinds, past, since)
 
+    async def changes_since(self, kind: str, since: Revision) -> Sequence[Event]:
+        with self.watch([kind], since) as watch:
+            return await watch.drain()
+
     def statistics(self) -> StoreStatistics:
         written, commits = self._written_today()
         return StoreStatistics(

@@ -135,6 +135,14 @@ class Watch:
             self._delivered = events[-1].revision
         return events
 
+    async def drain(self) -> list[Event]:
+        """The whole replay and the events that came meanwhile. It does not wait for more."""
+        events: list[Event] = []
+        while self._replay is not None:
+            events += self._take()
+            await trio.lowlevel.checkpoint()
+        return events + self._take()
+
     async def _next(self) -> list[Event]:
         await trio.lowlevel.checkpoint_if_cancelled()
         waited = False

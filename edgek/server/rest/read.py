@@ -6,6 +6,7 @@ Events are also collected from the other members (see `cluster_events.py`).
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from attrs import evolve
@@ -14,10 +15,10 @@ from edgek.api.meta import ObjectKey
 from edgek.api.presentation import present
 from edgek.api.registry import KINDS, Kind
 from edgek.behaviours.registry import behaviour_of
-from edgek.errors import NotFound
+from edgek.errors import Compacted, FieldError, Invalid, NotFound
 from edgek.printers import tables
 from edgek.printers.texttable import Style, TextTable
-from edgek.server.context import Context, built_in, fetch, key_of, kind_of, shown
+from edgek.server.context import Context, built_in, fetch, key_of, kind_of, parse_revision, shown
 from edgek.server.http.messages import TEXT, Answer, Headers, Query, Reply, Request
 from edgek.server.http.negotiate import wanted
 from edgek.server.rest import cluster_events
@@ -148,7 +149,7 @@ async def _everywhere(
 ) -> tuple[list[Document], dict[str, Any], Headers]:
     """Like `_select`, but adds other members' Events. Those come as one page of at most EVENTS_MAX,
     whatever `limit` says. The revision is this node's."""
-    paged = request.query.get("continue")
+    paged = request.query.get("continue") or _exact_revision(request.query)
     if selection.kind != "Event" or paged or not (nodes := others(context, request)):
         return *await _select(context, selection, request.query), ()
     docs, at = await select_all(context, selection)
@@ -181,15 +182,19 @@ async def _selected(selection: Selection, docs: Sequence[Document]) -> list[Docu
 async def _select(
     context: Context, selection: Selection, query: Query
 ) -> tuple[list[Document], dict[str, Any]]:
-    """The asked page and its ListMeta. Pages after the first carry the first one's revision, so
-    that a watch from there misses nothing that changed in between."""
+    """The asked page and its ListMeta. Pages after the first show the objects of the first one's
+    revision, so that a watch from there sees each later change once."""
     limit = query.integer("limit") or 0
-    after, revision = None, None
-    if token := query.get("continue"):
+    after, revision = None, _exact_revision(query)
+    if revision:
+        context = await _as_of(context, selection, revision, exact=True)
+    elif token := query.get("continue"):
         revision, after = read_token(token, selection.kind)
+        with suppress(Compacted):  # A token of another node goes on with the present objects.
+            context = await _as_of(context, selection, revision, exact=False)
     if not limit and after is None:
         docs, at = await select_all(context, selection)
-        return docs, {"resourceVersion": str(at)}
+        return docs, {"resourceVersion": str(revision or at)}
     docs, at, following, remaining = await _page(context, selection, limit, after)
     meta: dict[str, Any] = {"resourceVersion": str(revision or at)}
     if following is not None:
@@ -197,6 +202,25 @@ async def _select(
         if selection.everything:
             meta["remainingItemCount"] = remaining
     return docs, meta
+
+
+def _exact_revision(query: Query) -> int | None:
+    """The revision that `resourceVersionMatch=Exact` asks for. Raises Invalid."""
+    match = query.get("resourceVersionMatch")
+    if match in ("", "NotOlderThan"):
+        return None
+    revision = parse_revision(query.get("resourceVersion"))
+    if match != "Exact" or not revision or query.get("continue"):
+        why = "expected NotOlderThan, or Exact with a resourceVersion above 0 and no continue"
+        raise Invalid(f"read query: {why}", (FieldError("resourceVersionMatch", why),))
+    return revision
+
+
+async def _as_of(context: Context, selection: Selection, at: int, *, exact: bool) -> Context:
+    from edgek.store.past import as_of
+
+    past = await as_of(context.store, selection.kind, selection.namespace, Revision(at), exact=exact)
+    return evolve(context, store=past)
 
 
 async def _page(

@@ -49,8 +49,8 @@ async def watch(context: Context, route: Route, request: Request) -> Stream:
     selection = Selection.of(route, query)
     since = parse_revision(query.get("resourceVersion"))
     timeout_s = query.integer("timeoutSeconds") or math.inf  # 0, too: as long as it is wanted
-    initial = query.flag("sendInitialEvents") or not since
-    following = None if initial else since
+    initial = query.flag("sendInitialEvents") if query.all("sendInitialEvents") else not since
+    following = None if initial else since or None
     watcher = context.store.watch([selection.kind], following)
     want = wanted(request)
     text = (
