@@ -145,6 +145,8 @@ def _of_resource(route: Route, request: Request) -> Verb:
         from edgek.server.rest.apply import apply_scale as serve
     elif route.subresource == "scale":
         from edgek.server.rest.subresources import scale as serve
+    elif route.subresource == "finalize":
+        from edgek.server.rest.subresources import finalize as serve
     elif route.subresource == "ephemeralcontainers":
         from edgek.server.rest.ephemeral_containers import ephemeral_containers as serve
     elif is_apply:

@@ -87,7 +87,7 @@ class Route:
     kind: Kind | None = None
     namespace: str = ""
     name: str = ""
-    subresource: str = ""  # "", status, scale, ephemeralcontainers
+    subresource: str = ""  # "", status, scale, finalize, ephemeralcontainers
     page: str = ""
     native: str = ""
     rest: tuple[str, ...] = ()
@@ -227,6 +227,9 @@ def _item(method: str, kind: Kind, namespace: str, name: str, subresource: str) 
     if kind.name == "ServiceAccount" and subresource == "token":
         _allow(method, ("POST",))
         return Route("token", kind, namespace, name, subresource)
+    if kind.name == "Namespace" and subresource == "finalize":
+        _allow(method, ("PUT",))
+        return Route("replace", kind, namespace, name, subresource)
     known = {
         "": True,
         "status": kind.status,

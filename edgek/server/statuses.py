@@ -8,6 +8,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import orjson
+
 from edgek.api.registry import Kind
 from edgek.errors import EdgekError, FieldError, Invalid
 from edgek.server.http.messages import Headers, Reply
@@ -88,7 +90,8 @@ def reply(document: dict[str, Any]) -> Reply:
     code = int(document.get("code", 200))
     again = code == 503 or "retryAfterSeconds" in document.get("details", {})
     headers: Headers = (("retry-after", str(RETRY_AFTER_S)),) if again else ()
-    return Reply.json(document, code, headers)
+    body = orjson.dumps(document, option=orjson.OPT_APPEND_NEWLINE)  # as Kubernetes ends it
+    return Reply(code, body, headers=headers)
 
 
 def warning_headers(warnings: tuple[str, ...]) -> Headers:

@@ -3,7 +3,8 @@
 Addresses and node ports have their own registers, because manifests usually omit them. Node ports
 are stored by position and follow their port, which is matched by name or, after a rename, by
 protocol and number. A value in the document takes precedence, except that an object's address never
-changes. A volume's claimRef is the one allocation that an update may change or remove.
+changes. A Service that becomes an ExternalName gives up its addresses, and an update may change or
+remove a volume's claimRef.
 
 Source: Kubernetes' `patchAllocatedValues` (pkg/registry/core/service/storage/alloc.go).
 """
@@ -37,7 +38,13 @@ def allocated(shape: Shape, old: Doc, new: Doc, read: Doc | None = None) -> dict
         lift(old, path, had)
         if path[0] != "status" and shape.kind not in MACHINES:  # those only repeat allocations
             lift(new, path, stated)
+    if _is_alias(new) and not _is_alias(read or old):
+        return stated
     return stated | had
+
+
+def _is_alias(doc: Doc) -> bool:
+    return (doc.get("spec") or {}).get("type") == "ExternalName"
 
 
 def _changes_claim_ref(old: Doc, new: Doc, read: Doc | None) -> bool:

@@ -13,7 +13,7 @@ from edgek.api.registry import KINDS, Kind
 from edgek.errors import NotFound
 from edgek.server.http.messages import JSON, TEXT, Reply, Request
 from edgek.server.http.negotiate import aggregated
-from edgek.server.routes import AUTOSCALING_V1, EVENTS_V1, GATEWAY_V1BETA1, METRICS, Route
+from edgek.server.routes import ACCESS, AUTOSCALING_V1, EVENTS_V1, GATEWAY_V1BETA1, METRICS, Route
 
 # The Kubernetes API whose shape we speak: clients compare minor versions, and refuse or warn.
 KUBERNETES_VERSION = ("1", "34")
@@ -23,7 +23,24 @@ AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryLi
 PROTOBUF_2 = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
 _OPENAPI_2 = b"\x0a\x032.0"
 _VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
-_MEASURED = (("nodes", "NodeMetrics", False), ("pods", "PodMetrics", True))
+_REVIEWS = {
+    ("authentication.k8s.io", "v1"): ("SelfSubjectReview", "TokenReview"),
+    ACCESS: (
+        "LocalSubjectAccessReview", "SelfSubjectAccessReview", "SelfSubjectRulesReview",
+        "SubjectAccessReview",
+    ),
+}  # fmt: skip
+# The resources that are not stored: (plural, singular, kind, namespaced, verbs).
+_UNSTORED = {
+    METRICS: [
+        ("nodes", "", "NodeMetrics", False, ["get", "list"]),
+        ("pods", "", "PodMetrics", True, ["get", "list"]),
+    ],
+    **{
+        at: [(f"{k.lower()}s", k.lower(), k, k.startswith("Local"), ["create"]) for k in kinds]
+        for at, kinds in _REVIEWS.items()
+    },
+}
 _POD_EXTRA = (
     ("log", "Pod", "", "", ("get",)),
     ("attach", "PodAttachOptions", "", "", ("create", "get")),
@@ -86,7 +103,7 @@ def version() -> dict[str, str]:
 @cache
 def groups() -> tuple[tuple[str, str], ...]:
     """(group, version) of every named group, in the registry's order."""
-    return (*_stored_groups(), AUTOSCALING_V1, GATEWAY_V1BETA1, EVENTS_V1, METRICS)
+    return (*_stored_groups(), AUTOSCALING_V1, GATEWAY_V1BETA1, EVENTS_V1, *_UNSTORED)
 
 
 def _stored_groups() -> tuple[tuple[str, str], ...]:
@@ -97,14 +114,17 @@ def _stored_groups() -> tuple[tuple[str, str], ...]:
 def resources(group: str, version_: str) -> dict[str, Any]:
     """APIResourceList. Raises NotFound."""
     kinds = _kinds(group, version_)
-    if not kinds and (group, version_) != METRICS:
+    if not kinds and (group, version_) not in _UNSTORED:
         raise NotFound("the server could not find the requested resource")
     return {
         "kind": "APIResourceList",
         "apiVersion": "v1",
         "groupVersion": f"{group}/{version_}" if group else version_,
         "resources": [row for kind in kinds for row in _resource_rows(kind)]
-        or [_measured_row(*row) for row in _MEASURED],
+        or [
+            dict(zip(("name", "singularName", "kind", "namespaced", "verbs"), row, strict=True))
+            for row in _UNSTORED[group, version_]
+        ],
     }
 
 
@@ -113,13 +133,6 @@ def _kinds(group: str, version_: str) -> list[Kind]:
         return [KINDS.by_name["Event"]]
     stored = {AUTOSCALING_V1: "v2", GATEWAY_V1BETA1: "v1"}.get((group, version_), version_)
     return [k for k in KINDS.kinds if (k.group, k.version) == (group, stored)]
-
-
-def _measured_row(plural: str, name: str, namespaced: bool) -> dict[str, Any]:
-    return {
-        "name": plural, "singularName": "", "namespaced": namespaced, "kind": name,
-        "verbs": ["get", "list"],
-    }  # fmt: skip
 
 
 def _resource_rows(kind: Kind) -> list[dict[str, Any]]:
@@ -153,6 +166,8 @@ def _subresource_row(
 def _subresources(kind: Kind) -> list[tuple[str, str, str, str, tuple[str, ...]]]:
     """(name, kind, group, version, verbs)."""
     found: list[tuple[str, str, str, str, tuple[str, ...]]] = []
+    if kind.name == "Namespace":
+        found.append(("finalize", kind.name, "", "", ("update",)))
     if kind.status:
         found.append(("status", kind.name, "", "", ("get", "patch", "update")))
     if kind.name == "ServiceAccount":
@@ -210,7 +225,7 @@ def _aggregate(wanted: list[tuple[str, str]]) -> dict[str, Any]:
                     "version": version_,
                     "freshness": "Current",
                     "resources": [_discovered(k, group, version_) for k in _kinds(group, version_)]
-                    or [_discovered_measured(*row) for row in _MEASURED],
+                    or _discovered_unstored(group, version_),
                 }
                 for of, version_ in wanted
                 if of == group
@@ -249,15 +264,17 @@ def _discovered(kind: Kind, in_group: str, served: str) -> dict[str, Any]:
     }
 
 
-def _discovered_measured(plural: str, name: str, namespaced: bool) -> dict[str, Any]:
-    group, version_ = METRICS
-    return {
-        "resource": plural,
-        "responseKind": {"group": group, "version": version_, "kind": name},
-        "scope": "Namespaced" if namespaced else "Cluster",
-        "singularResource": "",
-        "verbs": ["get", "list"],
-    }
+def _discovered_unstored(group: str, version_: str) -> list[dict[str, Any]]:
+    return [
+        {
+            "resource": plural,
+            "responseKind": {"group": group, "version": version_, "kind": name},
+            "scope": "Namespaced" if namespaced else "Cluster",
+            "singularResource": singular,
+            "verbs": verbs,
+        }
+        for plural, singular, name, namespaced, verbs in _UNSTORED[group, version_]
+    ]
 
 
 # --- OpenAPI -------------------------------------------------------------------------------

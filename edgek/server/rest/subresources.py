@@ -1,4 +1,4 @@
-"""Serves the status, scale and eviction subresources."""
+"""Serves the status, scale, finalize and eviction subresources."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ from functools import partial
 from typing import Any
 
 from edgek.api import codec
+from edgek.api.kinds.namespace import NamespaceSpec
 from edgek.api.machinery.decode import invalid, oversized
 from edgek.api.machinery.validation import REPLICAS_MAX, replicas_max
 from edgek.api.meta import LabelSelector
 from edgek.api.pod import Pod
-from edgek.api.presentation import as_stored
+from edgek.api.presentation import as_stored, present
 from edgek.api.selectors import selector_text
+from edgek.controllers.lifecycle.namespace import FINALIZER
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.writes import revision
 from edgek.controllers.workloads.disruption import may_evict
@@ -39,10 +41,10 @@ from edgek.server.http.negotiate import APPLY, media_type
 from edgek.server.native.insight import caught_up
 from edgek.server.rest.bodies import ensure_object, read_body, read_yaml
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
-from edgek.server.rest.write import DeleteOptions, conflict, known_fields
+from edgek.server.rest.write import DeleteOptions, check_identity, conflict, known_fields, preview
 from edgek.server.routes import Route
 from edgek.server.writers import manager_of
-from edgek.store.api import Document, PutStatus, Scale, Write
+from edgek.store.api import Document, PutStatus, Replace, Scale, Write
 from edgek.util.timeslice import offload
 
 
@@ -109,6 +111,29 @@ async def scale(context: Context, route: Route, request: Request) -> Reply:
             continue
         return Reply.json(scale_document(written.doc), 200, headers)
     raise conflict(kind, route.name)
+
+
+async def finalize(context: Context, route: Route, request: Request) -> Reply:
+    """Sets a Namespace's spec.finalizers, and makes the same change in metadata.finalizers, which
+    is what delays a deletion. The built-in finalizer can be removed only during a deletion."""
+    kind = kind_of(route)
+    sent = ensure_object(await read_body(request), kind)
+    old = fetch(context, route)
+    check_identity(sent["metadata"], old, route, kind)
+    expected = _expected(sent, old, route)
+    wanted = codec.structure_as(NamespaceSpec, sent.get("spec") or {}).finalizers
+    held, had = old["metadata"].get("finalizers", ()), present(old)["spec"]["finalizers"]
+    removed = {*had, FINALIZER} if "deletionTimestamp" in old["metadata"] else {*had} - {FINALIZER}
+    names = [name for name in held if name in wanted or name not in removed]
+    names += [name for name in dict.fromkeys(wanted) if name not in (*held, *had, FINALIZER)]
+    meta = {**old["metadata"], "finalizers": names}
+    new = {**old, "metadata": meta, "spec": {"finalizers": [*wanted]}}
+    admitted = await admission(context).admit(new, old)
+    if dry_run(request):
+        return Reply.json(preview(admitted, old))
+    write = Replace(key_of(route), admitted, expected, meta["uid"], old, manager_of(request))
+    (written,) = await context.store.commit([write])
+    return Reply.json(written.doc)
 
 
 async def evict(context: Context, route: Route, request: Request) -> Reply:

@@ -131,7 +131,7 @@ async def delete(context: Context, route: Route, request: Request) -> Reply:
         # After NotFound, kubectl would wait for ever for it to go away.
         raise Forbidden(f'{kind.plural} "{route.name}" is forbidden: it is built in')
     doc = fetch(context, route)
-    if kind.name == "Node" and route.name not in context.cache.presence.away:
+    if kind.name == "Node" and _host_runs(context, route.name):
         raise Forbidden(
             f'nodes "{route.name}" is forbidden: its host is running and would recreate it',
             hint=f"edgek drain {route.name} empties it, edgek node remove {route.name} removes it",
@@ -156,6 +156,12 @@ async def delete(context: Context, route: Route, request: Request) -> Reply:
     marked = not gone or kind.name == "Pod"
     shown = {**doc, "metadata": {**marks, **doc["metadata"]}} if marked else doc
     return Reply.json(shown, 200, headers)
+
+
+def _host_runs(context: Context, name: str) -> bool:
+    is_member = context.store.get(ObjectKey("Member", "", name)) is not None
+    has_host = is_member or name == context.config.node_name
+    return has_host and name not in context.cache.presence.away
 
 
 def _stranding(context: Context, kind: Kind, docs: Sequence[Document]) -> Headers:
