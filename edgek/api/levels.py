@@ -8,6 +8,7 @@ replicates annotations. See docs/compatibility.md.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
@@ -24,6 +25,8 @@ ANNOTATION = "edgek.dev/feature-level"  # on a Member; without it the level is 1
 
 # In a path, "*" stands for every entry of a list. A field counts unless it is null, false or an
 # empty list. With "=" and a JSON value, as in "hostUsers=false", only that value counts.
+# With "=relaxed", only a variable name that `_PLAIN_NAME` does not match counts.
+_PLAIN_NAME = re.compile(r"[A-Za-z._-][A-Za-z0-9._-]*")
 
 # Paths in the spec of a pod or a pod template.
 POD_FIELDS: Mapping[str, int] = {
@@ -38,8 +41,13 @@ POD_FIELDS: Mapping[str, int] = {
     "hostPID": 3,
     **{f'securityContext.sysctls.*.name="{name}"': 3 for name in sysctls.UNSAFE},
     **{
-        f'{group}.*.volumeMounts.*.mountPropagation="HostToContainer"': 3
+        f"{group}.*.{path}": 3
         for group in ("containers", "initContainers", "ephemeralContainers")
+        for path in (
+            'volumeMounts.*.mountPropagation="HostToContainer"',
+            "env.*.name=relaxed",
+            "envFrom.*.prefix=relaxed",
+        )
     },
 }
 # Paths that are newer in a pod template's spec than in a pod's.
@@ -139,6 +147,8 @@ def _values(root: Any, path: str) -> list[Any]:
             found = [value[step] for value in found if isinstance(value, dict) and step in value]
         if not found:
             break
+    if wanted == "relaxed":
+        return [name for name in found if name and not _PLAIN_NAME.fullmatch(name)]
     if wanted:
         return [value for value in found if value == orjson.loads(wanted)]
     return [value for value in found if value is not False and value not in (None, [], ())]

@@ -33,7 +33,7 @@ _SUBDOMAIN = re.compile(rf"{_LABEL.pattern}(?:\.{_LABEL.pattern})*")
 _QUALIFIED = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]*[A-Za-z0-9])?")
 _PORT_NAME = re.compile(r"[a-z0-9]+(?:-[a-z0-9]+)*")
 _DATA_KEY = re.compile(r"[A-Za-z0-9._-]+")
-_ENV_NAME = re.compile(r"[A-Za-z._-][A-Za-z0-9._-]*")
+_ENV_NAME = re.compile(r"[ -<>-~]+")
 
 
 class Findings:
@@ -200,7 +200,7 @@ def data_key_problem(text: str) -> str | None:
 
 def env_name_problem(text: str) -> str | None:
     if _ENV_NAME.fullmatch(text) is None:
-        return "expected a variable name of letters, digits, '_', '-' and '.', no digit first"
+        return "expected a variable name of printable ASCII characters other than '='"
     return None
 
 
