@@ -14,6 +14,7 @@ from attrs import evolve, field, frozen
 
 from edgek.api import indexset
 from edgek.api.machinery import fields
+from edgek.api.machinery.indexes import selector_pair
 from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import (
     IMMUTABLE,
@@ -326,6 +327,7 @@ KIND = Kind(
     level=2,
     home=True,
     template="spec.template",
+    indexes={"selector": selector_pair},
     default=with_defaults,
     name_problem=_name_problem,
     validate=_validate,

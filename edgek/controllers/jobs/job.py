@@ -26,7 +26,7 @@ from edgek.admission import chain
 from edgek.api import indexset
 from edgek.api.core import Namespace
 from edgek.api.kinds.cronjob import CronJob
-from edgek.api.kinds.job import Job, JobSpec, JobStatus
+from edgek.api.kinds.job import UID_LABELS, Job, JobSpec, JobStatus
 from edgek.api.kinds.limitrange import LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.machinery import times
@@ -51,6 +51,8 @@ from edgek.controllers.jobs.records import (
 from edgek.controllers.partition import home
 from edgek.controllers.partition.lease_slots import FENCED
 from edgek.controllers.partition.policy import is_lost, lost_in_s, needs_lease
+from edgek.controllers.runtime.adoption import claim
+from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import create, delete, edit, put_status, with_annotations
 from edgek.controllers.workloads.replicaset import BURST_REPLICAS
@@ -159,6 +161,11 @@ class _Pass:
         gate = home.gate(self.job, self.snapshot, self.me, self.now)
         if gate.result.writes:  # A takeover is committed on its own.
             return gate.result
+        selector = self.job.selector()
+        if selector is not None and self.record.verdict is None:
+            orphans = (p for p in _orphans(self.job, self.snapshot) if _may_adopt(self.job, p))
+            if writes := claim(self.job, selector, (*self.pods, *orphans), TRACKING)[1]:
+                return gate.plus(Result(writes))  # They cause another reconcile.
         self._count_results()
         if self.record.verdict is None:
             if gate.open:
@@ -461,11 +468,32 @@ def _backoff_left_s(failures: int, since: float, now: float) -> float:
     return times.left_s(since, backoff_s(failures, BACKOFF_S, BACKOFF_MAX_S), now)
 
 
+def _orphans(job: Job, snapshot: Snapshot) -> list[Pod]:
+    selector = job.selector()
+    selected = snapshot.list(Pod, job.key.namespace, selector) if selector else ()
+    return [pod for pod in selected if pod.metadata.controller_ref() is None]
+
+
+def _may_adopt(job: Job, pod: Pod) -> bool:
+    """Only a pod that some Job has made has a slot. A generated selector has only the Job's name,
+    so it also selects the pods of an earlier Job of that name."""
+    meta = pod.metadata
+    if meta.deletion_timestamp or job.metadata.deletion_timestamp:
+        return False
+    is_own = job.spec.manual_selector or meta.labels.get(UID_LABELS[0]) == job.metadata.uid
+    return is_own and jobpods.SLOT in meta.annotations and JobRecord.of(job).verdict is None
+
+
+def _adopters(pod: Pod, snapshot: Snapshot) -> list[ObjectKey]:
+    jobs = snapshot.selecting(Job, pod.key.namespace, pod.metadata.labels)
+    return [job.key for job in jobs if _may_adopt(job, pod)]
+
+
 def _is_abandoned(pod: Pod, snapshot: Snapshot) -> bool:
     """Return whether no Job will ever count the pod. A Job that is merely absent may yet arrive."""
     ref = pod.metadata.controller_ref()
     if ref is None or ref.kind != Job.KIND:
-        return True
+        return ref is not None or not _adopters(pod, snapshot)
     job = snapshot.get(Job, pod.key.namespace, ref.name)
     if job is None or job.metadata.uid != ref.uid:
         return snapshot.tombstoned(ref.uid)
@@ -474,6 +502,7 @@ def _is_abandoned(pod: Pod, snapshot: Snapshot) -> bool:
 
 def _keys_of_job(job: Job, snapshot: Snapshot) -> Iterator[ObjectKey]:
     yield job.key
+    yield from (pod.key for pod in _orphans(job, snapshot) if jobpods.is_tracked(pod))
     stored = snapshot.find(job.key)
     if stored is None or stored.metadata.uid != job.metadata.uid or job.metadata.deletion_timestamp:
         yield from (pod.key for pod in pods_of(job, snapshot))
@@ -483,6 +512,8 @@ def _keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     ref = pod.metadata.controller_ref()
     if ref is not None and ref.kind == Job.KIND:
         yield ObjectKey(Job.KIND, pod.key.namespace, ref.name)
+    elif ref is None and jobpods.SLOT in pod.metadata.annotations:
+        yield from _adopters(pod, snapshot)
     if jobpods.is_tracked(pod) and _is_abandoned(pod, snapshot):
         yield pod.key
 

@@ -23,9 +23,12 @@ T = TypeVar("T", bound=Object)
 
 
 def claim(
-    owner: Object, selector: LabelSelector, candidates: Iterable[T]
+    owner: Object, selector: LabelSelector, candidates: Iterable[T], finalizer: str = ""
 ) -> tuple[tuple[T, ...], tuple[Write, ...]]:
-    """Return the candidates that `owner` manages, and the writes that adopt or release some."""
+    """Return the candidates that `owner` manages, and the writes that adopt or release some.
+
+    An adopted object gets the `finalizer`, if one is given.
+    """
     mine: list[T] = []
     writes: list[Write] = []
     seen: set[str] = set()
@@ -45,7 +48,7 @@ def claim(
             else:
                 writes += edit(obj, _released(obj, ref.uid), expected=True)
         elif fits and not deleting and obj.metadata.deletion_timestamp is None:
-            adopted = _adopted(obj, owner)
+            adopted = _adopted(obj, owner, finalizer)
             mine.append(adopted)
             writes += edit(obj, adopted, expected=True)
     return tuple(mine), tuple(writes)
@@ -62,9 +65,12 @@ def owner_keys(cls: type[Object], obj: Object, snapshot: Snapshot) -> Iterator[O
         yield ObjectKey(cls.KIND, namespace, ref.name)
 
 
-def _adopted(obj: T, owner: Object) -> T:
+def _adopted(obj: T, owner: Object, finalizer: str) -> T:
     refs = (*obj.metadata.owner_references, controller_of(owner))
-    return attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, owner_references=refs))
+    meta = attrs.evolve(obj.metadata, owner_references=refs)
+    if finalizer and finalizer not in meta.finalizers:
+        meta = attrs.evolve(meta, finalizers=(*meta.finalizers, finalizer))
+    return attrs.evolve(obj, metadata=meta)
 
 
 def _released(obj: T, owner_uid: str) -> T:

@@ -142,3 +142,39 @@ def test_deleting_a_job_releases_its_pods(finalizers):
     bench.run_all()
     assert job_of(bench) is None
     assert [p.metadata.finalizers for p in bench.pods()] == ([()] if "orphan" in finalizers else [])
+
+
+def change_pod(bench, **meta):
+    (pod,) = bench.pods()
+    bench.edit(Pod, pod.key.name, lambda doc: doc["metadata"].update(meta))
+    bench.run_all()
+
+
+@pytest.mark.parametrize("also", [{}, {"finalizers": []}])
+def test_an_orphan_is_adopted_again_and_its_result_counts(also):
+    bench = running()
+    change_pod(bench, ownerReferences=[], **also)
+    (pod,) = bench.pods()
+    assert pod.metadata.controller_ref().uid == job_of(bench).metadata.uid
+    end(bench, pod)
+    assert (conditions(job_of(bench)), len(bench.pods())) == (COMPLETE, 1)
+
+
+def test_a_pod_that_lost_its_labels_is_released_and_replaced():
+    bench = running()
+    change_pod(bench, labels={})
+    (released,) = (pod.metadata for pod in bench.pods() if not pod.metadata.labels)
+    assert (released.owner_references, released.finalizers, len(active(bench))) == ((), (), 2)
+
+
+def test_a_manual_selector_adopts_only_pods_that_a_job_has_made():
+    spec = {"manualSelector": True, "selector": {"matchLabels": {"job-name": "work"}}}
+    heir = job_doc("heir", **spec)
+    heir["spec"]["template"]["metadata"] = {"labels": {"job-name": "work"}}
+    for change, pods in (({}, 1), ({"annotations": {}}, 2)):
+        bench = running()
+        bench.delete(Job, "work", add_finalizers=("orphan",))
+        bench.run_all()
+        change_pod(bench, **change)
+        start(bench, heir)
+        assert (len(active(bench)), job_of(bench, "heir").status.active) == (pods, 1)
