@@ -3,8 +3,8 @@
 Addresses and node ports have their own registers, because manifests usually omit them. Node ports
 are stored by position and follow their port, which is matched by name or, after a rename, by
 protocol and number. A value in the document takes precedence, except that an object's address never
-changes. A Service that becomes an ExternalName gives up its addresses, and an update may change or
-remove a volume's claimRef.
+changes. A Service gives up what its new type does not have, and an update may change or remove a
+volume's claimRef.
 
 Source: Kubernetes' `patchAllocatedValues` (pkg/registry/core/service/storage/alloc.go).
 """
@@ -26,11 +26,15 @@ def allocated(shape: Shape, old: Doc, new: Doc, read: Doc | None = None) -> dict
 
     `read` is the document that an update has edited. An applied manifest has none.
     """
+    was, now = _type(read or old), _type(new)
+    if now == "ExternalName" != was:
+        return {}
+    closes = was in ("NodePort", "LoadBalancer") and now in (None, "ClusterIP")
     had: dict[str, Any] = {}
     stated: dict[str, Any] = {}
     for path in shape.allocation:
         if "*" in path:
-            stated |= _node_ports(_ports(old), _ports(new))
+            stated |= _node_ports(() if closes else _ports(old), _ports(new))
             continue
         if path == CLAIM_REF:
             lift(new if _changes_claim_ref(old, new, read) else old, path, had)
@@ -38,13 +42,11 @@ def allocated(shape: Shape, old: Doc, new: Doc, read: Doc | None = None) -> dict
         lift(old, path, had)
         if path[0] != "status" and shape.kind not in MACHINES:  # those only repeat allocations
             lift(new, path, stated)
-    if _is_alias(new) and not _is_alias(read or old):
-        return stated
     return stated | had
 
 
-def _is_alias(doc: Doc) -> bool:
-    return (doc.get("spec") or {}).get("type") == "ExternalName"
+def _type(doc: Doc) -> Any:
+    return (doc.get("spec") or {}).get("type")
 
 
 def _changes_claim_ref(old: Doc, new: Doc, read: Doc | None) -> bool:

@@ -59,3 +59,9 @@ def test_a_host_keeps_its_block_whatever_is_written():
         assert allocated(shape_of("Node"), old, new) == {"spec.podCIDR": "10.42.1.0/24"}
     assert allocated(shape_of("Node"), new, old) == {"spec.podCIDR": "10.42.2.0/24"}
     assert allocated(shape_of("Node"), {"kind": "Node"}, old) == {}
+
+
+def test_a_service_gives_up_what_its_new_type_does_not_have():
+    old = service({**WEB, "nodePort": 30080}, type="NodePort", clusterIP="10.43.0.9")
+    assert allocated(shape_of("Service"), old, service(WEB)) == {"spec.clusterIP": "10.43.0.9"}
+    assert allocated(shape_of("Service"), old, service(WEB, type="ExternalName")) == {}
