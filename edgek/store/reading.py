@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from edgek.api.meta import ObjectKey
 from edgek.errors import BadRequest
 from edgek.store import layout
-from edgek.store.api import Document, EventType, Listing, Revision, StoreStatistics
+from edgek.store.api import Document, Event, EventType, Listing, Revision, StoreStatistics
 from edgek.store.core import Core, StoreLimits, decode_live
 from edgek.store.documents import applied_keys
 from edgek.store.group import Group, Pending, note_pending

@@ -91,7 +91,8 @@ class Driver:
             self.side.put_status(doc)
 
     def patch(self, kind: str, name: str, patch: dict) -> None:
-        self.side.replace(_merged(self._get(kind, name), patch))
+        doc = self._pod(name) if kind == "Pod" else self._get(kind, name)
+        self.side.replace(_merged(doc, patch))
 
     def image(self, kind: str, name: str, image: str) -> None:
         (container,) = self._get(kind, name)["spec"]["template"]["spec"]["containers"]

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 import trio
 
-from tests.reference import exchanges
+from tests.reference import exchanges, options
 from tests.support import kubernetes
 
 
@@ -32,7 +32,8 @@ class Server:
 
     async def ask(self, method, path, body, headers):
         answer = self._send(self.kept, method, path, body, headers)
-        return answer.status, answer.reason, json.load(answer)
+        self.body, self.warnings = answer.read(), answer.getheader("warning", "")
+        return answer.status, answer.reason, json.loads(self.body)
 
     async def watch(self, path):
         answer = self._send(self.connect(timeout=60), "GET", path, None, {})
@@ -46,12 +47,13 @@ class Server:
 def main(prefixes: list[str]) -> None:
     if why := kubernetes.why_not():
         sys.exit(f"scripts/reference {why} (see --help)")
-    cases = [case for case in exchanges.OBJECTS if case.startswith(tuple(prefixes) or "")]
+    known = (*filter(exchanges.kind_of, exchanges.OBJECTS), options.CASE)
+    cases = [case for case in known if case.startswith(tuple(prefixes) or "")]
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # It stops the server too.
     with kubernetes.control_plane(controllers=False) as plane:
         header = f"# Recorded from Kubernetes {plane.version()} by scripts/reference --api.\n"
-        for case in filter(exchanges.kind_of, cases):
-            answers = trio.run(exchanges.Script(Server(plane), case).play)
+        for case in cases:
+            answers = trio.run(options.script(Server(plane), case).play)
             exchanges.recording(case).write_text(header + exchanges.dumps(answers))
             print(f"recorded {case}", flush=True)
 

@@ -12,7 +12,7 @@ import pytest
 from edgek.api.registry import KINDS
 from edgek.controllers.networking import service
 from edgek.controllers.runtime import task as runtime
-from tests.reference import exchanges
+from tests.reference import exchanges, options
 from tests.reference.driver import FOLDER
 from tests.support.serverkit import serving
 
@@ -33,7 +33,6 @@ INTENDED = {
     "Job selector": r"^Job .*(controller-uid: .* -> None|selector.*job-name: None ->)",
     "Unreported fields": r"(daemonEndpoints|lastPhaseTransitionTime|template.generation).* -> None",
     "Claim updates": r"^PersistentVolumeClaim \| replace unchanged \| written: True -> False",
-    "Deleting a Node": r"^Node \| delete.* -> '403 |^Node \| list at the end",
     "Deleting Namespaces": r"^Namespace \| (delete.*(collection|finalizers|Grace)|list at the)",
     "Deleting a collection": r"delete collection, item 0 \| metadata.deletion\w+: None ->",
     "events.k8s.io": r"^Event-.*(deprecated\w+Timestamp: None|details.group|events.events.k8s.io)",
@@ -47,6 +46,7 @@ class Server:
 
     async def ask(self, method, path, body, headers):
         answer = await self.client.ask(method, path, body, headers=headers)
+        self.body, self.warnings = answer.body, answer.headers.get("warning", "")
         return answer.status, answer.reason, answer.json()
 
     async def watch(self, path):
@@ -69,7 +69,7 @@ async def allocating():
 async def differences(case: str) -> list[str]:
     """Lines such as 'Pod | get | spec.priority: 0 -> None', with Kubernetes' value first."""
     async with allocating() as world:
-        played = await exchanges.Script(Server(world, await world.client()), case).play()
+        played = await options.script(Server(world, await world.client()), case).play()
     recorded, found = exchanges.load(case), []
     for step in {**recorded, **played}:
         theirs, ours = recorded.get(step, {}), played.get(step, {})
@@ -88,7 +88,7 @@ def explanation(difference: str) -> str | None:
 
 @pytest.mark.slow
 async def test_edgek_answers_as_kubernetes_did():
-    found = [line for case in CASES for line in await differences(case)]
+    found = [line for case in (*CASES, options.CASE) for line in await differences(case)]
     assert [line for line in found if not explanation(line)] == []
     assert set(map(explanation, found)) == set(INTENDED)
 
@@ -102,7 +102,7 @@ def test_every_kubernetes_kind_has_a_recording():
     add_ons = {"cert-manager.io", "gateway.networking.k8s.io", "metallb.io", "traefik.io"}
     official = {kind.name for kind in KINDS.kinds if kind.group not in {"edgek.dev", *add_ons}}
     assert official - set(CASES) == set(), "add an object, and run scripts/reference --api KIND"
-    assert {file.stem for file in FOLDER.glob("api/*.txt")} == set(exchanges.OBJECTS)
+    assert {file.stem for file in FOLDER.glob("api/*.txt")} == {*exchanges.OBJECTS, options.CASE}
 
 
 @pytest.mark.slow
@@ -116,6 +116,8 @@ async def test_what_was_read_can_be_created_again_and_written_back():
             assert (
                 await client.ask("PUT", f"{many}/{name}", read)
             ).json() == read  # Its version too.
+            lenient = await client.ask("PUT", f"{many}/{name}?fieldValidation=Warn", read)
+            assert (lenient.json(), "unknown" in str(lenient.headers)) == (read, False)
             if read["kind"] not in ("Service", "Job"):  # Their addresses and labels are unique.
                 copy = {**read, "metadata": {"name": f"{name}-2"}}
                 answer = await client.ask("POST", many, copy)

@@ -13,7 +13,7 @@ from typing import Any, get_args, get_origin
 import attrs
 
 from edgek.api.machinery import fields, unsupported
-from edgek.api.meta import PRIMITIVE, Object, ObjectMeta
+from edgek.api.meta import PRIMITIVE, Object
 from edgek.api.registry import KINDS
 
 Preserved = tuple[tuple[str | int, ...], Any]  # (path in the new document, value)
@@ -48,7 +48,7 @@ def prune(value: Any, of: Any, dropped: list[str], path: str = "") -> Any:
         at = fields.join(path, str(key)[:80])
         if key in known:
             out[key] = prune(entry, known[key].type, dropped, at)
-        elif key in kept or (of is ObjectMeta and key == "managedFields"):
+        elif key in kept:
             out[key] = entry
         else:
             dropped.append(at)

@@ -219,7 +219,9 @@ def _exact_revision(query: Query) -> int | None:
 async def _as_of(context: Context, selection: Selection, at: int, *, exact: bool) -> Context:
     from edgek.store.past import as_of
 
-    past = await as_of(context.store, selection.kind, selection.namespace, Revision(at), exact=exact)
+    past = await as_of(
+        context.store, selection.kind, selection.namespace, Revision(at), exact=exact
+    )
     return evolve(context, store=past)
 
 

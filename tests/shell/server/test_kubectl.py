@@ -14,6 +14,7 @@ from edgek.server.rest import allocation_wait
 from edgek.server.rest.write import DELETE_ATTEMPTS_MAX
 from edgek.store.api import Allocate, Delete
 from tests.shell.server.test_api import MAPS, config_map, deployment
+from tests.support.memberkit import member
 from tests.support.serverkit import serving
 
 SERVICES = "/api/v1/namespaces/default/services"
@@ -148,6 +149,7 @@ async def test_a_node_whose_host_is_there_cannot_be_deleted():
     async with serving() as world:
         client = await world.client()
         assert (await client.ask("POST", "/api/v1/nodes", node)).status == 201
+        await world.store.commit([member("n1")])
         answer = await client.ask("DELETE", "/api/v1/nodes/n1")
         assert (answer.status, "edgek node remove n1" in answer.json()["message"]) == (403, True)
         world.cache.present(NodeLiveness(away={"n1": Away(0.0)}))

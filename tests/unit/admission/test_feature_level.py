@@ -67,6 +67,12 @@ def test_a_field_in_a_list_is_found(monkeypatch):
     assert levels.needed("Pod", {"spec": {"volumes": [{"emptyDir": {}}]}}) == 1
 
 
+@pytest.mark.parametrize(("name", "level"), [("A_b.c-1", 1), ("2FA", 3), ("Logging:Level", 3)])
+def test_a_variable_name_that_the_releases_refuse_needs_a_level(name, level):
+    for container in ({"env": [{"name": name}]}, {"envFrom": [{"prefix": name}, {"prefix": ""}]}):
+        assert levels.needed("Pod", {"spec": {"initContainers": [container]}}) == level
+
+
 def level_of_a_store_with(kind, doc):
     store = MemoryStore(cluster_id="c", node_key="n")
     store.commit_now([Create(ObjectKey(kind, "default", "x"), doc)])

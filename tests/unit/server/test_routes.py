@@ -105,9 +105,9 @@ def test_every_discovered_resource_has_a_route():
             name, _, sub = row["name"].partition("/")
             space = "/namespaces/a" if row["namespaced"] else ""
             path = f"{root}{space}/{name}" + (f"/x/{sub}" if sub else "")
-            method = "POST" if sub in ("eviction", "token") else "GET"
+            method = {("create",): "POST", ("update",): "PUT"}.get(tuple(row["verbs"]), "GET")
             route = routes.parse(method, path)
-            found = route.kind.plural if route.kind is not None else route.rest[-1]
+            found = route.kind.plural if route.kind else (route.rest or [f"{route.verb}s"])[-1]
             assert found == name
 
 

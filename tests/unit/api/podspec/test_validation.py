@@ -33,7 +33,7 @@ C = "spec.containers[0]"
             f"{C}.ports[1].name",
             "twice",
         ),
-        ({"env": [{"name": "1A"}]}, f"{C}.env[0].name", "no digit first"),
+        ({"env": [{"name": "A\n"}]}, f"{C}.env[0].name", "printable ASCII"),
         ({"env": [{"name": "A=B"}]}, f"{C}.env[0].name", "variable name"),
         ({"env": [{"name": "A", "value": "\0"}]}, f"{C}.env[0].value", "NUL"),
         ({"command": ["a\0"]}, f"{C}.command[0]", "NUL"),

@@ -1,0 +1,65 @@
+"""What tests/reference cannot record of lists, fieldValidation and finalize: edgek's own limits."""
+
+from edgek.api.meta import ObjectKey
+from edgek.store.api import Create, PutStatus
+from tests.reference.exchanges import collection, sample
+from tests.support.serverkit import serving
+
+MAPS, PODS = collection("ConfigMap"), collection("Pod")
+
+
+async def test_pages_survive_a_change_of_status_but_an_exact_list_expires():
+    async with serving() as world:
+        client = await world.client()
+        for name in "ab":
+            await client.ask("POST", PODS, sample("Pod", name))
+        first = (await client.ask("GET", f"{PODS}?limit=1")).json()["metadata"]
+        exact = f"{PODS}?resourceVersionMatch=Exact&resourceVersion="
+        await client.ask("POST", PODS, sample("Pod", "c"))
+        assert len((await client.ask("GET", exact + first["resourceVersion"])).json()["items"]) == 2
+        for name in "bc":
+            key = ObjectKey("Pod", "default", name)
+            await world.store.commit([PutStatus(key, {"phase": "Running"})])
+        rest = (await client.ask("GET", f"{PODS}?continue={first['continue']}")).json()
+        assert [pod["metadata"]["name"] for pod in rest["items"]] == ["b"]
+        for revision in (first["resourceVersion"], "1"):
+            assert (await client.ask("GET", exact + revision)).status == 410
+
+
+async def test_a_later_page_shows_nothing_of_another_namespace():
+    async with serving() as world:
+        client, other = (
+            await world.client(),
+            collection("ConfigMap").replace("default", "kube-system"),
+        )
+        for path, name in ((MAPS, "a"), (MAPS, "b"), (other, "c")):
+            await client.ask("POST", path, sample("ConfigMap", name))
+        token = (await client.ask("GET", f"{MAPS}?limit=1")).json()["metadata"]["continue"]
+        assert (await client.ask("DELETE", f"{other}/c")).status == 200
+        rest = (await client.ask("GET", f"{MAPS}?continue={token}")).json()
+        assert [doc["metadata"]["name"] for doc in rest["items"]] == ["b"]
+
+
+async def test_only_what_nobody_knows_is_dropped_and_only_on_request():
+    async with serving() as world:
+        client, pod = await world.client(), sample("Pod")
+        assert (await client.ask("POST", PODS, {**pod, "colour": "blue"})).status == 422
+        pod["spec"]["resourceClaims"] = [{"name": "gpu"}]
+        refused = await client.ask("POST", f"{PODS}?fieldValidation=Ignore", pod)
+        assert "does not implement" in refused.json()["message"]
+        newer = {**sample("ConfigMap"), "newer": 1}
+        await world.store.commit([Create(ObjectKey("ConfigMap", "default", "sample"), newer)])
+        patched = await client.ask("PATCH", f"{MAPS}/sample?fieldValidation=Warn", {"colour": 1})
+        assert (patched.json()["newer"], "colour" in patched.json()) == (1, False)
+
+
+async def test_finalize_leaves_the_finalizers_that_it_did_not_set():
+    async with serving() as world:
+        client, doc = await world.client(), sample("Namespace")
+        doc["metadata"]["finalizers"] = held = ["example.org/mine", "kubernetes"]
+        await client.ask("POST", "/api/v1/namespaces", doc)
+        path = "/api/v1/namespaces/sample"
+        for left in (held, held[:1]):
+            answer = await client.ask("PUT", f"{path}/finalize", {"spec": {"finalizers": []}})
+            assert answer.json()["metadata"]["finalizers"] == left
+            await client.ask("DELETE", path)
