@@ -1,6 +1,6 @@
-# Sourced: Helm, kubectl and rclone (an S3 server) for the tests, from conda-forge, kept in .clients.
+# Sourced: the programs that the tests take from conda-forge, kept in .clients. rclone is an S3 server.
 
-CLIENTS="kubernetes-helm=4 kubernetes-client=1.34 rclone prometheus"
+CLIENTS="kubernetes-helm=4 kubernetes-client=1.34 rclone prometheus k9s=0.50"
 
 # clients_ensure: without micromamba, or if it fails, the tests use what is on PATH or skip.
 clients_ensure() {
@@ -11,6 +11,6 @@ clients_ensure() {
   if timeout 300 micromamba create -q -y -p "$PWD/.clients" -c conda-forge $CLIENTS >&2; then
     echo "$CLIENTS" >.clients/wanted
   else
-    echo "micromamba failed: tests that need Helm, kubectl or rclone may be skipped" >&2
+    echo "micromamba failed: tests that need these programs may be skipped" >&2
   fi
 }

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
+import termios
 from contextlib import contextmanager
 
 import pytest
@@ -104,6 +106,17 @@ def test_port_forward_and_the_proxy_routes_reach_a_pod(node, clients, web):
         assert answers(node, url)
     for target in ("services/web:8080", "pods/web"):
         assert answers(node, f"{clients.server}/api/v1/namespaces/{NAMESPACE}/{target}/proxy/")
+
+
+def test_exec_over_spdy_has_input_a_terminal_and_an_exit_code(node, clients, web):
+    argv = (*clients.env, "KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false", KUBECTL, "exec", "web")
+    assert node.run(*argv, "-i", "--", "wc", "-c", input="x" * 10**6).stdout.strip() == "1000000"
+    script = "until stty size | grep '31 97'; do sleep 1; done; exit 3"
+    ours, theirs = os.openpty()
+    with open(ours), open(theirs):
+        termios.tcsetwinsize(theirs, (31, 97))
+        command = [*node.prefix, *argv, "-it", "--", "sh", "-c", script]
+        assert subprocess.call(command, stdin=theirs, stdout=theirs, timeout=120) == 3
 
 
 def test_written_endpoints_get_packets_and_names(node, clients, web):

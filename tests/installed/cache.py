@@ -111,6 +111,14 @@ cp -L $programs usr/bin
 cp -L --parents $(ldd $programs | grep -o '/[^ ]* (' | tr -d ' (' | sort -u) .
 chroot . /usr/bin/busybox --install -s /usr/bin
 """
+GO = "golang-go golang-k8s-client-go-dev"
+# Compiling without optimization and debugging data is quicker.
+GO_BUILD = """
+export HOME=/root GO111MODULE=off GOPATH=/usr/share/gocode CGO_ENABLED=0 GOGC=400 GOFLAGS=
+mount -t proc proc /proc
+cd /src
+go build -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' -o /program .
+"""
 
 
 class RigError(Exception):
@@ -256,6 +264,21 @@ def dnsmasq() -> Path:
 
     recipe = (DNSMASQ_SETUP, sh("/usr/sbin/dnsmasq", "--version"))
     return _cached("dnsmasq", recipe, build) / "dnsmasq.tar"
+
+
+def go_client() -> Path:
+    """fixtures/go-client, built with Debian 13's client-go. The compiled libraries are kept too."""
+    source = ROOT / "fixtures" / "go-client"
+
+    def build(into: Path) -> None:
+        root = _cached("go", (SUITE, GO), lambda into: _debian(into, GO))
+        shutil.rmtree(root / "src", ignore_errors=True)
+        shutil.copytree(source, root / "src")
+        sh("unshare", "--mount", "--pid", "--fork", "chroot", root, "sh", "-ec", GO_BUILD)
+        (root / "program").rename(into)
+
+    texts = [file.read_text() for file in sorted(source.glob("*.go"))]
+    return _cached("go-program", (SUITE, GO, GO_BUILD, texts), build)
 
 
 def _save(root: Path, archives: dict[str, tuple[str, str, list[str]]], into: Path) -> None:

@@ -56,9 +56,9 @@ class Server:
 
 
 @asynccontextmanager
-async def allocating():
+async def allocating(**options):
     """A server with only the controller that gives Services their addresses."""
-    async with serving() as world:
+    async with serving(**options) as world:
         controllers = [service.make(world.config)]
         await world.nursery.start(
             partial(runtime.run, controllers, world.cache, world.store, time.time)

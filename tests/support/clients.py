@@ -1,4 +1,4 @@
-"""Finds kubectl, Helm and rclone. scripts/test installs current ones into .clients, if it can."""
+"""Finds kubectl, Helm and other programs, which scripts/test installs into .clients if it can."""
 
 import os
 import shutil
@@ -11,6 +11,7 @@ _PATH = os.pathsep.join((str(CACHED), os.environ.get("PATH", os.defpath)))
 KUBECTL, HELM = shutil.which("kubectl", path=_PATH), shutil.which("helm", path=_PATH)
 PROMETHEUS = shutil.which("prometheus", path=_PATH)
 RCLONE = shutil.which("rclone", path=_PATH)
+K9S = shutil.which("k9s", path=_PATH)
 
 
 def needs(program):
