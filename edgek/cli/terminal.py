@@ -9,6 +9,7 @@ bidirectional overrides replaced by visible escapes. There are two ways around t
 
 from __future__ import annotations
 
+import io
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -34,6 +35,10 @@ def escape(text: str) -> str:
 def escaping() -> Iterator[None]:
     """Escape all text that is written to standard output and standard error."""
     streams = sys.stdout, sys.stderr
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        # Manifests are UTF-8 in any locale. A terminal might take its bytes for control characters.
+        encoding = None if sys.stdout.isatty() else "utf-8"
+        sys.stdout.reconfigure(encoding=encoding, errors="backslashreplace")
     sys.stdout, sys.stderr = _EscapingStream(sys.stdout), _EscapingStream(sys.stderr)
     try:
         yield
@@ -42,6 +47,8 @@ def escaping() -> Iterator[None]:
 
 
 class _EscapingStream:
+    encoding = "utf-8"  # click would write past a stream that says ASCII.
+
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
 

@@ -20,6 +20,7 @@ from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
+from edgek.cli.reading import content
 from edgek.cli.volumes.places import one_line
 from edgek.cli.volumes.snapshots import records
 from edgek.storage.offsite import layout
@@ -100,7 +101,7 @@ def _secret(folder: str | None) -> dict[str, str]:
         found = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
     else:
         paths = (Path(folder, name) for name in set(_FILES).intersection(os.listdir(folder)))
-        found = {path.name: path.read_bytes().decode(errors="replace") for path in paths}
+        found = {path.name: content(path).decode(errors="replace") for path in paths}
     if "RESTIC_PASSWORD" not in found:
         hint = "give --credentials a folder with the file RESTIC_PASSWORD, or set that variable"
         raise Failure("the repository's password is missing", hint)

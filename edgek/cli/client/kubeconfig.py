@@ -14,9 +14,12 @@ from urllib.parse import urlsplit
 import yaml
 
 from edgek.cli.failure import Failure
+from edgek.cli.reading import content
 
 SERVER_NAME = "api.edgek.internal"  # `security/api_certificates.py` takes too long to import.
 _UNSUPPORTED = ("exec", "auth-provider", "username", "as", "proxy-url")
+_BYTES_MAX = 16 << 20
+_DEPTH_MAX = 100  # libyaml's composer recurses until the process crashes.
 _HINT = "edgek user create prints a kubeconfig"
 
 
@@ -104,16 +107,20 @@ def _address(url: str, file: Path) -> tuple[str, int]:
 
 
 def _read(file: Path) -> bytes:
-    try:
-        return file.read_bytes()
-    except (OSError, ValueError) as error:
-        raise Failure(f"read {file}: {getattr(error, 'strerror', error)}") from error
+    return content(file, _HINT, _BYTES_MAX)
 
 
 def _parse(file: Path) -> dict[str, Any]:
+    data, loader, depth = _read(file), getattr(yaml, "CSafeLoader", yaml.SafeLoader), 0
     try:
-        document = yaml.load(_read(file), getattr(yaml, "CSafeLoader", yaml.SafeLoader)) or {}
-    except (yaml.YAMLError, ValueError) as error:  # Its message may quote the private key.
+        for event in yaml.parse(data, loader):
+            depth += isinstance(event, yaml.CollectionStartEvent)
+            depth -= isinstance(event, yaml.CollectionEndEvent)
+            if depth > _DEPTH_MAX:
+                raise Failure(f"read {file}: this is not a kubeconfig", _HINT)
+        document = yaml.load(data, loader) or {}
+    except (yaml.YAMLError, ValueError, LookupError, AttributeError) as error:  # as for `!!bool x`
+        # The error's message may quote the private key.
         mark = getattr(error, "problem_mark", None)
         place = f"{file}:{mark.line + 1}" if mark else file
         raise Failure(f"read {place}: this is not valid YAML", _HINT) from None

@@ -11,9 +11,9 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from edgek.cli import reading
 from edgek.cli.failure import Failure
 
-BYTES_MAX = 1 << 20  # of one object, as the agent allows; a longer file need not be read whole
 _KEY = re.compile(r"[-._a-zA-Z0-9]+")
 
 
@@ -39,14 +39,7 @@ def gather(
 
 def content(file: str) -> bytes:
     """Raises Failure."""
-    try:
-        with open(file, "rb") as opened:
-            data = opened.read(BYTES_MAX + 1)
-    except OSError as error:
-        raise Failure(f"read {file}: {error.strerror}") from error
-    if len(data) > BYTES_MAX:
-        raise Failure(f"{file} is larger than {BYTES_MAX} bytes", "mount it as a hostPath instead")
-    return data
+    return reading.content(file, "mount it as a hostPath instead")
 
 
 def _literal(word: str) -> Iterator[tuple[str, bytes]]:
@@ -81,4 +74,4 @@ def _lines(file: str) -> Iterator[tuple[str, bytes]]:
         if not text or text.startswith("#"):
             continue
         key, equals, value = text.partition("=")
-        yield key, (value if equals else os.environ.get(key, "")).encode()
+        yield key, value.encode() if equals else os.environb.get(key.encode(), b"")

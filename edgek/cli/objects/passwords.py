@@ -9,7 +9,7 @@ import sys
 import click
 
 from edgek.cli.failure import Failure
-from edgek.cli.objects.key_values import content
+from edgek.cli.reading import content, standard_input
 from edgek.routes.logins import password_file
 
 COST = 8  # of bcrypt
@@ -47,7 +47,7 @@ def _passwords(names: tuple[str, ...], piped: bool) -> list[str]:
             for name in names
         ]
     try:
-        lines = sys.stdin.buffer.read().rstrip(b"\r\n").splitlines() if piped else []
+        lines = standard_input().rstrip(b"\r\n").splitlines() if piped else []
         found = [line.decode("utf-8-sig") for line in lines]
     except UnicodeDecodeError:
         raise Failure("the passwords are not UTF-8 text", "save their file as UTF-8") from None

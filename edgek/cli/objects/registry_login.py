@@ -9,7 +9,7 @@ import sys
 import click
 
 from edgek.cli.failure import Failure
-from edgek.cli.objects.key_values import content
+from edgek.cli.reading import content, standard_input
 
 KEY = ".dockerconfigjson"
 DOCKER_HUB = "https://index.docker.io/v1/"  # as kubectl and `docker login` name it
@@ -27,7 +27,7 @@ def from_options(
         password = click.prompt(f"Password of {username}", hide_input=True, err=True)
     elif piped:
         try:
-            password = sys.stdin.buffer.read().decode("utf-8-sig").rstrip("\r\n")
+            password = standard_input().decode("utf-8-sig").rstrip("\r\n")
         except UnicodeDecodeError:
             raise Failure("the password is not UTF-8 text", "save its file as UTF-8") from None
     if not password:

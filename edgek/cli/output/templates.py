@@ -9,8 +9,10 @@ from typing import Any
 from edgek.cli.failure import Failure
 from edgek.cli.options import on_terminal
 from edgek.cli.output.documents import Printer, json_text, whole
+from edgek.cli.reading import content
 from edgek.cli.terminal import Verbatim
 from edgek.util import jsonpath
+from edgek.util.safe_text import decoded
 
 NONE = "<none>"
 GAP = "   "
@@ -108,7 +110,6 @@ def _columns_of(text: str) -> list[tuple[str, str]]:
 
 def _read(file: str) -> str:
     try:
-        with open(file, encoding="utf-8") as opened:
-            return opened.read()
-    except (OSError, UnicodeDecodeError) as error:
-        raise Failure(f"read {file}: {getattr(error, 'strerror', None) or error}") from error
+        return decoded(content(file))
+    except UnicodeDecodeError as error:
+        raise Failure(f"read {file}: not UTF-8 text") from error
