@@ -97,6 +97,14 @@ def all_option(command: F) -> F:
     )(command)
 
 
+def change_options(command: F) -> F:
+    dry_run = click.option("--dry-run", is_flag=True, help="Check the change, but do not make it.")
+    form = click.option(
+        "-o", "--output", "form", default="", metavar="FORM", help="yaml, json, name"
+    )
+    return dry_run(form(command))
+
+
 def timeout_option(default: str) -> Callable[[F], F]:
     return click.option(
         "--timeout", "timeout_s", callback=duration, default=default, show_default=True,

@@ -21,15 +21,41 @@ from edgek.cli.verbs import VERBS, overview
 
 NEAREST_MAX = 3
 # kubectl's verbs that have another name here
-ELSEWHERE = {
-    "api-resources": "explain", "auth": "status", "cluster-info": "status", "replace": "apply",
-    "taint": "edit node/NAME",
-}  # fmt: skip
+ELSEWHERE = {"api-versions": "api-resources", "cluster-info": "status"}
+# These ignore -n, as in kubectl. Other verbs without it refuse it, lest it seem to confine them.
+_IGNORE_NAMESPACE = frozenset({
+    "api-resources", "completion", "cordon", "drain", "explain", "help", "members", "status",
+    "taint", "uncordon", "version", "whoami",
+})  # fmt: skip
+_OF_THE_VERB = ("-n", "--namespace", "--as", "--as-group")  # They may also stand before it.
 _TRUE = frozenset({"true", "client", "server"})  # the latter two of --dry-run
 _FALSE = frozenset({"false", "none"})
 
 
 class Verbs(click.Group):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Move global flags such as -n behind the last word of the verb, which is what has them."""
+        command: click.Command | None = self
+        head, moved, rest = list[str](), list[str](), list(args)
+        while rest and isinstance(command, click.Group):
+            flag = rest[0].partition("=")[0] if rest[0].startswith("--") else rest[0][:2]
+            size = 2 if flag == rest[0] else 1
+            if not flag.startswith("-"):
+                head.append(rest.pop(0))
+                command = command.get_command(ctx, head[-1])
+            elif flag in (*_OF_THE_VERB, *destination.FLAGS) and len(rest) >= size:
+                (moved if flag in _OF_THE_VERB else head).extend(rest[:size])
+                del rest[:size]
+            else:
+                break
+        if isinstance(command, click.Group) and rest in ([], ["-h"], ["--help"], ["--version"]):
+            moved = []
+        if command is None or command is self:
+            return super().parse_args(ctx, head + moved + rest)
+        if command.name in _IGNORE_NAMESPACE and all("-n" not in p.opts for p in command.params):
+            command.params += [click.Option(["-n", "--namespace"], hidden=True, expose_value=False)]
+        return super().parse_args(ctx, head + with_plain_flags(command, moved + rest))
+
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(VERBS)
 
@@ -53,8 +79,7 @@ class Verbs(click.Group):
             near = [known] if known else difflib.get_close_matches(verb, VERBS, NEAREST_MAX)
             hint = f" Did you mean {' or '.join(near)}?" if near else " See edgek --help."
             ctx.fail(f"No such verb: {verb}.{hint}")
-        name, command, rest = super().resolve_command(ctx, args)
-        return name, command, with_plain_flags(command, rest) if command else rest
+        return super().resolve_command(ctx, args)
 
     def get_help(self, ctx: click.Context) -> str:
         return overview()
@@ -62,8 +87,6 @@ class Verbs(click.Group):
 
 def with_plain_flags(command: click.Command, args: list[str]) -> list[str]:
     """Translate kubectl's `--wait=true`, `--wait=false` and `-o=json` to click's forms."""
-    if isinstance(command, click.Group) and args and args[0] in command.commands:
-        return [args[0], *with_plain_flags(command.commands[args[0]], args[1:])]
     short = {name for param in command.params for name in param.opts if len(name) == 2}
     flags = {
         option: param
@@ -87,13 +110,9 @@ def with_plain_flags(command: click.Command, args: list[str]) -> list[str]:
 
 
 @click.command(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--socket", metavar="PATH")
 @click.version_option(__version__, message="edgek %(version)s")
-def edgek(socket: str | None) -> None:
-    if socket:
-        if option := click.get_current_context().meta.get("edgek.remote_option"):
-            raise click.UsageError(f"--socket and --{option} cannot be used together")
-        os.environ["EDGEK_SOCKET"] = socket
+def edgek() -> None:
+    pass
 
 
 destination.add_options(edgek)
@@ -127,6 +146,10 @@ def _run(arguments: list[str]) -> int:
     except click.ClickException as error:
         _hinted(error).show()
         return error.exit_code
+    except UnicodeError as error:  # Its own message may quote a part of a password.
+        encoding = getattr(error, "encoding", "utf-8")
+        hint = "save files as UTF-8, and use a UTF-8 locale, such as LC_ALL=C.UTF-8"
+        return _report(Failure(f"an argument, a name or the input is not {encoding} text", hint))
     except click.Abort:
         return INTERRUPTED
 

@@ -15,7 +15,11 @@ SECTIONS = {
         "issuer": ("objects.issuer:issuer", "Create a certificate issuer, or print a local root"),
         "edit": ("objects.edit:edit", "Change an object in your editor"),
         "patch": ("objects.patch:patch", "Change fields of an object"),
-        "set": ("objects.patch:set_", "Change the image of containers"),
+        "replace": ("manifests.replace:replace", "Replace existing objects with manifests"),
+        "set": (
+            "containers.settings:set_",
+            "Change the image, variables or resources of containers",
+        ),
         "label": ("objects.label:label", "Set, change or remove labels"),
         "annotate": ("objects.label:annotate", "Set, change or remove annotations"),
         "scale": ("objects.scale:scale", "Change the number of replicas"),
@@ -23,6 +27,7 @@ SECTIONS = {
         "rollout": ("objects.rollout:rollout", "Follow, undo, restart or pause a rollout"),
         "sync": ("objects.sync:sync", "Fetch and apply a GitSource's repository now"),
         "explain": ("manifests.explain:explain", "Show the documentation of a kind or a field"),
+        "api-resources": ("inspect.api_resources:api_resources", "List the kinds of the API"),
         "schema": ("manifests.schema:schema", "Print the JSON Schema of manifests for an editor"),
         "validate": ("manifests.validate:validate", "Check manifests without an agent"),
         "render": ("manifests.render:render", "Print an application's objects as YAML"),
@@ -64,11 +69,13 @@ SECTIONS = {
         "init": ("cluster.init:init", "Show the cluster that this host belongs to"),
         "token": ("cluster.token:token", "Create, list or revoke join tokens"),
         "user": ("cluster.user:user", "Create, list or revoke users for remote access"),
+        "auth": ("cluster.auth:auth", "Show who you are, and what you may do"),
         "join": ("cluster.join:join", "Add this host to another host's cluster"),
         "members": ("cluster.members:members", "List the hosts of the cluster and their state"),
         "discover": ("cluster.discover:discover", "Find edgek hosts on the local network"),
         "cordon": ("cluster.cordon:cordon", "Stop scheduling new pods on nodes"),
         "uncordon": ("cluster.cordon:uncordon", "Allow new pods on nodes again"),
+        "taint": ("cluster.taint:taint", "Add or remove taints of nodes"),
         "drain": ("cluster.drain:drain", "Evict the pods of nodes before maintenance"),
         "rebalance": ("cluster.rebalance:rebalance", "Spread pods over the nodes again"),
         "node": ("cluster.node:node", "Remove a host from the cluster"),
@@ -93,7 +100,8 @@ HEAD = """Usage: edgek [--socket PATH] VERB [OPTIONS] [ARGS]...
   edgek runs Kubernetes manifests on a few small machines, in rootless
   containers and without a control plane.
 """
-TAIL = """Options:
+TAIL = """Options, before or after the verb:
+  -n NAME            The namespace  [env: EDGEK_NAMESPACE]
   --socket PATH      The agent's socket  [env: EDGEK_SOCKET; default: /run/edgek/edgek.sock]
   --kubeconfig FILE  Connect to a node over TLS instead  [env: EDGEK_KUBECONFIG]
   --context NAME     The context of the kubeconfig to use  [env: EDGEK_CONTEXT]
@@ -114,6 +122,6 @@ def overview() -> str:
     lines = [HEAD]
     for title, verbs in SECTIONS.items():
         lines.append(f"{title}:")
-        lines += [f"  {verb:<13}{summary}" for verb, (_, summary) in verbs.items()]
+        lines += [f"  {verb:<15}{summary}" for verb, (_, summary) in verbs.items()]
         lines.append("")
     return "\n".join([*lines, TAIL])

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from edgek.cli.client.kubeconfig import Remote
 
 SOCKET, KUBECONFIG, CONTEXT = "EDGEK_SOCKET", "EDGEK_KUBECONFIG", "EDGEK_CONTEXT"
+FLAGS = {"--socket": SOCKET, "--kubeconfig": KUBECONFIG, "--context": CONTEXT}
 SIGNS_OF_AN_AGENT = ("/run/edgek", "/var/lib/edgek")
 
 
@@ -48,21 +49,21 @@ def _load(paths: str, context: str, asked: bool) -> Remote | None:
     return found if asked or found.is_edgek else None
 
 
-def namespace() -> str:
+def namespace(default: str = "default") -> str:
     """The namespace of the context. A bad kubeconfig is reported at the first request."""
     try:
         found = remote()
     except Failure:
         found = None
-    return (found and found.namespace) or "default"
+    return (found and found.namespace) or default
 
 
 def add_options(command: click.Command) -> None:
-    """Accept --kubeconfig and --context on this command and those below it, as kubectl does."""
+    """Accept the `FLAGS` on this command and those below it, as kubectl does."""
     taken = {name for param in command.params for name in param.opts}
     command.params += [
         click.Option([name], hidden=True, is_eager=True, expose_value=False, callback=_choose)
-        for name in ("--kubeconfig", "--context")
+        for name in FLAGS
         if name not in taken
     ]
     for below in getattr(command, "commands", {}).values():
@@ -70,12 +71,14 @@ def add_options(command: click.Command) -> None:
 
 
 def _choose(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
-    if value is None:
+    flag = param.opts[0]
+    if value is None or (flag, value) == ("--socket", ""):
         return
     if not value:  # An unset shell variable must not send the command to another cluster.
         raise click.BadParameter("the value is empty")
-    if ctx.find_root().params.get("socket"):
-        raise click.UsageError(f"--socket and --{param.name} cannot be used together")
-    os.environ[KUBECONFIG if param.name == "kubeconfig" else CONTEXT] = value
+    given = ctx.meta.setdefault("edgek.destination", set())
+    given.add(flag)
+    if "--socket" in given and (others := given - {"--socket"}):
+        raise click.UsageError(f"--socket and {min(others)} cannot be used together")
     os.environ.pop(SOCKET, None)
-    ctx.meta["edgek.remote_option"] = param.name
+    os.environ[FLAGS[flag]] = value

@@ -17,6 +17,7 @@ from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+HEADS = ("NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND")  # as kubectl api-resources
 _AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 
 
@@ -37,6 +38,12 @@ class Kind(NamedTuple):
     @property
     def group(self) -> str:
         return self.api_version.rpartition("/")[0]
+
+    @property
+    def columns(self) -> tuple[str, ...]:
+        """Its row under `HEADS`."""
+        namespaced = str(self.namespaced).lower()
+        return self.plural, ",".join(self.short), self.api_version, namespaced, self.name
 
     @property
     def resource(self) -> str:
@@ -86,13 +93,18 @@ def served() -> tuple[Kind, ...]:
     return tuple({kind.name: kind for kind in (*COMMON, *found)}.values())
 
 
-def _discover() -> list[Kind]:
+def resources() -> list[tuple[Kind, dict[str, Any]]]:
+    """Each resource of each group in its preferred version, with its row of the discovery."""
     with closing(Client()) as client:
         lists = [client.request("GET", p, accept=_AGGREGATED).json() for p in ("/api", "/apis")]
     groups = (group for document in lists for group in document["items"])
     rows = (row for group in groups for row in group["versions"][0]["resources"])
+    return [(_from_discovery(row), row) for row in rows]
+
+
+def _discover() -> list[Kind]:
     found: dict[str, Kind] = {}
-    for kind in (_from_discovery(row) for row in rows if "watch" in row["verbs"]):  # not metrics
+    for kind in (kind for kind, row in resources() if "watch" in row["verbs"]):  # not metrics
         found.setdefault(kind.name, kind)  # Events are served in two groups.
     return list(found.values())
 

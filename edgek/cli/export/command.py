@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import click
 
 from edgek.cli import options
-from edgek.cli.client import complete, kinds
+from edgek.cli.client import complete, destination, kinds
 from edgek.cli.client.http import Client
 from edgek.cli.export import convert
 from edgek.cli.export.manifests import Doc
@@ -28,20 +28,26 @@ edgek export --for kubernetes -n shop --no-secrets > shop.yaml
 )  # fmt: skip
 @click.option(
     "-n", "--namespace", metavar="NAME", default="", shell_complete=complete.namespaces,
-    help="Only this namespace and the cluster-wide objects that it uses.  [default: all]",
+    help="Only this namespace and the cluster-wide objects that it uses.  "
+    "[default: the context's, or all]",
 )  # fmt: skip
+@options.all_namespaces_option
 @click.option("--no-secrets", is_flag=True, help="Leave Secrets out.")
-def export(target: str, namespace: str, no_secrets: bool) -> None:
+def export(target: str, namespace: str, everywhere: bool, no_secrets: bool) -> None:
     """Write what people applied as manifests for Kubernetes.
 
     The output includes the values of Secrets. What needs your attention is listed on standard
     error and at the top of the output. The exit code is 1 if you may not read some of the objects.
     """
+    implied = "" if namespace or everywhere else destination.namespace("")
+    namespace = "" if everywhere else namespace or implied
     reader = _Reader(Client())
     skipped = {*convert.NEVER_APPLIED, *(["Secret"] if no_secrets else [])}
     wanted = [kind for kind in kinds.served() if kind.name not in skipped]
     docs = reader.of_namespace(wanted, namespace) if namespace else reader.everything(wanted)
     manifests, notes = convert.for_kubernetes(docs, reader.imported_images())
+    if implied:
+        notes.append(f"this is only the context's namespace, {implied}: -A exports all")
     if no_secrets:
         notes.append("Secrets are left out: create them before you apply this file")
     notes += (f"{what} are missing, because you may not read them" for what in reader.refused)

@@ -10,8 +10,6 @@ from edgek.cli import options
 from edgek.cli.client import complete, kinds
 from edgek.cli.output import formats as output
 
-HEADS = ("NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND")  # as kubectl api-resources
-
 
 @click.command(
     epilog=options.examples("""
@@ -38,7 +36,7 @@ def explain(path: str | None, recursive: bool, application: str | None) -> None:
         sys.stdout.write(applications.describe(application))
         return
     if path is None:
-        sys.stdout.write(every_kind())
+        sys.stdout.write(output.table([kinds.HEADS, *(k.columns for k in kinds.compiled_in())]))
         return
     from edgek.api.schema.explain import explain as explained
     from edgek.cli.failure import Failure
@@ -48,11 +46,3 @@ def explain(path: str | None, recursive: bool, application: str | None) -> None:
         sys.stdout.write(explained(path, recursive=recursive))
     except NotFound as error:
         raise Failure(error.message, error.hint) from error
-
-
-def every_kind() -> str:
-    rows = [HEADS]
-    for kind in kinds.compiled_in():
-        short, namespaced = ",".join(kind.short), str(kind.namespaced).lower()
-        rows.append((kind.plural, short, kind.api_version, namespaced, kind.name))
-    return output.table(rows)

@@ -168,10 +168,12 @@ def _check_total(loaded: Sequence[Loaded]) -> None:
             raise Failure(f"{it.file}: {message}", "apply fewer objects at a time")
 
 
-def stated(files: Sequence[str], namespace: str, *, prune: bool = False) -> list[Loaded]:
+def stated(
+    files: Sequence[str], namespace: str, *, prune: bool = False, versioned: bool = False
+) -> list[Loaded]:
     """Parse the files without validating them. Objects without a namespace get `namespace`. With
-    `prune`, plain files count as applications too. Raises Failure with every error if a file cannot
-    be parsed."""
+    `prune`, plain files count as applications too. With `versioned`, the uid and resourceVersion
+    stay. Raises Failure with every error if a file cannot be parsed."""
     from edgek.api.files.documents import read_all
     from edgek.errors import Invalid
 
@@ -197,7 +199,7 @@ def stated(files: Sequence[str], namespace: str, *, prune: bool = False) -> list
                 app = _source_id(file, files, namespace)
             project = _project(form, [it.value for it in parsed])
             found += [
-                Loaded(name, _portable(it.value, namespace), it.place, app, project)
+                Loaded(name, _portable(it.value, namespace, versioned), it.place, app, project)
                 for it in parsed
             ]
     except Invalid:
@@ -241,12 +243,12 @@ def _some(found: list[Loaded], files: Sequence[str]) -> list[Loaded]:
     return found
 
 
-def _portable(doc: Any, namespace: str) -> Any:
+def _portable(doc: Any, namespace: str, versioned: bool) -> Any:
     """Remove the uid and resourceVersion and set the namespace, as `edgek.api.manifest` does."""
     meta = doc.get("metadata") if isinstance(doc, dict) else None
     if not isinstance(meta, dict):
         return doc
-    meta = {k: v for k, v in meta.items() if k not in _OF_THE_SYSTEM}
+    meta = {k: v for k, v in meta.items() if versioned or k not in _OF_THE_SYSTEM}
     kind = kinds.named(doc.get("kind"))
     if kind is not None and kind.namespaced and meta.get("namespace") is None:
         meta["namespace"] = namespace

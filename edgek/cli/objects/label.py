@@ -1,13 +1,12 @@
 """`edgek label` and `edgek annotate`: KEY=VALUE adds, KEY- removes, and --overwrite changes.
 
-All objects are checked before the first write, so an existing value stops the whole command. Each
-patch names the resourceVersion that it was made for, and is recomputed after a conflict.
+All objects are checked before the first write, so an existing value stops the whole command.
 """
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import click
@@ -15,12 +14,10 @@ import click
 from edgek.cli import options
 from edgek.cli.client import complete
 from edgek.cli.client.http import Client
-from edgek.cli.client.selection import Chosen, chosen
+from edgek.cli.client.selection import chosen
+from edgek.cli.client.updating import Document, update
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
-
-ATTEMPTS_MAX = 8  # a pod that starts changes several times a second
-Document = dict[str, Any]
 
 
 class Change:
@@ -41,7 +38,7 @@ class Change:
                 )
             self.values[name] = value if equals else None
 
-    def of(self, doc: Document, about: str) -> dict[str, str | None]:
+    def patch(self, about: str, doc: Document) -> Document:
         """The entries that differ from what the object has. Raises Failure for a value that would
         be changed without --overwrite."""
         now = doc["metadata"].get(self.field) or {}
@@ -51,7 +48,7 @@ class Change:
                 raise Failure(
                     f"{about}: '{key}' already has a value ({now[key]}), and --overwrite is false"
                 )
-        return new
+        return {"metadata": {self.field: new}} if new else {}
 
 
 def split(args: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
@@ -73,8 +70,7 @@ def _options(command: Any) -> Any:
         click.option("--all", "everything", is_flag=True, help="All objects of the kind."),
         click.option("--overwrite", is_flag=True, help="Allow changing existing values."),
         click.option("--list", "listed", is_flag=True, help="Print all entries afterwards."),
-        click.option("--dry-run", is_flag=True, help="Only show what would change."),
-        click.option("-o", "--output", "form", default="", metavar="FORM", help="yaml, json, name"),
+        options.change_options,
     )):  # fmt: skip
         command = option(command)
     return command
@@ -120,10 +116,11 @@ def _change(
                    everywhere=everywhere)  # fmt: skip
     docs = [client.get(target.kind.path(where, target.name)) for target, where in found]
     for (target, _), doc in zip(found, docs, strict=True):
-        change.of(doc, str(target))
+        change.patch(str(target), doc)
     written = []
     for it, doc in zip(found, docs, strict=True):
-        new, entries = _write(client, it, doc, change, dry_run=dry_run)
+        new, patch = update(client, it, doc, partial(change.patch, str(it[0])), dry_run=dry_run)
+        entries = patch["metadata"][field] if patch else {}
         written.append(new)
         if listed:
             output.write(_listed(new["metadata"].get(field) or {}))
@@ -132,31 +129,6 @@ def _change(
             output.write(f"{it[0]} {_outcome(entries, done)}{note}\n")
     if printer is not None:
         output.write(printer(written, len(written) == 1))
-
-
-def _write(
-    client: Client, it: Chosen, doc: Document, change: Change, *, dry_run: bool
-) -> tuple[Document, dict[str, str | None]]:
-    """The object afterwards, and the entries that changed."""
-    target, namespace = it
-    path = target.kind.path(namespace, target.name)
-    for attempt in range(ATTEMPTS_MAX):
-        entries = change.of(doc, str(target))
-        if not entries:
-            break
-        meta = {change.field: entries, "resourceVersion": doc["metadata"]["resourceVersion"]}
-        body = json.dumps({"metadata": meta}).encode()
-        query = "?dryRun=All" if dry_run else ""
-        try:
-            answer = client.request(
-                "PATCH", path + query, body, kind="application/merge-patch+json"
-            )
-            return answer.json(), entries
-        except Failure as failure:
-            if failure.reason != "Conflict" or attempt == ATTEMPTS_MAX - 1:
-                raise
-        doc = client.get(path)
-    return doc, {}
 
 
 def _outcome(entries: dict[str, str | None], done: str) -> str:

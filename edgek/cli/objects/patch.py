@@ -1,4 +1,4 @@
-"""`edgek patch` and `edgek set image`: change single fields of objects."""
+"""`edgek patch`: changes single fields of objects."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client import complete, pods
+from edgek.cli.client import complete
 from edgek.cli.client.http import Client
 from edgek.cli.client.selection import chosen
 from edgek.cli.client.targets import Target
@@ -44,8 +44,7 @@ edgek patch cm settings --type json -p '[{"op": "remove", "path": "/data/old"}]'
 )  # fmt: skip
 @options.files_option
 @options.namespace_option
-@click.option("--dry-run", is_flag=True, help="Check the change, but do not make it.")
-@click.option("-o", "--output", "form", default="", metavar="FORM", help="yaml, json, name")
+@options.change_options
 def patch(
     args: tuple[str, ...],
     text: str,
@@ -101,74 +100,3 @@ def send(
     """Send the patch, and return the changed object."""
     path = target.kind.path(namespace, target.name) + ("?dryRun=All" if dry_run else "")
     return client.request("PATCH", path, json.dumps(change).encode(), kind=kind).json()
-
-
-@click.group(
-    "set",
-    epilog=options.examples("""
-edgek set image deploy/web app=localhost/web:2
-edgek rollout status deploy/web
-"""),
-)
-def set_() -> None:
-    """Change the containers of workloads and pods."""
-
-
-@set_.command(epilog=options.examples("""
-edgek set image deploy/web app=localhost/web:2
-edgek set image deploy --all '*=localhost/web:2'      every container of every deployment
-"""))  # fmt: skip
-@click.argument(
-    "args", metavar="KIND NAME | KIND/NAME CONTAINER=IMAGE...", nargs=-1,
-    shell_complete=complete.objects,
-)  # fmt: skip
-@options.files_option
-@options.namespace_option
-@options.selector_option
-@options.all_option
-@click.option("--dry-run", is_flag=True, help="Check the change, but do not make it.")
-def image(
-    args: tuple[str, ...],
-    files: tuple[str, ...],
-    namespace: str,
-    selector: str,
-    everything: bool,
-    dry_run: bool,
-) -> None:
-    """Change the image of containers. A Deployment then starts a rollout."""
-    wanted = dict(word.split("=", 1) for word in args if "=" in word)
-    if not wanted:
-        raise Failure("specify the image", "give CONTAINER=IMAGE, or '*=IMAGE' for all containers")
-    client = Client()
-    named = [word for word in args if "=" not in word]
-    for target, where in chosen(
-        client, named, files, namespace, selector=selector, everything=everything
-    ):
-        change = images(client.get(target.kind.path(where, target.name)), wanted, str(target))
-        if change is None and files:
-            continue  # Files may also describe objects of other kinds.
-        if change is None:
-            raise Failure(f"{target} has no containers")
-        send(client, target, where, change, TYPES["strategic"], dry_run=dry_run)
-        output.write(f"{target} image updated{' (dry run)' if dry_run else ''}\n")
-
-
-def images(doc: dict[str, Any], wanted: dict[str, str], about: str) -> dict[str, Any] | None:
-    """The patch that sets images by container name ("*" means all), or None if the object has no
-    containers. Raises Failure for an unknown name."""
-    path, pod = pods.pod_spec(doc)
-    groups = {g: [c["name"] for c in pod.get(g) or ()] for g in ("initContainers", "containers")}
-    names = [name for group in groups.values() for name in group]
-    if not names:
-        return None
-    if unknown := [name for name in wanted if name not in (*names, "*")]:
-        raise Failure(f"{about} has no container {unknown[0]}", f"it has {', '.join(names)}")
-    changes = {
-        group: [{"name": n, "image": wanted.get(n, wanted.get("*"))} for n in those
-                if n in wanted or "*" in wanted]
-        for group, those in groups.items()
-    }  # fmt: skip
-    change: dict[str, Any] = {group: found for group, found in changes.items() if found}
-    for key in reversed(path):
-        change = {key: change}
-    return change

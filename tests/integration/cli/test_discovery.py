@@ -66,7 +66,7 @@ def agent(tmp_path_factory, monkeypatch):
         "selector": {"matchLabels": {"app": "geese"}},
         "template": {"spec": {"containers": [CONTAINER]}},
     }
-    flock = {"kind": "Flock", "metadata": {"name": "geese"}, "spec": spec}
+    flock = {"kind": "Flock", "metadata": {"name": "geese", "resourceVersion": "7"}, "spec": spec}
     with socketserver.ThreadingUnixStreamServer(path, Agent) as server:
         server.daemon_threads = True
         server.writes = []
@@ -119,8 +119,8 @@ def test_writing(agent, edgek, tmp_path):
     edgek(f"delete -f {file} --no-wait")
     scale, image, service, delete = agent.writes
     assert scale == ("PATCH", f"{FLOCKS}/geese/scale", {"spec": {"replicas": 2}})
-    containers = [{"name": "c", "image": "x:2"}]
-    assert image[2] == {"spec": {"template": {"spec": {"containers": containers}}}}
+    template = {"spec": {"containers": [{**CONTAINER, "image": "x:2"}]}}
+    assert image[2] == {"metadata": {"resourceVersion": "7"}, "spec": {"template": template}}
     assert service[2]["spec"]["selector"] == {"app": "geese"}
     assert service[2]["spec"]["ports"] == [{"port": 80, "protocol": "TCP"}]
     assert delete[:2] == ("DELETE", f"{FLOCKS}/geese")

@@ -217,7 +217,7 @@ async def test_a_pipe_that_is_closed_and_an_interrupt_end_it_quietly(edgek):
 
 async def test_wrong_words_are_usage_errors_or_failures(edgek):
     assert "Did you mean get?" in await edgek("gte", "pods", code=2)
-    assert "Did you mean apply?" in await edgek("replace", "-f", "x", code=2)
+    assert "Did you mean status?" in await edgek("cluster-info", code=2)
     assert "Missing argument" in await edgek("get", code=2)
     assert "did you mean pods?" in await edgek("get", "pds", code=1)
     assert "specify which files" in await edgek("apply", code=1)
@@ -378,7 +378,7 @@ async def test_objects_from_a_few_words(edgek):
     out = await edgek("create", "cm", "x", "--from-literal=a=1", "--from-literal=a=2", code=1)
     assert "the key a is given twice" in out
     assert "is not a valid key" in await edgek("create", "cm", "x", "--from-literal=a b=1", code=1)
-    assert "options after the kind" in await edgek("create", "-n", "shop", "cm", "x", code=1)
+    assert "options after the kind" in await edgek("create", "--dry-run", "cm", "x", code=1)
     made = await edgek("create", "cm", "later", "-n", "shop", "--dry-run", "-o", "yaml")
     await edgek("apply", "-f", "-", stdin=made.encode())
     assert edgek.world.store.get(ObjectKey("ConfigMap", "shop", "later"))

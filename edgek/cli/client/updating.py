@@ -1,0 +1,58 @@
+"""Changes that depend on what an object has now.
+
+Each merge patch names the resourceVersion that it was made for, and is recomputed after a conflict.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from edgek.cli.client.http import Client
+from edgek.cli.client.selection import Chosen
+from edgek.cli.failure import Failure
+from edgek.cli.output import formats as output
+
+ATTEMPTS_MAX = 8  # a pod that starts changes several times a second
+Document = dict[str, Any]
+PatchOf = Callable[[Document], Document]  # An empty patch is not sent.
+
+
+def update(
+    client: Client, it: Chosen, doc: Document, patch_of: PatchOf, *, dry_run: bool
+) -> tuple[Document, Document]:
+    """The object afterwards, and the patch."""
+    target, namespace = it
+    path, query = target.kind.path(namespace, target.name), "?dryRun=All" if dry_run else ""
+    for attempt in range(ATTEMPTS_MAX):
+        if not (patch := patch_of(doc)):
+            break
+        meta = {**patch.get("metadata", {}), "resourceVersion": doc["metadata"]["resourceVersion"]}
+        body = json.dumps({**patch, "metadata": meta}).encode()
+        try:
+            answer = client.request(
+                "PATCH", path + query, body, kind="application/merge-patch+json"
+            )
+            return answer.json(), patch
+        except Failure as failure:
+            if failure.reason != "Conflict" or attempt == ATTEMPTS_MAX - 1:
+                raise
+        doc = client.get(path)
+    return doc, {}
+
+
+def update_all(
+    client: Client, found: Sequence[tuple[Chosen, Document]], patch_of: PatchOf, done: str, *,
+    dry_run: bool, form: str,
+) -> None:  # fmt: skip
+    """Update and print the objects. If `patch_of` refuses one, none is changed."""
+    printer, written = output.printer(form) if form else None, []
+    for _, doc in found:
+        patch_of(doc)
+    for it, doc in found:
+        written.append(update(client, it, doc, patch_of, dry_run=dry_run)[0])
+        if printer is None:
+            output.write(f"{it[0]} {done}{' (dry run)' if dry_run else ''}\n")
+    if printer is not None:
+        output.write(printer(written, len(written) == 1))
