@@ -21,17 +21,16 @@ GROUPS = {
         grants folders devices gpus shares monitoring
         volumes volume-files snapshots replicas moving-volumes recovery
         networking ingress gateway annotations logins certificates acme firewalls lan
-        remote-access kubernetes-clients roles service-accounts
+        remote-access kubernetes-clients helm roles service-accounts
         dashboard notifications troubleshooting backup offsite host-state moving-to-kubernetes
     """,
     "Reference": """
-        configuration fields compose-keys sensors metrics limits compatibility performance
+        cli configuration fields compose-keys sensors metrics limits compatibility performance
     """,
     "Development": "architecture adding-a-kind",
 }
 # Topics that are sections of another page.
 ALIASES = {
-    "helm": "kubernetes-clients",
     "loops": "settledness",
     "overlays": "manifests",
     "scale-to-zero": "autoscaling",

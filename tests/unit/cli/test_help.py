@@ -40,7 +40,6 @@ def test_the_topics_are_listed_in_their_groups(capsys):
 @pytest.mark.parametrize(
     ("topic", "heading"),
     [
-        ("helm", "Helm"),
         ("loops", "Control loops"),
         ("overlays", "Overlays"),
         ("scale-to-zero", "Scale to zero"),
