@@ -38,7 +38,7 @@ spec:
   - name: web
     image: localhost/edgek-hello:1
     env:
-    - name: TOKEN
+    - name: "2FA:Token"
       valueFrom: {secretKeyRef: {name: canary, key: token}}
     volumeMounts: [{name: secret, mountPath: /secret}]
   volumes:
@@ -78,7 +78,7 @@ def test_a_secret_is_where_it_is_used_and_nowhere_else(node: Node) -> None:
     node.settled()
     try:
         assert node.edgek("exec", "canary", "--", "cat", "/secret/token") == value
-        assert value in node.edgek("exec", "canary", "--", "env")
+        assert f"2FA:Token={value}" in node.edgek("exec", "canary", "--", "env")
         assert list(files_with(node.state_dir, [PLAIN.encode()]))  # what is not sealed is found
         assert list(files_with(node.state_dir, words)) == []
         assert list(argvs_with(words)) == []
