@@ -85,3 +85,12 @@ async def test_fields_and_sizes_are_refused_as_in_json():
             assert text in answer.body
             assert answer.status == status
         assert (await client.ask("GET", pods)).json()["items"] == []
+
+
+async def test_an_unknown_field_is_a_warning_on_request():
+    async with serving() as world:
+        path = f"{exchanges.collection('ConfigMap')}?fieldValidation=Warn"
+        doc = exchanges.sample("ConfigMap") | {"colour": "blue"}
+        answer = await send(await world.client(), "POST", path, doc)
+        assert answer.status == 201, answer.body
+        assert "protobuf field 999" in answer.headers["warning"]
