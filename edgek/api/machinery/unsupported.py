@@ -55,6 +55,13 @@ _KINDS = {
     ),
     "IngressRouteTCP IngressRouteUDP": "use a Service of type LoadBalancer",
     "BGPAdvertisement BGPPeer BFDProfile": "addresses are announced on the LAN only, not by BGP",
+    "ServiceMonitor PodMonitor ScrapeConfig": (
+        "there is no Prometheus Operator; give the Service or pod the annotations "
+        "prometheus.io/scrape and prometheus.io/port, and see `edgek help metrics`"
+    ),
+    "PrometheusRule": "there is no Prometheus Operator; put the rules into Prometheus' rule_files",
+    "ScaledObject": "write an Autoscaler; see `edgek help autoscaling`",
+    "SealedSecret": "use `edgek create secret`",
     "PodGroup CompositePodGroup Workload": "the scheduler places each pod on its own",
     "IPAddress ServiceCIDR": "Service addresses come from one range, the setting service_cidr",
     "Binding": "set the pod's nodeName to choose a node yourself",

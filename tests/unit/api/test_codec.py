@@ -169,6 +169,8 @@ def test_null_means_not_said():
         ({"kind": "Deployment"}, "apiVersion", "expected apps/v1 for a Deployment, got nothing"),
         ({"kind": "Pod", "apiVersion": "v2"}, "apiVersion", "expected v1 for a Pod, got 'v2'"),
         ({"kind": "PodTemplate", "apiVersion": "v1"}, "kind", "edgek does not implement yet"),
+        ({"kind": "ServiceMonitor"}, "kind", "annotations prometheus.io/scrape"),
+        ({"kind": "ScaledObject"}, "kind", "write an Autoscaler"),
     ],
 )
 def test_documents_of_no_kind(doc, path, part):
