@@ -32,6 +32,7 @@ _ROUTINE = (
     "metadata.annotations.edgek.dev/",
     f"metadata.annotations.{records.PREFIX}",
     "metadata.annotations.kubectl.kubernetes.io/last-applied-configuration",
+    "metadata.annotations.deployment.kubernetes.io/revision",  # `replace` drops it every time.
     f"metadata.annotations.{SELECTED_NODE}",  # It follows a volume that moves.
 )
 

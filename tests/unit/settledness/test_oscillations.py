@@ -225,6 +225,16 @@ def test_any_kind_can_be_fought_over_and_its_values_are_not_shown(bench, cls, va
     assert bench.summary().state == SETTLED
 
 
+def test_replacing_a_deployment_is_no_fight_over_its_revision(bench):
+    name = bench.deployment().metadata.name
+    for _ in range(8):
+        bench.advance(5)
+        with written_by(ALICE):
+            bench.edit(Deployment, name, lambda d: d["metadata"].pop("annotations"))
+        bench.run_all()
+    assert not bench.findings()
+
+
 def test_writes_that_arrive_late_keep_their_own_times(bench):
     key = bench.deployment().key
     for replicas in (2, 1) * 4:
