@@ -120,6 +120,8 @@ class Client:
         head = f"{self._head(method, path)}user-agent: {_program()}\r\n"
         head += "".join(f"{k}: {v}\r\n" for k, v in headers.items())
         if body is not None:
+            if b"\\udc" in body and headers.get("content-type", "").endswith("json"):
+                _require_text(body)
             head += f"content-length: {len(body)}\r\n"
         data = head.encode("latin-1") + b"\r\n" + (body or b"")
         self._skip_unread()
@@ -363,3 +365,10 @@ def _program() -> str:
     """For example, "edgek scale". The agent records it as the writer of a change."""
     context = click.get_current_context(silent=True)
     return " ".join(("edgek", *(context.command_path.split()[1:] if context else ())))
+
+
+def _require_text(body: bytes) -> None:
+    """Raise UnicodeError if the JSON has a lone surrogate, as from an argument that is not text."""
+    import json
+
+    json.dumps(json.loads(body), ensure_ascii=False).encode()

@@ -52,6 +52,8 @@ def test_the_namespace_may_stand_anywhere(line, monkeypatch, tmp_path, capsys):
         ("--as bob delete pod a", 2, "No such option"),
         ("-n shop gett", 2, "No such verb: gett"),
         ("get pod \udcff", 1, "is not utf-8 text"),
+        ("auth can-i get pods/\udcff", 1, "is not utf-8 text"),
+        ("create deployment a --image \udcff", 1, "is not utf-8 text"),
         ("get pods -l \udcff", 1, "is not utf-8 text"),
         ("get pods --kubeconfig /dev/zero", 1, "/dev/zero is larger than"),
         ("get pods -o jsonpath-file=/dev/zero", 1, "/dev/zero is larger than"),
