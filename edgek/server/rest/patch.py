@@ -17,7 +17,7 @@ from edgek.api.patch import merge as patches
 from edgek.api.presentation import present
 from edgek.api.registry import Kind
 from edgek.errors import BadRequest, Conflict, Unsupported
-from edgek.server.context import Context, admission, dry_run, fetch, key_of, kind_of, revision_of
+from edgek.server.context import Context, admission, dry_run, key_of, kind_of, revision_of
 from edgek.server.http.messages import Reply, Request
 from edgek.server.http.negotiate import APPLY, media_type
 from edgek.server.rest.allocation_wait import addressed
@@ -26,6 +26,7 @@ from edgek.server.rest.write import (
     check_identity,
     conflict,
     edited_owners,
+    fetch_to_change,
     known_fields,
     own_metadata,
     preview,
@@ -46,7 +47,7 @@ JSON_PATCH = "application/json-patch+json"
 async def patch(context: Context, route: Route, request: Request) -> Reply:
     kind = kind_of(route)
     for _ in range(PATCH_ATTEMPTS_MAX):
-        old = fetch(context, route)
+        old = fetch_to_change(context, route)
         doc = ensure_object(copy.copy(await patched(kind, old, request)), kind)
         doc["metadata"] = dict(doc["metadata"])
         meta = own_metadata(doc, kind, route.namespace)

@@ -77,7 +77,7 @@ class _WithDefault:
 
 async def change_default(verb: Verb, context: Context, route: Route, request: Request) -> Answer:
     """Serve a write to a `default`. If it is not stored, the result of a dry run is created,
-    so a request that is refused leaves nothing behind."""
+    so a request that is refused or changes nothing leaves nothing behind."""
     key = key_of(route)
     unstored = default_accounts(context.store, route.namespace)
     if not unstored or request.header("content-type").startswith(APPLY):  # An apply can create.
@@ -89,6 +89,8 @@ async def change_default(verb: Verb, context: Context, route: Route, request: Re
         return answer
     doc = orjson.loads(answer.body)
     doc["metadata"] = {k: v for k, v in doc["metadata"].items() if k not in _ASSIGNED}
+    if doc == {**unstored[0], "metadata": {"name": key.name, "namespace": key.namespace}}:
+        return answer
     admitted = await admission(context).admit(doc, None)
     try:
         (written,) = await gate.commit(context.store, context.cache, [Create(key, admitted)])

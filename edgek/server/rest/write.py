@@ -22,6 +22,7 @@ from edgek.server import statuses
 from edgek.server.context import (
     Context,
     admission,
+    built_in,
     dry_run,
     fetch,
     key_of,
@@ -94,7 +95,7 @@ async def _create(context: Context, route: Route, request: Request, doc: Documen
 
 
 async def replace(context: Context, route: Route, request: Request) -> Reply:
-    kind, old = kind_of(route), fetch(context, route)
+    kind, old = kind_of(route), fetch_to_change(context, route)
     doc = ensure_object(await read_body(request, old=old), kind)
     meta = own_metadata(doc, kind, route.namespace)
     check_identity(meta, old, route, kind)
@@ -125,17 +126,8 @@ async def replace(context: Context, route: Route, request: Request) -> Reply:
 
 async def delete(context: Context, route: Route, request: Request) -> Reply:
     kind = kind_of(route)
-    if any(
-        d["metadata"]["name"] == route.name for d in unstored(context, kind.name, route.namespace)
-    ):
-        # After NotFound, kubectl would wait for ever for it to go away.
-        raise Forbidden(f'{kind.plural} "{route.name}" is forbidden: it is built in')
-    doc = fetch(context, route)
-    if kind.name == "Node" and _host_runs(context, route.name):
-        raise Forbidden(
-            f'nodes "{route.name}" is forbidden: its host is running and would recreate it',
-            hint=f"edgek drain {route.name} empties it, edgek node remove {route.name} removes it",
-        )
+    doc = fetch_to_change(context, route)
+    _refuse_running_host(context, doc)
     options = await DeleteOptions.of(request)
     admission(context).admit_delete(doc)
     options.check(doc, kind, route.name)
@@ -158,10 +150,33 @@ async def delete(context: Context, route: Route, request: Request) -> Reply:
     return Reply.json(shown, 200, headers)
 
 
-def _host_runs(context: Context, name: str) -> bool:
+def fetch_to_change(context: Context, route: Route) -> Document:
+    """Raises NotFound, or Forbidden for an object that can be read but is not stored. After
+    NotFound, kubectl would wait for ever for such an object to go away."""
+    try:
+        return fetch(context, route)
+    except NotFound:
+        kind = kind_of(route)
+        names = [d["metadata"]["name"] for d in unstored(context, kind.name, route.namespace)]
+        if kind.name == "ClusterRole":
+            names += built_in(kind.name, context.store)
+        if route.name not in names:
+            raise
+    why = "it is built in and cannot be " + ("deleted" if route.verb == "delete" else "changed")
+    raise Forbidden(f'{kind.plural} "{route.name}" is forbidden: {why}')
+
+
+def _refuse_running_host(context: Context, doc: Document) -> None:
+    if doc["kind"] != "Node":
+        return
+    name = doc["metadata"]["name"]
     is_member = context.store.get(ObjectKey("Member", "", name)) is not None
     has_host = is_member or name == context.config.node_name
-    return has_host and name not in context.cache.presence.away
+    if has_host and name not in context.cache.presence.away:
+        raise Forbidden(
+            f'nodes "{name}" is forbidden: its host is running and would recreate it',
+            hint=f"edgek drain {name} empties it, edgek node remove {name} removes it",
+        )
 
 
 def _stranding(context: Context, kind: Kind, docs: Sequence[Document]) -> Headers:
@@ -181,6 +196,7 @@ async def delete_collection(context: Context, route: Route, request: Request) ->
         docs, revision = await select_all(context, Selection.of(route, request.query))
         batch = admission(context)
         for doc in docs:
+            _refuse_running_host(context, doc)
             batch.admit_delete(doc)
         if not docs or dry_run(request) or options.dry_run:
             break

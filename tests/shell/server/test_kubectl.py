@@ -150,6 +150,7 @@ async def test_a_node_whose_host_is_there_cannot_be_deleted():
         client = await world.client()
         assert (await client.ask("POST", "/api/v1/nodes", node)).status == 201
         await world.store.commit([member("n1")])
+        assert (await client.ask("DELETE", "/api/v1/nodes")).status == 403
         answer = await client.ask("DELETE", "/api/v1/nodes/n1")
         assert (answer.status, "edgek node remove n1" in answer.json()["message"]) == (403, True)
         world.cache.present(NodeLiveness(away={"n1": Away(0.0)}))

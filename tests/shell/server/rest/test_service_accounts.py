@@ -27,6 +27,9 @@ async def test_the_default_account_is_stored_only_when_it_is_changed():
         assert (await client.ask("PATCH", f"{ACCOUNTS}/default?dryRun=All", PULL)).status == 200
         assert (await client.ask("PATCH", f"{ACCOUNTS}/default", {"typo": 1})).status == 422
         assert (await client.ask("DELETE", f"{ACCOUNTS}/default")).status == 403
+        for method, body in (("PUT", shown), ("PATCH", {"metadata": {"labels": {"a": None}}})):
+            same = (await client.ask(method, f"{ACCOUNTS}/default", body)).json()
+            assert same["metadata"]["uid"] == shown["metadata"]["uid"]
         assert not world.store.list("ServiceAccount").docs
         assert (await client.ask("PUT", f"{ACCOUNTS}/default", shown | PULL)).status == 200
         (listed,) = (await client.ask("GET", ACCOUNTS)).json()["items"]
@@ -43,7 +46,18 @@ async def test_the_kubernetes_service_appears_with_the_first_account():
         spec = (await client.ask("GET", f"{SERVICES}/kubernetes")).json()["spec"]
         assert (spec["clusterIP"], spec["ports"][0]["port"]) == ("10.43.0.10", 443)
         assert (await client.ask("DELETE", f"{SERVICES}/kubernetes")).status == 403
+        assert (await client.ask("PATCH", f"{SERVICES}/kubernetes", {})).status == 403
         assert (await client.ask("GET", SERVICES)).json()["items"] == []
+
+
+@pytest.mark.parametrize("method", ["PUT", "PATCH", "DELETE"])
+async def test_a_write_to_a_built_in_role_says_why_it_fails(method):
+    async with serving() as world:
+        client, roles = await world.client(), "/apis/rbac.authorization.k8s.io/v1/clusterroles"
+        role = (await client.ask("GET", f"{roles}/view")).json()
+        answer = await client.ask(method, f"{roles}/view", role)
+        assert (answer.status, "it is built in" in answer.json()["message"]) == (403, True)
+        assert (await client.ask(method, f"{roles}/missing", role)).status == 404
 
 
 async def test_a_requested_token_passes_a_review_for_its_audience_only(tmp_path):
