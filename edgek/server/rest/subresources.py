@@ -96,6 +96,7 @@ async def scale(context: Context, route: Route, request: Request) -> Reply:
         expected = _expected(doc, old, route)
         new = {**old, "spec": {**old["spec"], "replicas": replicas}}
         batch = admission(context)
+        batch.warnings = _unknown_in_scale(doc, now, request)
         await batch.admit(new, old, subresource=route.subresource)
         headers = statuses.warning_headers(batch.warnings)
         if dry_run(request):
@@ -227,6 +228,24 @@ def _expected(doc: dict[str, Any], old: Document, route: Route) -> Any:
     if requested is not None and requested != revision_of(old):
         raise conflict(kind_of(route), route.name)
     return revision_of(old) if requested is not None or route.verb == "patch" else None
+
+
+def _unknown_in_scale(doc: Document, current: Document, request: Request) -> tuple[str, ...]:
+    """Returns the warnings, or raises Invalid. A Scale without replicas means 0, so there a
+    misspelled field or another kind would stop every pod."""
+    spec = doc.get("spec") or {}
+    if not isinstance(spec, dict):
+        raise BadRequest("read body: spec must be an object")
+    is_stated = spec.get("replicas") is not None
+    if not is_stated and doc.get("kind") not in (None, "", "Scale"):
+        raise BadRequest(f"read body: expected a Scale, the object says {doc['kind']!s:.80}")
+    paths = [f"{key!s:.80}" for key in doc if key not in current]
+    paths += [f"spec.{key!s:.80}" for key in spec if key != "replicas"]
+    mode = request.query.get("fieldValidation") or ("Warn" if is_stated else "Strict")
+    if paths and mode not in ("Warn", "Ignore"):
+        error = FieldError(paths[0], "unknown field")
+        raise Invalid(f"read Scale: {error}", (error,))
+    return tuple(f'unknown field "{path}"' for path in paths[:10] if mode == "Warn")
 
 
 def replicas_in(doc: Any, old: Document) -> int:

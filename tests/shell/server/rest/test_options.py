@@ -63,3 +63,17 @@ async def test_finalize_leaves_the_finalizers_that_it_did_not_set():
             answer = await client.ask("PUT", f"{path}/finalize", {"spec": {"finalizers": []}})
             assert answer.json()["metadata"]["finalizers"] == left
             await client.ask("DELETE", path)
+
+
+async def test_a_mistake_in_a_scale_does_not_scale_to_zero():
+    async with serving() as world:
+        client, path = await world.client(), f"{collection('Deployment')}/web/scale"
+        await client.ask("POST", collection("Deployment"), sample("Deployment", "web"))
+        extra = {"spec": {"replicas": 2, "typo": 1}}
+        assert "spec.typo" in (await client.ask("PUT", path, extra)).headers["warning"]
+        assert (await client.ask("PUT", f"{path}?fieldValidation=Strict", extra)).status == 422
+        assert (await client.ask("PUT", path, {"spec": {"replica": 3}})).status == 422
+        assert (await client.ask("PUT", path, {"kind": "ConfigMap"})).status == 400
+        assert (await client.ask("GET", path)).json()["spec"] == {"replicas": 2}
+        zero = await client.ask("PUT", path, {"kind": "Scale", "spec": {}})
+        assert zero.json()["spec"] == {"replicas": 0}
