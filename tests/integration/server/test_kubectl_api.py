@@ -102,9 +102,9 @@ async def test_server_side_apply_also_after_client_side_apply(kubectl):
 async def test_errors_are_told_as_kubectl_tells_them(kubectl):
     kubectl.manifest.write_text(MANIFEST.replace("image:", "imagee:"))
     out = await kubectl("apply", "-f", str(kubectl.manifest), code=1)
-    assert "imagee" in out
-    out = await kubectl("apply", "--validate=false", "-f", str(kubectl.manifest), code=1)
     assert "spec.template.spec.containers[0].imagee: unknown field" in out
+    out = await kubectl("apply", "--validate=false", "-f", str(kubectl.manifest), code=1)
+    assert "spec.template.spec.containers[0].image: required field" in out
     assert 'The Deployment "web" is invalid' in out
     assert "doesn't have a resource type" in await kubectl("get", "widgets", code=1)
 
