@@ -62,7 +62,8 @@ class Database:
         self.three = three
         self.acknowledged: dict[int, tuple[float, int]] = {}  # by row: its time and its server
         self.excused = set[int]()  # rows that an earlier fault has accounted for
-        self.unused = set(COMMANDS)
+        # test_lost_host.py has a repository, and recovers from a backup.
+        self.unused = {each for each in COMMANDS if "--from backup-" not in each}
         self._rows, self._done = itertools.count(1), threading.Event()
 
     @contextmanager
