@@ -38,7 +38,12 @@ class Patcher:
         self._held = list[Entry]()  # files that the sender has made reflinks of
         self._later = list[Callable[[], None]]()
         self._bases = set[int]()  # the inodes that `_later` reads
+        self._fds = set[int]()  # of files whose patching is not complete
         self._paused = False
+
+    def abandon(self) -> None:
+        """Close all files, because one that is open keeps its space when it is removed."""
+        self._close(*self._fds)
 
     def fetch(self, gone: Entries, wanted: Entries, *, last: bool, paused: bool) -> None:
         """Do all that needs the source as it is now."""
@@ -186,6 +191,7 @@ class Patcher:
         sums = self._sums.get(path)
         self._touch(path)
         fd, basis = self._open(path) if found else (_create(path), None)
+        self._fds.update((fd,) if basis is None else (fd, basis))
         if found:
             os.ftruncate(fd, entry.size)
         end, gaps, touched = 0, list[tuple[int, int]](), set[int]()
@@ -201,7 +207,7 @@ class Patcher:
             if basis is not None:
                 for start, stop in (*gaps, (end, entry.size)):
                     build.written += blocks.catch_up(basis, fd, start, stop)
-                os.close(basis)
+                self._close(basis)
             self._describe(fd, entry, extended)
             if found and sums is not None and not self._paused:
                 # The segments at the old and the new end have changed with the size.
@@ -210,7 +216,7 @@ class Patcher:
                 self._sums[path] = kept | blocks.sums(fd, sorted(touched))
             elif entry.used >= LARGE and not (found or entry.unstable):
                 os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)  # It starts the writeback.
-            os.close(fd)
+            self._close(fd)
 
         is_slow = basis is not None and entry.size >= LARGE
         if found and is_slow and self._paused and len(self._later) < LATER_MAX:
@@ -232,6 +238,11 @@ class Patcher:
             return fd, basis
         os.close(basis)
         return fd, None
+
+    def _close(self, *fds: int) -> None:
+        for fd in fds:
+            self._fds.remove(fd)
+            os.close(fd)
 
     def _describe(self, file: bytes | int, entry: Entry, extended: Extended) -> None:
         attributes.apply(file, entry, extended)

@@ -77,6 +77,8 @@ def receive(
         full = map(os.strerror, (errno.ENOSPC, errno.EDQUOT))
         if not any(words in str(error) for words in full):
             raise
+        if isinstance(fetcher, Patcher):
+            fetcher.abandon()
         kept = on_disk.read_copy(PLACE)
         stored.keep_only(PLACE, kept["generation"] if kept else 0)
         raise Failed(f"the disk of {directory} is full", FREE_SPACE) from None
