@@ -71,7 +71,7 @@ from edgek.printers import describe_pods
 from edgek.printers.pod_summary import pod_ready, pod_restarts, pod_status
 from edgek.printers.tables import AGE, NAME, NONE, Column, at
 from edgek.scheduling.scores import Score
-from edgek.util.humanize import counted
+from edgek.util.humanize import abridged, counted
 
 # A container is in a crash loop from this exit on, which is when its restarts begin to back off.
 EXITS_SUSPECT = 2
@@ -302,8 +302,7 @@ def _waiting_reason(container: ContainerStatus) -> str:
     message = waiting.message or ""
     if waiting.reason in NO_IMAGE:  # The hint is in the remedy.
         message = message.partition(remedies.HINT)[0]
-    cut = "..." * (len(message) > MESSAGE_CHARS_MAX)
-    detail = f": {message[:MESSAGE_CHARS_MAX]}{cut}" if message else ""
+    detail = f": {abridged(message, MESSAGE_CHARS_MAX)}" if message else ""
     return f"container {container.name} is in {waiting.reason or 'waiting'}{detail}"
 
 

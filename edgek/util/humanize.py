@@ -11,6 +11,12 @@ def counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
+def abridged(message: str, chars_max: int) -> str:
+    """Leave out the middle of a long error message, because its cause often stands last."""
+    half = (chars_max - len("...")) // 2
+    return message if len(message) <= chars_max else f"{message[:half]}...{message[-half:]}"
+
+
 def binary_size(size_bytes: float) -> str:
     """ "512 B", "64 MiB", "7.6 GiB": one digit after the point where there is one."""
     amount, unit = float(size_bytes), 0

@@ -19,6 +19,7 @@ from attrs import frozen
 from edgek.errors import RuntimeUnavailable
 from edgek.runtime.interface import Contents, Info, Listed
 from edgek.runtime.model import Image, Phase, StoredImage
+from edgek.util.humanize import abridged
 
 MESSAGE_CHARS_MAX = 800  # of an error message from Podman
 
@@ -149,7 +150,7 @@ def refusal(status: int, body: bytes) -> str:
         text = str(found.get("message") or found.get("cause") or "")
     except (ValueError, AttributeError):
         text = body[:200].decode(errors="replace").strip().partition("\n")[0]
-    return (text or f"HTTP {status}")[:MESSAGE_CHARS_MAX]
+    return abridged(text or f"HTTP {status}", MESSAGE_CHARS_MAX)
 
 
 def parse(body: bytes) -> Any:

@@ -15,7 +15,7 @@ from edgek.api.pod import (
     ContainerStatus,
     Pod,
 )
-from edgek.behaviours.pod import MESSAGE_CHARS_MAX, RESTART_QUIET_S
+from edgek.behaviours.pod import RESTART_QUIET_S
 from edgek.behaviours.registry import explain, settled, summary
 from edgek.controllers.workloads.replicaset import slot_of
 from edgek.explain import remedies
@@ -143,9 +143,9 @@ def test_a_container_that_retrying_does_not_heal(bench, waiting):
 
 def test_what_a_container_waits_for_before_it_can_be_made_is_said_in_short(bench):
     bench.settle()
-    message = f"ConfigMap settings is not there{'!' * 500}"
+    message = f"start container 7f: creating overlay mount to {'/a' * 500}: no such device"
     pod = container(bench, bench.pods()[0], waiting="ContainerCreating", message=message)
-    expected = f"container c is in ContainerCreating: {message[:MESSAGE_CHARS_MAX]}..."
+    expected = f"container c is in ContainerCreating: {message[:148]}...{message[-148:]}"
     assert state(bench, pod) == (SETTLING, expected)
     assert expected in why(bench, bench.deployment())
     assert state(bench, bench.deployment())[1].endswith(f"; {pod.key}: {expected}")
