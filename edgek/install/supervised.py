@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from edgek.install.system import USER, VENV, InstallError, run
+from edgek.util import atomic
 
 ENV_TOOL = Path(__file__).parent / "rootless-env"
 STARTS_MAX = 5  # An agent that died this often before it was ready will not become ready.
@@ -101,11 +102,14 @@ def write_storage_conf(host: Host) -> None:
     directory = host.state_dir / ".config" / "containers"
     directory.mkdir(parents=True, exist_ok=True)
     extra = f'additionalimagestores = ["{host.images}"]\n' if host.images else ""
-    (directory / "storage.conf").write_text(
+    text = (
         '[storage]\ndriver = "overlay"\n'
         f'graphroot = "{host.state_dir}/storage"\nrunroot = "{host.runtime}/storage"\n'
         f"[storage.options]\n{extra}"
     )
+    conf = directory / "storage.conf"
+    if not conf.exists() or conf.read_text() != text:  # The disk may be full.
+        atomic.write(conf, text.encode(), mode=0o644)
     run("chown", "-R", f"{USER}:", host.state_dir / ".config")
 
 

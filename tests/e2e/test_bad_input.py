@@ -29,11 +29,11 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import CLUSTER, ROOT, Node, missing
+from tests.support.disks import mount_disk
 
 NAME = "bad"
 HOME = Path("/var/lib/edgek-clusters") / NAME
 DISK = Path("/var/lib/edgek-clusters") / f"{NAME}.disk"
-DISK_BYTES = 192 << 20  # storage of the containers, store and logs: 30 MB of it are used
 AGENT_USER = "edgek"
 QUICK_S = 15  # an answer takes a tenth of a second; a loaded machine may take this long
 IMAGE = "localhost/edgek-hello:1"
@@ -115,7 +115,7 @@ def host(clock_file: Path) -> Iterator[Host]:
     if why:
         pytest.skip(f"e2e: {why}")
     down()
-    mount_disk(HOME / "node1")
+    mount_disk(HOME / "node1", DISK)
     try:
         env = {**os.environ, "PYTHONPATH": str(ROOT / "tests/support/clock"),
                "TEST_CLOCK_FILE": str(clock_file)}  # fmt: skip
@@ -125,17 +125,6 @@ def host(clock_file: Path) -> Iterator[Host]:
         yield Host(json.loads(up.stdout)["nodes"][0])
     finally:
         down()
-
-
-def mount_disk(place: Path, disk: Path = DISK) -> None:
-    """A file with ext4 in it; where there are no loop devices, a tmpfs (kernel 6.6 or newer)."""
-    place.mkdir(parents=True)
-    with disk.open("wb") as image:
-        image.truncate(DISK_BYTES)
-    subprocess.run(["mkfs.ext4", "-q", "-m0", "-F", disk], check=True)
-    if subprocess.run(["mount", "-o", "loop", disk, place], capture_output=True).returncode:
-        size = f"size={DISK_BYTES},mode=755"
-        subprocess.run(["mount", "-t", "tmpfs", "-o", size, "edgek-test", place], check=True)
 
 
 def down() -> None:

@@ -21,8 +21,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import CLUSTER, ROOT, Node, cluster, missing
-from tests.e2e.test_bad_input import mount_disk
 from tests.e2e.test_many_hosts import Trio, config, data, everywhere, members, until
+from tests.support.disks import mount_disk
 
 sys.path.insert(0, str(ROOT / "scripts" / "lib"))
 import hostkit

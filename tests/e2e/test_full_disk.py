@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, missing
-from tests.e2e.test_bad_input import mount_disk
 from tests.e2e.test_hosts_that_fail import APP, containers_or_none
 from tests.e2e.test_many_hosts import Trio, config, containers, data, everywhere, ready, until
+from tests.support.disks import mount_disk
 
 NAME = "full"
 HOME = Path("/var/lib/edgek-clusters") / NAME
@@ -121,6 +121,9 @@ def test_the_others_take_the_pods_of_a_host_whose_disk_is_full(three: Trio) -> N
     until(lambda: data(first, "meanwhile") == "second", "the others work on")
     assert "edgek volume rm" in first.edgek("status")
     cluster("kill", full.name, name=NAME)  # People try a reboot first.
+    (rest,) = full.state_dir.glob("volumes/*/logs/rest")  # It takes what the evicted pod has left.
+    fill = ["dd", "if=/dev/zero", f"of={rest}", "bs=1k", "oflag=append", "conv=notrunc"]
+    assert b"No space left" in subprocess.run(fill, capture_output=True, check=False).stderr
     cluster("restart", full.name, name=NAME)
     until(lambda: not first.run("edgek", "volume", "ls", "data", check=False).returncode,
           "its volume can be reached", SLOW_S)  # fmt: skip

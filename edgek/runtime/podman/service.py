@@ -23,6 +23,7 @@ import trio
 
 from edgek.config import Config
 from edgek.errors import RuntimeUnavailable
+from edgek.runtime.podman import full_disk
 from edgek.util.backoff import next_backoff_s
 
 log = logging.getLogger(__name__)
@@ -78,6 +79,7 @@ class PodmanService:
     async def _serve(self) -> str | None:
         """Run the service once. Return None after a clean exit, or else an error message."""
         self.starts += 1
+        await trio.to_thread.run_sync(full_disk.skip_trials, self._argv, abandon_on_cancel=True)
         process = await trio.lowlevel.open_process(
             [*_unprivileged(), "sh", "-c", _ACTIVATE, "podman-service", *self._argv],
             stdin=self._socket.fileno(),
