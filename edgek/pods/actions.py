@@ -47,9 +47,10 @@ from edgek.mounts.model import Mount, PathRefused
 from edgek.mounts.prepare import Prepared, Root, Source, prepare, write_token
 from edgek.mounts.rootwork import RootWork
 from edgek.mounts.subpaths import bind_sub_paths
-from edgek.pods import adopt, hostpath_advice
+from edgek.pods import adopt
 from edgek.pods.dependencies import Dependencies
-from edgek.pods.devices import DeviceWatch, closed_devices
+from edgek.pods.host import hostpath_advice
+from edgek.pods.host.devices import DeviceWatch, closed_devices
 from edgek.pods.lifecycle import ContainerLifecycle
 from edgek.pods.state import Context, PodState
 from edgek.pods.status import MESSAGE_CHARS_MAX
@@ -182,7 +183,7 @@ class ActionRunner:
             aliases = (*pod.spec.host_aliases, HostAlias(ip=deps.host_ip(), hostnames=names))
             pod = evolve(pod, spec=evolve(pod.spec, host_aliases=aliases))
         if pod.spec.sees_host:
-            from edgek.pods import monitoring
+            from edgek.pods.host import monitoring
 
             pod = monitoring.with_log_volumes(pod, deps)
         state.claims = await self._claims(first=not state.observed.containers)
@@ -238,7 +239,7 @@ class ActionRunner:
         return await self._deps.claims.sources(self._state.pod, self._protected, first=first)
 
     async def _protected(self) -> Protected:
-        from edgek.pods import host_mounts  # Many nodes never need it.
+        from edgek.pods.host import host_mounts  # Many nodes never need it.
 
         return await host_mounts.protected(self._deps)
 
@@ -306,7 +307,7 @@ class ActionRunner:
         state = self._state
         self._require_grants()
         if wanted := state.pod.spec.runtime_class_name:
-            from edgek.pods import runtime_class
+            from edgek.pods.host import runtime_class
 
             info = await self._deps.runtime.info()
             gpus = self._deps.devices.of_specs.get(NVIDIA_GPU, ())
@@ -330,14 +331,14 @@ class ActionRunner:
         if self._state.pod.spec.host_network:
             self._deps.grants.require(HOST_NETWORK, "hostNetwork pods")
         if self._state.pod.spec.sees_host:
-            from edgek.pods import monitoring
+            from edgek.pods.host import monitoring
 
             monitoring.require_grants(self._state.pod, self._deps)
 
     def _cgroup_parent(self) -> str:
         if not self._state.pod.spec.host_pid:
             return ""
-        from edgek.pods import monitoring
+        from edgek.pods.host import monitoring
 
         return monitoring.cgroup_parent(self._deps)
 
@@ -518,7 +519,7 @@ class ActionRunner:
         name, deps = self._state.pod.spec.runtime_class_name, self._deps
         if not name or classes(spec).get(NVIDIA_GPU):
             return ()
-        from edgek.pods.runtime_class import visible_gpus
+        from edgek.pods.host.runtime_class import visible_gpus
 
         runtime = (await deps.runtime.info()).oci_runtime
         gpus = deps.devices.of_specs.get(NVIDIA_GPU, ())
@@ -566,7 +567,7 @@ class ActionRunner:
         mounts = tuple(map(self._devices.redirected, mounts))
         protected = None
         if any(mount.host_path or mount.own for mount in mounts):
-            from edgek.pods import monitoring
+            from edgek.pods.host import monitoring
 
             mounts = monitoring.with_log_files(mounts, self._deps)
             protected = await self._protected()
@@ -608,7 +609,7 @@ class ActionRunner:
             return  # the lease was lost since planning; the next plan waits for it
         try:
             if state.pod.spec.sees_host and (spec := state.spec(c.name)):
-                from edgek.pods import monitoring
+                from edgek.pods.host import monitoring
 
                 await monitoring.make_read_only(c.id, spec, self._deps)
             pid = await self._deps.runtime.start(action.id)

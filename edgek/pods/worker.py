@@ -55,11 +55,11 @@ from edgek.pods import adopt as adopting
 from edgek.pods import lease
 from edgek.pods.actions import ActionRunner
 from edgek.pods.dependencies import Dependencies, addresses_of
-from edgek.pods.devices import RECHECK_S, DeviceWatch
 from edgek.pods.eviction.state import Eviction
 from edgek.pods.eviction.storage import wait_excess
 from edgek.pods.exit_watch import ExitWatcher
 from edgek.pods.files import PodFiles
+from edgek.pods.host.devices import RECHECK_S, DeviceWatch
 from edgek.pods.lifecycle import ContainerLifecycle
 from edgek.pods.plan import finished, plan
 from edgek.pods.probes.listening import PortWatch
@@ -83,7 +83,7 @@ from edgek.storage.obstacles import Obstacle
 from edgek.store.api import Delete
 
 if TYPE_CHECKING:
-    from edgek.pods.lan import LanAddress
+    from edgek.pods.host.lan import LanAddress
 
 log = logging.getLogger(__name__)
 
@@ -410,7 +410,7 @@ class PodWorker:
         policy = lan_policy(pod, self._deps.snapshot)
         needed = policy or get_condition(pod.status.conditions, LAN_ADDRESS)
         if self.lan is None and needed and inputs.network:
-            from edgek.pods.lan import LanAddress  # Few pods need it.
+            from edgek.pods.host.lan import LanAddress  # Few pods need it.
 
             self.lan = LanAddress(self.state, self._context, self._deps)
         return evolve(inputs, no_lan=self.lan.sync(policy, inputs)) if self.lan else inputs

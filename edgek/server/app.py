@@ -237,7 +237,7 @@ def _converting(version: str) -> Verb:
         case "gateway_v1beta1":
             from edgek.server.rest.gateway_v1beta1 import serve
         case "events_v1":
-            from edgek.server.rest.events_v1 import serve
+            from edgek.server.rest.events.events_v1 import serve
         case "node_lease":
             from edgek.server.rest.node_lease import serve
         case _:

@@ -161,7 +161,7 @@ def generic(name: str, kind: str, **opts: Any) -> None:
 @creation_options
 def tls(name: str, cert: str, key: str, **how: Any) -> None:
     """Create a Secret from a TLS certificate and its key."""
-    from edgek.cli.objects.key_values import content
+    from edgek.cli.objects.data.key_values import content
 
     data = {"tls.crt": content(cert), "tls.key": content(key)}
     make([_secret(name, "kubernetes.io/tls", data)], **how)
@@ -184,7 +184,7 @@ def login_secret(
 
     Name it in `edgek expose --login`. On a terminal, the command asks for the passwords.
     """
-    from edgek.cli.objects import passwords
+    from edgek.cli.objects.data import passwords
 
     make([_secret(name, "Opaque", {"auth": passwords.build(users, piped, file)})], **how)
 
@@ -209,7 +209,7 @@ def docker_registry(name: str, file: str | None, piped: bool, **opts: Any) -> No
 
     Name it in a pod's imagePullSecrets. On a terminal, the command asks for the password.
     """
-    from edgek.cli.objects import registry_login
+    from edgek.cli.objects.data import registry_login
 
     login = {key: opts.pop(key) for key in ("server", "username", "password", "email")}
     if file is not None and (piped or any(login.values())):
@@ -336,7 +336,7 @@ def container_name(image: str) -> str:
 
 def _gathered(opts: dict[str, Any]) -> tuple[dict[str, bytes], dict[str, Any]]:
     """The values, and the options that are left."""
-    from edgek.cli.objects.key_values import gather
+    from edgek.cli.objects.data.key_values import gather
 
     found = gather(opts.pop("literals"), opts.pop("files"), opts.pop("env_files"))
     return found, opts

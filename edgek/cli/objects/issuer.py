@@ -16,7 +16,7 @@ from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.cli.objects.apply_request import PATH
 from edgek.cli.objects.create import Document, new_object
-from edgek.cli.objects.key_values import content, gather
+from edgek.cli.objects.data.key_values import content, gather
 from edgek.cli.output import formats as output
 
 SERVERS = {

@@ -22,7 +22,7 @@ from edgek.explain.findings import evidence, findings_of
 from edgek.printers import autoscalers
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
-from edgek.server.rest.cluster_events import others
+from edgek.server.rest.events.cluster_events import others
 from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.store.api import Document

@@ -30,9 +30,9 @@ from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Strea
 from edgek.server.native import conflicts, insight
 from edgek.server.native.planning import lacks_of_valid, plan
 from edgek.server.native.preview import applied, without_omitted
-from edgek.server.rest import cluster_events
 from edgek.server.rest.allocation_wait import all_addressed
 from edgek.server.rest.bodies import read_body
+from edgek.server.rest.events import cluster_events
 from edgek.server.rest.read import unstored
 from edgek.server.routes import Route
 from edgek.server.statuses import of_error, warning_headers

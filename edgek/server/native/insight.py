@@ -22,7 +22,7 @@ from edgek.explain.findings import evidence
 from edgek.explain.settled import UNSETTLED, WARNING, Cause, Settled, Summary, summarise
 from edgek.server.context import Context, not_found
 from edgek.server.http.messages import Query, Request
-from edgek.server.rest import cluster_events
+from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
 from edgek.store.api import Document
 

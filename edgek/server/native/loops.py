@@ -24,7 +24,7 @@ from edgek.printers.ages import seconds_of
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Reply, Request
 from edgek.server.native import autoscaling, insight
-from edgek.server.rest import cluster_events
+from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
 from edgek.store.api import Document

@@ -24,7 +24,7 @@ from edgek.errors import EdgekError, NotFound
 from edgek.node.usage import Measured, Use
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Reply, Request
-from edgek.server.rest.cluster_events import others
+from edgek.server.rest.events.cluster_events import others
 from edgek.server.routes import METRICS, Route
 from edgek.server.streams import forward
 from edgek.store.api import Document

@@ -21,9 +21,9 @@ from edgek.printers.texttable import Style, TextTable
 from edgek.server.context import Context, built_in, fetch, key_of, kind_of, parse_revision, shown
 from edgek.server.http.messages import TEXT, Answer, Headers, Query, Reply, Request
 from edgek.server.http.negotiate import wanted
-from edgek.server.rest import cluster_events
-from edgek.server.rest.cluster_events import gather, others
-from edgek.server.rest.merge_events import EVENTS_MAX, last_seen, newest
+from edgek.server.rest.events import cluster_events
+from edgek.server.rest.events.cluster_events import gather, others
+from edgek.server.rest.events.merge_events import EVENTS_MAX, last_seen, newest
 from edgek.server.rest.selection import Selection, continue_token, read_token
 from edgek.server.rest.sorting import sort_by
 from edgek.server.routes import Route

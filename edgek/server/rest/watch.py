@@ -30,8 +30,8 @@ from edgek.server import statuses
 from edgek.server.context import Context, kind_of, parse_revision, shown
 from edgek.server.http.messages import TEXT, Query, Request, Send, Stream
 from edgek.server.http.negotiate import Wanted, wanted
-from edgek.server.rest import cluster_events
-from edgek.server.rest.merge_events import EVENTS_MAX, SeenEvents, newest
+from edgek.server.rest.events import cluster_events
+from edgek.server.rest.events.merge_events import EVENTS_MAX, SeenEvents, newest
 from edgek.server.rest.read import select_all
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route

@@ -29,7 +29,7 @@ from edgek.controllers.storage import known_copies, retention
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound
 from edgek.server.context import Context, admission, revision_of
 from edgek.server.http.messages import Reply, Request
-from edgek.server.rest.cluster_events import AT_ONCE_MAX, others
+from edgek.server.rest.events.cluster_events import AT_ONCE_MAX, others
 from edgek.server.streams import forward
 from edgek.server.volumes import lookup
 from edgek.storage.layout.records import VOLUME, Entry

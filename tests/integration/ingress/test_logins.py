@@ -17,7 +17,7 @@ from edgek.routes import logins
 from edgek.routes.model import Backend, BasicLogin, Match, Route, Routes
 from tests.integration.ingress import test_access
 from tests.support.controllerkit import Bench
-from tests.unit.cli.objects.test_passwords import run as create_login
+from tests.unit.cli.objects.data.test_passwords import run as create_login
 from tests.unit.controllers.networking.test_ingress import key_pair
 from tests.unit.ingress.test_annotations import NGINX, annotated
 from tests.unit.routes.test_logins import HASHES

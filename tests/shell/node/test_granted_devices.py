@@ -21,7 +21,7 @@ from edgek.install.grants.base import Files
 from edgek.install.system import InstallError
 from edgek.node import device_nodes, grant_file
 from edgek.node.devices import Devices
-from edgek.pods import devices as of_pods
+from edgek.pods.host import devices as of_pods
 from tests.shell.server.rest.test_metrics import two
 from tests.support import podman_rig
 from tests.support.podman_rig import pod_document, running_rig

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from edgek.cli.failure import Failure
-from edgek.cli.objects.key_values import gather
+from edgek.cli.objects.data.key_values import gather
 
 
 def lines(tmp_path, data):

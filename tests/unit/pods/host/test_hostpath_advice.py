@@ -5,7 +5,7 @@ import os
 import pytest
 
 from edgek.mounts.prepare import Source
-from edgek.pods.hostpath_advice import warnings
+from edgek.pods.host.hostpath_advice import warnings
 from edgek.runtime.ids import IdMap, Ids
 from edgek.runtime.model import Image
 from edgek.runtime.podman.security_context import user_of

@@ -21,7 +21,7 @@ from edgek.api.meta import ObjectKey
 from edgek.errors import EdgekError
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Request
-from edgek.server.rest.merge_events import (
+from edgek.server.rest.events.merge_events import (
     EVENTS_MAX,
     Gathered,
     SeenEvents,

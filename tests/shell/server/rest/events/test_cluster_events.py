@@ -11,7 +11,7 @@ from edgek.api.pod import Pod
 from edgek.controllers.runtime.events import event_document, put_event
 from edgek.errors import PeerUnavailable
 from edgek.server.http.messages import Peer
-from edgek.server.rest import cluster_events
+from edgek.server.rest.events import cluster_events
 from edgek.store.api import Create
 from tests.support.serverkit import Client, serving
 

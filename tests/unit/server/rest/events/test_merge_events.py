@@ -12,8 +12,8 @@ from edgek.behaviours.registry import behaviour_of
 from edgek.errors import PeerUnavailable
 from edgek.printers import tables
 from edgek.printers.texttable import Style, TextTable
-from edgek.server.rest import merge_events
-from edgek.server.rest.merge_events import (
+from edgek.server.rest.events import merge_events
+from edgek.server.rest.events.merge_events import (
     Gathered,
     SeenEvents,
     is_event,

@@ -26,7 +26,7 @@ from edgek.api.podspec.devices import REFUSED, classes, host_paths, is_device, v
 from edgek.mounts.model import Mount
 from edgek.node import device_nodes as nodes
 from edgek.node.devices import Devices, has_twin
-from edgek.pods import hostpath_advice
+from edgek.pods.host import hostpath_advice
 from edgek.pods.plan import should_restart
 from edgek.pods.state import PodState
 from edgek.runtime.ids import Ids

@@ -1,0 +1,1 @@
+"""Builds the data of ConfigMaps and Secrets from a command's options."""

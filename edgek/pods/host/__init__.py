@@ -1,0 +1,1 @@
+"""Gives a pod what it asks of its host: paths, devices, a LAN address and a runtime class."""
