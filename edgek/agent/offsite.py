@@ -12,7 +12,7 @@ import math
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 import orjson
 import trio
@@ -22,7 +22,7 @@ from edgek.api import selectors
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Secret
 from edgek.api.home import HOME
-from edgek.api.kinds.backupschedule import FAILED, RUN, RUNNING, SUCCEEDED, BackupSchedule
+from edgek.api.kinds.backupschedule import FAILED, NO_FILES, RUN, RUNNING, SUCCEEDED, BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.cache.cache import Cache
@@ -178,8 +178,10 @@ class _Leader:
             header = {**about["header"], "format": layout.FORMAT, "withVolumes": True}
             lines = [{"header": header, **parts, "missing": missing}, *docs]
             point = await hosts.put(schedule, ",".join((*tags, *marks)), lines)
-            warnings = _listed([*about["warnings"], *about["volumeWarnings"]])
-            await self._report(point=point, warnings=warnings)
+            warnings = [*about["warnings"], *about["volumeWarnings"]]
+            if schedule.spec.selector is not None and not _claims(schedule, docs[1:]):
+                warnings.insert(0, "no claim matches spec.selector")
+            await self._report(point=point, warnings=_listed(warnings))
         if not missing:
             await self._maintain(set(own))
 
@@ -193,7 +195,8 @@ class _Leader:
             if restic.MISSING not in error.message or schedule.status.repository == repository:
                 raise
             await self._hosts.restic(schedule, "init")
-        await self._report(repository=repository)
+        if schedule.status.repository != repository:  # The times are those of the former one.
+            await self._report(repository=repository, last_success_time=None, last_check_time=None)
         return saved
 
     async def _send(self, source: _Source, tags: Sequence[str], earlier: Sequence[Saved]) -> str:
@@ -214,7 +217,10 @@ class _Leader:
         if new is None or not new.complete:
             await self._report(point=None)
             raise Unavailable("the repository lacks snapshots that have just been sent to it")
-        await self._report(last_success_time=times.from_epoch(int(new.saved.time)))
+        empty = (unquote(part.get("path")) for part in new.parts if layout.EMPTY in part.tags)
+        warnings = dict.fromkeys((*(f"path {p} {NO_FILES}" for p in empty if p), *status.warnings))
+        time = times.from_epoch(int(new.saved.time))
+        await self._report(last_success_time=time, warnings=_listed([*warnings]))
         claims = (claim.key for claim in self._cache.snapshot.list(PersistentVolumeClaim))
         names = {f"{key.namespace}/{key.name}" for key in claims}
         old = layout.expired(saved, new.saved, asdict(spec.keep), names)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api.advice import command
-from edgek.api.kinds.backupschedule import RUN, RUNNING, BackupSchedule
+from edgek.api.kinds.backupschedule import NO_FILES, RUN, RUNNING, BackupSchedule
 from edgek.api.machinery import times
 from edgek.behaviours.base import Behaviour
 from edgek.cache.snapshot import Snapshot
@@ -13,6 +13,8 @@ from edgek.controllers.partition import home
 from edgek.explain.loops import Action, ControlLoop
 from edgek.explain.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
 from edgek.printers.tables import AGE, NAME, Column, at
+
+_BRING_BACK = "bring its home node back"
 
 
 def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settled:
@@ -28,14 +30,19 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         remedy = f"remove the cause; the run is tried again by itself, or at once with: {again}"
         return Settled(UNSETTLED, f"the backup failed: {status.problems[0]}{more}", remedy=remedy)
     due = schedule.next_run(now)
+    if is_stopped := bool(waiting and status.phase == RUNNING):
+        due = times.to_epoch(status.start_time) if status.start_time else due
     if (left_s := due + PATIENCE_S - now) <= 0:
         cause = "the one before has not ended" if status.phase == RUNNING else "no node began it"
         reason = f"the run of {times.epoch_to_wire(due)} was missed: {waiting or cause}"
-        remedy = "bring its home node back" if waiting else "run it less often, or save less"
+        remedy = _BRING_BACK if waiting else "run it less often, or save less"
         return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
-    if schedule.is_requested() or (status.phase == RUNNING and status.requested):
+    if is_stopped or schedule.is_requested() or (status.phase == RUNNING and status.requested):
         return Settled(SETTLING, waiting or "a run is in progress", changes_in_s=left_s)
-    return Settled(SETTLED, changes_in_s=left_s)
+    remedy = "mount its disk; if it is meant to be empty, create any file in it"
+    cautions = [Caution(text, remedy) for text in status.warnings if text.endswith(NO_FILES)]
+    cautions += [Caution(f"its next run is {waiting}", _BRING_BACK)] * bool(waiting)
+    return Settled(SETTLED, changes_in_s=left_s, warnings=tuple(cautions))
 
 
 def _why(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Iterator[str]:

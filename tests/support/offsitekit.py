@@ -21,7 +21,7 @@ class Repository:
         self.volumes, self.images, self.cluster, self.docs = volumes, [], "one", []
         self.exists, self.saved, self.files, self.failing = False, [], {}, {}
         self.calls, self.jobs, self.delay_s = [], [], lambda: 1
-        self.after_forget = lambda: None
+        self.after_forget, self.empty = lambda: None, set()
 
     def points(self):
         return layout.points(self.saved)
@@ -61,7 +61,8 @@ class FakeHosts:
         await self._call(job.get("volume") or job.get("path") or "image")
         if not self.reaches(node):
             raise Unavailable("it is unreachable")
-        return self._add(job["tags"], "consistent")
+        empty = f",{layout.EMPTY}" * (job.get("path") in self.repository.empty)
+        return self._add(job["tags"] + empty, "consistent")
 
     async def put(self, schedule, tags, docs):
         await self._call("point")

@@ -20,6 +20,7 @@ from edgek.api.quantity import Quantity
 
 RUN = "edgek.dev/run"  # A new value starts a run.
 RUNNING, SUCCEEDED, FAILED = "Running", "Succeeded", "Failed"
+NO_FILES = "has no files"  # ends the warning about a listed path
 _HOST = r"(\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 # It admits no password, no option and no backend that runs a command.
 REPOSITORY = (

@@ -141,6 +141,25 @@ async def test_only_selected_claims_are_sent_and_an_absent_one_fails_the_run(it)
     assert it.complete() == [False]
 
 
+async def test_an_empty_path_and_a_selector_without_claims_are_told(it):
+    it.repository.empty = {"/mnt/my nas"}
+    paths = [{"node": "n", "path": path} for path in ("/mnt/my nas", "/srv")]
+    await it.apply(paths=paths, selector={"matchLabels": {"typo": "yes"}})
+    assert [each.text for each in it.verdict().warnings] == ["path n:/mnt/my nas has no files"]
+    assert "no claim matches spec.selector" in it.cache.snapshot.find(KEY).status.warnings
+    it.repository.empty = set()
+    await trio.sleep(DAY)
+    assert (it.verdict().state, it.verdict().warnings) == ("Settled", ())
+
+
+async def test_a_new_repository_does_not_get_the_times_of_the_former_one(it):
+    await it.apply()
+    it.repository.saved, it.repository.failing["point"] = [], "it is full"
+    await it.apply(repository="/mnt/other")
+    status = it.cache.snapshot.find(KEY).status
+    assert (status.last_success_time, status.last_check_time) == (None, None)
+
+
 async def test_suspending_ends_the_run_and_a_clock_set_back_delays_none(it):
     await it.apply(wait_s=2.5)
     await it.apply(suspend=True, wait_s=3 * DAY)

@@ -2,19 +2,20 @@
 
 import json
 
+from edgek.api.home import HOME
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.machinery import times
 from edgek.store.api import PutStatus
 from tests.support.offsitekit import backup_schedule
-from tests.unit.behaviours.delivered.case import WARNING, Case, later
+from tests.unit.behaviours.delivered.case import WARNING, Case, later, steps
 
 
-def _ran(*problems, **spec):
+def _ran(*problems, phase="Succeeded", warnings=(), **spec):
     def step(cluster):
         cluster.apply(json.dumps(backup_schedule(schedule="@every 1h", **spec)))
         found = cluster.snapshot.get(BackupSchedule, "", "nightly")
         status = {
-            "phase": "Failed" if problems else "Succeeded", "problems": problems,
+            "phase": "Failed" if problems else phase, "problems": problems, "warnings": warnings,
             "startTime": times.epoch_to_wire(cluster.now),
             "observedGeneration": found.metadata.generation,
         }  # fmt: skip
@@ -24,7 +25,17 @@ def _ran(*problems, **spec):
     return step
 
 
+def _home_fails(cluster):
+    """Another node fails with it, so that no majority can choose a new home node."""
+    home = cluster.snapshot.get(BackupSchedule, "", "nightly").metadata.annotations[HOME]
+    cluster.away(home, "n2" if home == "n3" else "n3")
+
+
 _OF_ALL = {"kind": "BackupSchedule", "name": "nightly", "healthy": _ran(), "mended": _ran()}
+_OF_HOME = _OF_ALL | {
+    "field": "`schedule`", "words": "waiting for its home node",
+    "mended": steps(lambda cluster: cluster.everybody(), _ran()),
+}  # fmt: skip
 
 CASES = (
     Case(
@@ -34,6 +45,19 @@ CASES = (
     Case(
         **_OF_ALL, field="`schedule`", when="A run has not begun ten minutes after its time.",
         broken=later(3600 + 601), words="was missed",
+    ),
+    Case(
+        **_OF_HOME, when="Its home node has become unreachable during a run.", state="Settling",
+        broken=steps(_ran(phase="Running"), _home_fails),
+    ),
+    Case(
+        **_OF_HOME, when="The same, and the run began over ten minutes ago.",
+        broken=steps(_ran(phase="Running"), _home_fails, later(601)),
+    ),
+    Case(**_OF_HOME, when="Its home node is unreachable.", state=WARNING, broken=_home_fails),
+    Case(
+        **_OF_ALL, field="`paths`", when="A path has no files, and never had any.", state=WARNING,
+        broken=_ran(warnings=["path n1:/mnt has no files"]), words="/mnt", remedy="mount its disk",
     ),
     Case(
         **_OF_ALL, field="`suspend`", when="It is suspended.", broken=_ran(suspend=True),
