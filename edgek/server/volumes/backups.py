@@ -17,6 +17,7 @@ from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.sender import Access
 
 LISTING_S = 40.0  # The client waits for a minute.
+HIDDEN = "off-site backups are left out, because only an administrator sees them"
 
 
 @frozen
@@ -33,8 +34,8 @@ async def of(
     """Return the claim's backups, and a sentence for each repository that cannot be read."""
     snapshot, key, found = context.cache.snapshot, claim.key, dict[str, Backup]()
     schedules = {each.spec.repository: each for each in snapshot.list(BackupSchedule)}.values()
-    if not schedules or not (context.rights is None or context.rights.is_administrator):
-        return [], []
+    if not (context.rights is None or context.rights.is_administrator):
+        return [], [HIDDEN] * bool(schedules)
     unread = {each.key.name: "its repository did not answer" for each in schedules}
     bound = (c.node for c in known_copies.of(claim, snapshot) if c.kind == BOUND and c.is_usable())
     node = min(replicas.members(snapshot) & set(bound), default=context.config.node_name)

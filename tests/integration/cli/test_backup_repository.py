@@ -92,7 +92,7 @@ async def test_recover_offers_backups_only_to_administrators(place):
         )
         (backup,), (problem,) = await backups.of(context, claim)
         context.rights = SimpleNamespace(is_administrator=False)
-        assert await backups.of(context, claim) == ([], [])
+        assert await backups.of(context, claim) == ([], [backups.HIDDEN])
     assert (backup.copy.name, backup.copy.epoch) == (f"offsite/{VOLUME}", 1)
     assert backup.command.endswith(f"--schedule disk -n default --claim notes --point {POINT}")
     assert problem.startswith("backupschedule/gone is left out: the repository")
