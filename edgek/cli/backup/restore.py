@@ -212,9 +212,11 @@ def _fetch_data(
         try:
             yield
         except Failure as failure:
+            message = f"nothing was restored: {what}: {failure.message}"
+            if failure.reason in UNREACHABLE:  # The agent is gone; the repository may well have it.
+                raise Failure(message, failure.hint) from None
             if unread is None:
                 hints = failure.hint, "try again or another --point, or add --partial to go without"
-                message = f"nothing was restored: {what}: {failure.message}"
                 raise Failure(message, "; ".join(filter(None, hints))) from None
             unread.append(f"{what} is not restored: {failure.message}")
 

@@ -52,14 +52,14 @@ def test_a_claim_comes_from_the_newest_point_that_has_it():
         repository._chosen(points, None, "shop/other")
 
 
-@pytest.mark.parametrize("partial", [False, True])
-def test_objects_are_created_without_a_volume_only_on_request(monkeypatch, capsys, partial):
+@pytest.mark.parametrize(("partial", "reason"), [(False, ""), (True, ""), (True, "Disconnected")])
+def test_only_a_damaged_volume_is_left_out_and_on_request(monkeypatch, capsys, partial, reason):
     volumes = [{"name": name, "namespace": "shop", "claim": name} for name in ("bad", "good")]
     created = []
 
     def fetch(_self, item, _directory):
         if item["name"] == "bad":
-            raise Failure("it is damaged")
+            raise Failure("it is damaged", reason=reason)
         return "copy"
 
     def send(_found, _namespace, staged, *, dry_run):
@@ -72,7 +72,7 @@ def test_objects_are_created_without_a_volume_only_on_request(monkeypatch, capsy
     monkeypatch.setattr(repository.Repository, "fetch", fetch)
     monkeypatch.setattr(restore, "_send_objects", send)
     code = run(["restore", "--schedule=s", "-n", "shop", *["--partial"] * partial])
-    assert (code, created) == ((3, [{"good": "copy"}]) if partial else (1, []))
+    assert (code, created) == ((3, [{"good": "copy"}]) if partial and not reason else (1, []))
     assert re.search("the volume shop/bad.*: it is damaged", capsys.readouterr().err)
 
 
