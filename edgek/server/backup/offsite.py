@@ -26,6 +26,8 @@ from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Query, Request, Send, Stream
 from edgek.server.streams import forward
 from edgek.server.volumes import lookup
+from edgek.storage.layout import checks
+from edgek.storage.layout.on_disk import MARKER
 from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.sender import Access, Source
 
@@ -108,11 +110,18 @@ async def _listed(context: Context, path: str, repository: str) -> tuple[Path, l
     """Return where a listed path is read, and the places below it that are left out."""
     local = await lookup.node_volumes(context)
     found = await local.disks.inspect(local.reach(path))  # It fails if a file server is down.
+    if problem := checks.disk(found):
+        raise Unavailable(problem)
     if found.mode is None:
         raise Unavailable("it does not exist", hint="mount its disk, or take it out of spec.paths")
     assert context.images is not None, "a host with volumes has images"
     storage = (await (await context.images()).runtime.info()).storage
-    config, classes = evolve(context.config, host_paths_exposed=()), local.directories().items()
+    config = evolve(context.config, host_paths_exposed=())
+    # A shared class's volumes can only be saved as a path, so only its records and trash are not.
+    classes = [(f"{at}/{MARKER}" if is_shared else at, is_shared)
+               for at, is_shared in local.directories().items()]  # fmt: skip
+    absent = {m.point for m in found.tables.fstab if "noauto" not in m.options}
+    absent -= {m.point for m in found.tables.host}  # An automount is in that table.
 
     def look() -> tuple[Path, list[str]]:
         protected = Protected.of(config, storage, classes)
@@ -122,6 +131,9 @@ async def _listed(context: Context, path: str, repository: str) -> tuple[Path, l
         places += [Path(os.path.realpath(repository))] if repository.startswith("/") else []
         if real in places:
             raise Unavailable("it is always left out of backups", hint="list another path")
+        for point in map(Path, sorted(absent)):
+            if real in point.parents and not point.is_symlink():
+                raise Unavailable(f"{point} is not mounted", hint="mount it, or list other paths")
         source = Path(local.reach(str(real)))
         return source, [str(source / p.relative_to(real)) for p in places if real in p.parents]
 

@@ -97,7 +97,9 @@ async def stage(context: Context, query: Query, fill: Callable[[str], Awaitable[
     name, folder = f"{stem}-{os.urandom(8).hex()}", f"{directory}/{MARKER}"
     rm = ["rm", "-rf", "--one-file-system", "--"]
     find = ["find", folder, "-maxdepth", "1", "-name", f"{stem}-*"]
-    await run(context, [*find, "-exec", *rm, "{}", "+"])
+    # It is renamed first, because the restore that made it may still run and must not get half.
+    remove = f'for at; do mv -T -- "$at" "$at.old" && {" ".join(rm)} "$at.old" || exit; done'
+    await run(context, [*find, "-exec", "sh", "-c", remove, "sh", "{}", "+"])
     try:
         await fill(f"{folder}/{name}")
     except BaseException:

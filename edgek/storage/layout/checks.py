@@ -52,7 +52,7 @@ class Inspection:
 def class_directory(found: Inspection, *, used_before: bool, shared: bool, user: str) -> str:
     """Check that this is the real directory of a StorageClass. `user` is the agent's."""
     path = found.path
-    if problem := _disk(found):
+    if problem := disk(found):
         return problem
     if found.marked:
         return ""
@@ -110,7 +110,7 @@ def static_path(found: Inspection, type_: str, mount_point: str | None, user: st
     the volume's disk when it was first used. Until then, a path that can be created may be missing.
     """
     path = found.path
-    if problem := _disk(found):
+    if problem := disk(found):
         return problem
     if mount_point is not None and not is_mounted(found.tables.host, mount_point):
         return (
@@ -129,7 +129,8 @@ def static_path(found: Inspection, type_: str, mount_point: str | None, user: st
     return f"{path} does not exist"
 
 
-def _disk(found: Inspection) -> str:
+def disk(found: Inspection) -> str:
+    """Check that the path is on the disk that it is meant to be on."""
     if not found.propagated:
         return (
             f"the host and Podman see different disks at {found.path}, because a mount above it is "

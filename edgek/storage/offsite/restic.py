@@ -24,6 +24,8 @@ _SSH = (
     " -oStrictHostKeyChecking=yes -oUpdateHostKeys=no -oGlobalKnownHostsFile=/dev/null"
     " -oIdentitiesOnly=yes -oIdentityAgent=none"
 )
+# `restic init` fails unless ssh ends with 0, but rclone's server closes without an exit status.
+_SFTP, _ANY_STATUS = "--option=sftp.command=", "sh -fc '$0 $@ || true' "
 # The reason, restic's words for it, and ours. The first that matches counts.
 _CAUSES = (
     ("Password", "wrong password", "does not open with this password; correct RESTIC_PASSWORD"),
@@ -63,9 +65,10 @@ class Restic:
         allowed: int = 0, unlock: bool = True,
     ) -> subprocess.CompletedProcess[bytes]:  # fmt: skip
         """Raises Failure unless the exit code is 0 or `allowed`."""
+        argv = [each.replace(_SFTP, _SFTP + _ANY_STATUS * ("init" in args)) for each in self._argv]
         try:
             done = subprocess.run(
-                [*self._argv, *args], env=self._env, stdout=stdout, stderr=subprocess.PIPE,
+                [*argv, *args], env=self._env, stdout=stdout, stderr=subprocess.PIPE,
                 stdin=None if "--stdin" in args else subprocess.DEVNULL, timeout=limit_s,
                 check=False,
             )  # fmt: skip
@@ -145,5 +148,5 @@ def opened(
             if login is None:
                 raise Failure("expected sftp:USER@HOST:PATH or sftp://USER@HOST:PORT//PATH")
             ssh = f"{_SSH} -E{log} -i{file('identity')} -oUserKnownHostsFile={file('known_hosts')}"
-            argv.append(f"--option=sftp.command={ssh} -s ssh://{login[1] or login[2]} sftp")
+            argv.append(f"{_SFTP}{ssh} -s ssh://{login[1] or login[2]} sftp")
         yield Restic(repository, argv, env | _ENV, Path(log))

@@ -17,9 +17,11 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.manifest import load
 from edgek.errors import Unavailable
 from edgek.runtime.exec.nsexec import open_zygote
-from edgek.server.backup import offsite
+from edgek.server.backup import offsite, volumes
 from edgek.server.context import Context
+from edgek.server.http.messages import Query
 from edgek.storage.offsite import layout, restic, sender
+from edgek.storage.volumes import disks
 from edgek.store.api import Apply
 from tests.integration.pods.test_copies import Side
 from tests.support import gitserver, netns
@@ -186,6 +188,53 @@ async def test_a_listed_path_is_saved_without_protected_places(node, repository)
             await node.send(path=str(path), filled=filled)
 
 
+async def test_a_listed_path_fails_without_a_disk_that_fstab_names(node, repository, monkeypatch):
+    (nas := repository.parent / "mnt/nas").mkdir(parents=True)
+    (nas / "stray").write_text("written while the export was not mounted")
+    monkeypatch.setattr(disks, "FSTAB", fstab := repository.parent / "fstab")
+    fstab.write_text(f"nas:/export {nas} nfs nofail 0 0\n")
+    for path in (nas, nas / "stray", nas.parent):
+        with pytest.raises(Unavailable, match=f"{nas}.* is not mounted"):
+            await node.send(path=str(path))
+    fstab.write_text(f"/dev/sr0 {nas} udf user,noauto 0 0\n")
+    assert await node.send(path=str(nas.parent))
+
+
+async def test_a_shared_volume_is_saved_as_a_listed_path(node, repository, monkeypatch):
+    top = repository.parent / "nas"
+    for name in ("shared/pvc-1/photo", "shared/.edgek/record", "local/pvc-2/table"):
+        (top / name).parent.mkdir(parents=True)
+        (top / name).write_text("data")
+    classes = {str(top / "shared"): True, str(top / "local"): False}
+    monkeypatch.setattr(node.volumes, "directories", lambda: classes)
+    for path in (top, top / "shared/pvc-1"):
+        listed = run(repository, "ls", await node.send(path=str(path))).decode().splitlines()
+        assert {"photo", "record", "table"} & {*map(os.path.basename, listed)} == {"photo"}
+
+
+async def test_a_restore_never_sees_half_of_what_a_second_one_removes(node, monkeypatch):
+    directory, start = node.source.parent, node.context.pod_io.start_as_root
+    query = Query((("volume", "pvc-old"), ("directory", str(directory))))
+    (tools := node.rig.config.state_dir / "tools").mkdir()
+    (tools / "rm").write_text('#!/bin/sh\nfor at; do :; done; /bin/rm "$at/a"; exit 1\n')
+    (tools / "rm").chmod(0o755)
+
+    async def fill(target):
+        await volumes.run(node.context, ["sh", "-c", 'mkdir "$0"; touch "$0/a" "$0/b"', target])
+
+    async def with_interrupted_rm(argv):
+        return await start(["env", f"PATH={tools}:/usr/bin:/bin", *argv])
+
+    first = await volumes.stage(node.context, query, fill)
+    with monkeypatch.context() as patch:
+        patch.setattr(node.context.pod_io, "start_as_root", with_interrupted_rm)
+        with pytest.raises(Unavailable):
+            await volumes.stage(node.context, query, fill)
+    assert not (directory / ".edgek" / first).exists()
+    last = await volumes.stage(node.context, query, fill)
+    assert [path.name for path in directory.glob(".edgek/.restoring-*")] == [last]
+
+
 async def test_a_point_is_saved_whole_and_no_directory_is_created(node, repository):
     schedule = node.context.cache.snapshot.get(BackupSchedule, "", "nightly")
     text = "größer\n" * 100_000
@@ -254,8 +303,9 @@ def test_a_failed_write_over_sftp_is_named(empty):
 @gitserver.needs_sshd
 def test_sftp_works_and_names_an_unknown_or_absent_server(repository, tmp_path):
     netns.skip_unless_possible()
+    server = "/usr/lib/openssh/sftp-server; exit 255"  # ssh also ends so with rclone's server.
     with netns.Namespace("sftp") as net:
-        with gitserver.ssh_server(net, "127.0.0.1", tmp_path, "internal-sftp") as (url, keys):
+        with gitserver.ssh_server(net, "127.0.0.1", tmp_path, server) as (url, keys):
             address = f"{url.replace('ssh:', 'sftp:')}/{repository}"
             secret = SECRET | {name: value.decode() for name, value in keys.items()}
             with net.entered():
@@ -263,5 +313,8 @@ def test_sftp_works_and_names_an_unknown_or_absent_server(repository, tmp_path):
                 assert failure(f"{address}/no", "snapshots", secret=secret) == "Missing"
                 unknown = secret | {"known_hosts": ""}
                 assert failure(address, "snapshots", secret=unknown) == "Denied"
+                assert failure(f"{address}/new", "init", secret=unknown) == "Denied"
+                run(f"{address}/new", "init", secret=secret)
+                assert (repository / "new/config").exists()
         with net.entered():
             assert failure(address, "snapshots", secret=secret) == "Unreachable"
