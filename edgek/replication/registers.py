@@ -128,6 +128,8 @@ class Conflict:
 
 
 USER_REGISTERS = ("spec", "scale", "labels/", "annotations/")  # users are shown their conflicts
+# As in `api/workload.py`. Each node of a workload may write it at once, and any value will do.
+_GOOD_IMAGES = "annotations/record.edgek.dev/images-"
 
 
 def conflicts(record: Record) -> tuple[Conflict, ...]:
@@ -135,7 +137,7 @@ def conflicts(record: Record) -> tuple[Conflict, ...]:
     return tuple(
         Conflict(name, Version(r.value, r.stamp), lost)
         for name, r in sorted(record.registers.items())
-        if r.losers and name.startswith(USER_REGISTERS)
+        if r.losers and name.startswith(USER_REGISTERS) and not name.startswith(_GOOD_IMAGES)
         for lost in r.losers
         if lost.value != r.value  # both sides wrote the same: nothing was lost
     )

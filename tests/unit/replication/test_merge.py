@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 from attrs import evolve
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
+from edgek.api.workload import GOOD_IMAGES
 from edgek.replication.merge import covers, join, merge, prune, suspect
 from edgek.replication.registers import (
     Record,
@@ -186,11 +188,12 @@ def test_concurrent_siblings_go_by_clock_then_node_and_the_loser_is_kept():
     assert merge(solved, b) == merge(b, solved)
 
 
-def test_a_machines_losing_sibling_is_not_shown_as_a_conflict():
+@pytest.mark.parametrize("name", ["status", f"annotations/{GOOD_IMAGES}arm64"])
+def test_a_machines_losing_sibling_is_not_shown_as_a_conflict(name):
     base = fresh()
-    a = put(base, "status", "a", WriteStamp(5, 0, "a", 1, 2))
-    b = put(base, "status", "b", WriteStamp(4, 0, "b", 1, 1))
-    assert merge(a, b).value("status") == "a"
+    a = put(base, name, "a", WriteStamp(5, 0, "a", 1, 2))
+    b = put(base, name, "b", WriteStamp(4, 0, "b", 1, 1))
+    assert merge(a, b).value(name) == "a"
     assert conflicts(merge(a, b)) == ()
 
 
