@@ -71,14 +71,17 @@ def _fault(
     if (slow := next(filter(_crashes_slowly, statuses), None)) is not None:
         return 0.0, f"container {slow.name} restarted {slow.restart_count} times, {last_exit(slow)}"
     unready = [c.name for c in statuses if c.state.running and not c.ready]
-    if podstate.is_ready(pod) or not (stuck or unready):
+    messages = (c.state.waiting.message or "" for c in statuses if c.state.waiting)
+    hooks = [m.removeprefix(podstate.IN_HOOK) for m in messages if m.startswith(podstate.IN_HOOK)]
+    if podstate.is_ready(pod) or not (stuck or unready or hooks):
         return math.inf, ""
     ready = podstate.ready_condition(pod)
     moments = [c.state.running.started_at for c in statuses if c.state.running]
+    moments += map(times.from_wire, hooks)
     moments.append(ready.last_transition_time if ready else None)
     since = max(since, snapshot.presence.changed, snapshot.presence.clock_set)
     since = max([since, *map(times.to_epoch, filter(None, moments))])
-    what = verdict.reason if stuck else f"container {unready[0]} runs, but is not ready"
+    what = verdict.reason if stuck or hooks else f"container {unready[0]} runs, but is not ready"
     left_s = deadline_s - (now - since)  # A clock that was set back blames nothing.
     return max(0.0, left_s), f"a pod missed its deadline of {deadline_s:.0f}s: {what}"
 

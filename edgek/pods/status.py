@@ -25,7 +25,7 @@ from edgek.api.pod import (
     PodIP,
     PodStatus,
 )
-from edgek.api.podspec.state import LEASED
+from edgek.api.podspec.state import IN_HOOK, LEASED
 from edgek.api.quantity import Resources
 from edgek.runtime.image_names import with_digest
 from edgek.runtime.model import (
@@ -183,7 +183,10 @@ def _container(
 def _state(c: ObservedContainer, name: str, inputs: StatusInputs) -> ContainerState:
     match c.phase:
         case Phase.RUNNING if c.post_start is Hook.DUE:  # as in Kubernetes, it has not started yet
-            return ContainerState(waiting=_waiting(name, inputs))
+            told = IN_HOOK + times.epoch_to_wire(c.started_at) if c.started_at else None
+            return ContainerState(
+                waiting=ContainerStateWaiting(reason="ContainerCreating", message=told)
+            )
         case Phase.RUNNING:
             started = times.from_epoch(c.started_at) if c.started_at else None
             return ContainerState(running=ContainerStateRunning(started_at=started))

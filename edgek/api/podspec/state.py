@@ -13,6 +13,7 @@ FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
 AWAITS = "WaitingForDependency"  # waiting reason: another container must come first
+IN_HOOK = "its postStart hook has been running since "  # waiting message, followed by the time
 _STARTING = (None, "ContainerCreating", "PodInitializing", AWAITS)  # reasons that are no error
 
 

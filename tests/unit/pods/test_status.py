@@ -9,6 +9,7 @@ from edgek.api.pod import PodStatus
 from edgek.pods.status import StatusInputs, end_reason, qos_class, signal_of, status
 from edgek.runtime.model import (
     ContainerKind,
+    Hook,
     ObservedContainer,
     ObservedPod,
     Phase,
@@ -50,6 +51,12 @@ def test_nothing_yet():
         "PodScheduled": "True", "Initialized": "True", "ContainersReady": "False",
         "Ready": "False",
     }  # fmt: skip
+
+
+def test_a_container_waits_for_its_post_start_hook_and_says_since_when():
+    (main,) = said(container(post_start=Hook.DUE)).container_statuses
+    assert main.state.waiting.reason == "ContainerCreating"
+    assert main.state.waiting.message.endswith("hook has been running since 2026-09-21T14:13:20Z")
 
 
 def test_running_and_ready():

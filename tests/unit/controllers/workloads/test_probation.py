@@ -4,6 +4,7 @@ import pytest
 from attrs import evolve
 
 from edgek.api.codec import unstructure
+from edgek.api.machinery import times
 from edgek.api.machinery.validation import validate
 from edgek.api.pod import (
     ContainerState,
@@ -11,6 +12,7 @@ from edgek.api.pod import (
     ContainerStateWaiting,
     ContainerStatus,
 )
+from edgek.api.podspec.state import IN_HOOK
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.updates import OFF, PASSED, PREFIX, PROBATION, RETRY, ROLLED_BACK, Update, merged
 from edgek.cli.failure import Failure
@@ -152,6 +154,19 @@ def test_the_deadline_counts_from_the_start_of_the_container():
     assert bench.update.state == PROBATION
     bench.advance(3)
     assert "missed its deadline of 120s: container c runs, but is not ready" in bench.update.fault
+
+
+def test_a_post_start_hook_that_hangs_misses_the_deadline():
+    bench = Rollouts()
+    wait_for(bench, bench.start(2), "ContainerCreating")
+    bench.advance(3600)
+    pod = bench.first_pod(2)
+    wait_for(bench, pod, "ContainerCreating", IN_HOOK + times.epoch_to_wire(bench.now))
+    bench.advance(DEADLINE_S - 2)
+    assert bench.update.state == PROBATION
+    bench.advance(3)
+    assert "missed its deadline of 120s" in bench.update.fault
+    assert "its postStart hook has been running" in bench.update.fault
 
 
 @pytest.mark.parametrize(
