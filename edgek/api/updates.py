@@ -77,13 +77,6 @@ def wanted(workload: Workload) -> PodTemplateSpec:
     return restarts.stamped(workload).template()
 
 
-def correction(workload: Object, update: Update) -> str:
-    """Return what a person can do about a rollback, other than to retry."""
-    before = update.good.metadata.annotations.get(restarts.STAMP, "") if update.good else ""
-    changed = restarts.restarts_of(workload).stamp != before
-    return "correct the changed ConfigMap or Secret, " * changed + "apply a corrected template"
-
-
 def as_run(obj: T) -> T:
     """Return the object as its controller acts on it: after a rollback, with the good template."""
     update = update_of(obj)

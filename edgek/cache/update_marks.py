@@ -17,6 +17,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import REVISION, StatefulSet
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod, PodSpec
+from edgek.api.updates import Update
 from edgek.api.workload import Workload
 
 # On a workload, after `rollout undo --with-data`: the revision to restore, the number of the
@@ -72,6 +73,19 @@ def marks_of(volume: PersistentVolume, uid: str) -> Marks:
         plain = (evolve(each, revision="", attempt=0) for each in marks.snapshots)
         return evolve(now, snapshots=tuple(plain))
     return evolve(marks, node=now.node, epoch=now.epoch)
+
+
+def asked_by_hand(workload: Workload) -> tuple[str, int, list[str]]:
+    """Return the parts of RESTORE_RECORD."""
+    revision, number, *names = workload.metadata.annotations.get(RESTORE_RECORD, " 0").split(" ")
+    return revision, int(number), names
+
+
+def ordered(workload: Workload, update: Update, marks: Marks) -> list[Taken]:
+    """Return the snapshots whose restore a rollback or a person has ordered, oldest first. Later
+    snapshots have other attempts and names, so an order is carried out once."""
+    names = asked_by_hand(workload)[2]
+    return [t for t in marks.snapshots if t.attempt in update.undone or t.name in names]
 
 
 def without(volume: PersistentVolume, snapshot_name: str) -> dict[str, str | None]:

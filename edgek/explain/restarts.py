@@ -38,4 +38,4 @@ def why(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
         unless = f", but only once edgek is upgraded on {named('host', older)}" if older else ""
         yield f"its pods restart when {names} changes{unless}"
         if (update := update_of(workload)) and update.state == ROLLED_BACK:
-            yield "a rollback does not undo their values; correcting one tries the template again"
+            yield "a change of one of those tries the template in the spec again"

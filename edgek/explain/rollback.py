@@ -8,8 +8,13 @@ from attrs import evolve
 
 from edgek.api.advice import command
 from edgek.api.machinery import times
-from edgek.api.updates import PASSED, ROLLED_BACK, Update, correction
+from edgek.api.podspec import references
+from edgek.api.podspec import state as podstate
+from edgek.api.restarts import STAMP, restarts_of
+from edgek.api.updates import PASSED, ROLLED_BACK, Update, as_run
 from edgek.api.workload import Workload
+from edgek.cache import update_marks
+from edgek.cache.node_liveness import away_since
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.workloads import probation, snapshots
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
@@ -30,9 +35,10 @@ def verdict(
             waits = Settled(SETTLING, "the controller has not processed the change yet")
             return waits if running.state == SETTLED else running
         retry = command("rollout retry", workload.key)
+        correction = _correction(workload, update, running, snapshot)
         return Settled(
             UNSETTLED, f"its update was rolled back: {update.fault}", since_s,
-            remedy=f"{correction(workload, update)}, or try this one again: {retry}",
+            remedy=f"{correction}, or try this one again: {retry}",
             warnings=running.warnings, topic=f"rollback {update.number} of {workload.key}",
         )  # fmt: skip
     is_tried = update.is_open and update.good and probation.to_update(workload)
@@ -42,10 +48,39 @@ def verdict(
     return running
 
 
+def _correction(workload: Workload, update: Update, running: Settled, snapshot: Snapshot) -> str:
+    """Return what a person can do about a rollback, other than to retry."""
+    before = update.good.metadata.annotations.get(STAMP, "") if update.good else ""
+    if restarts_of(workload).stamp != before:
+        return "correct the changed ConfigMap or Secret, apply a corrected template"
+    good = probation.pods_of(as_run(workload), snapshot)[0] if running.state == UNSETTLED else ()
+    fails = any(not (podstate.is_ready(p) or away_since(p, snapshot.presence)) for p in good)
+    if fails and (names := _values(workload)):
+        return f"put back {names} if it changed too, apply a corrected template"
+    return "apply a corrected template"
+
+
+def _values(workload: Workload) -> str:
+    used = references.of_pod(as_run(workload).template().spec)
+    return " or ".join(sorted({f"{ref.kind} {ref.name}" for ref in used}))
+
+
+def _restores(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[str]:
+    spec = as_run(workload).template().spec
+    for claim, volume in update_marks.volumes_of(workload, spec, snapshot.find):
+        marks = update_marks.marks_of(volume, workload.metadata.uid or "")
+        owed = next(filter(marks.has_left, update_marks.ordered(workload, update, marks)), None)
+        if owed and not update_marks.why_not_restorable(claim, volume, owed):
+            yield f"the claim {claim} gets the data of its snapshot {owed.name} before a pod starts"
+
+
 def lines(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[str]:
+    yield from _restores(workload, update, snapshot)
     at, rule = times.epoch_to_wire(update.since), probation.rule_of(workload, snapshot)
     if update.state == ROLLED_BACK:
         yield f"since {at} it runs the last good template, and not the one in its spec"
+        if names := _values(workload):
+            yield f"a rollback does not undo a change of {names}: every pod that starts gets it"
     elif update.state == PASSED:
         yield f"its template passed its probation at {at}, and is not rolled back any more"
     elif rule is None:

@@ -45,6 +45,16 @@ def test_a_single_accident_ends_well(trial):
         assert trials.run(seed, [*SHAPES][-1 - seed % len(SHAPES)], trial) == "", seed
 
 
+@pytest.mark.parametrize(
+    ("shape", "accident"),
+    [("deployment-with-data", trials.long_power_cut), ("statefulset-with-data", trials.partition)],
+    ids=name_of,
+)
+def test_an_undo_with_data_survives_an_accident_and_a_restart(shape, accident):
+    for seed in seeds(1):
+        assert trials.run(seed, shape, trials.undone_by_hand, accident) == "", seed
+
+
 @pytest.mark.parametrize("shape", SHAPES)
 def test_updates_survive_a_storm(shape):
     for seed in seeds(1):

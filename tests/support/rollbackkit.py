@@ -16,9 +16,12 @@ def rollback_policy(**more):
     return manifest("WorkloadPolicy", "updates", "edgek.dev/v1", spec=spec)
 
 
-def version(number, kind="Deployment", claims=(), **spec):
+def version(number, kind="Deployment", claims=(), env_from=(), **spec):
     """The workload web with the image img:NUMBER."""
-    pod = pod_spec(*claims, containers=[{"name": "c", "image": f"img:{number}"}])
+    values = (
+        {"envFrom": [{"configMapRef": {"name": name}} for name in env_from]} if env_from else {}
+    )
+    pod = pod_spec(*claims, containers=[{"name": "c", "image": f"img:{number}", **values}])
     labels = {"app": "web"}
     spec |= {"selector": {"matchLabels": labels}}
     spec |= {"template": {"metadata": {"labels": labels}, "spec": pod}}

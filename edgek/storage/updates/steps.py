@@ -29,6 +29,7 @@ from edgek.cache.update_marks import (
     Marks,
     Taken,
     marks_of,
+    ordered,
     revision_of,
     why_not_restorable,
     written_by,
@@ -107,7 +108,7 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
         ))  # fmt: skip
     if snapshots.guarded(top, snapshot) and (step := _to_take(pod, top, update, items, foreign)):
         return step
-    if step := _note(pod, top, items, revision, update.undone):
+    if step := _note(pod, top, items, revision, update):
         return step
     keep = rules.keep_snapshots or KEEP_SNAPSHOTS if rules else 0
     surplus = [evolve(i, taken=t) for i in items for t in i.marks.snapshots[:-keep]]
@@ -121,22 +122,21 @@ def _top_of(pod: Pod, snapshot: Snapshot) -> Object | None:
 
 def _to_restore(revision: str, top: Top, update: Update, items: list[Item]) -> Step | None:
     """A restore comes before anything else, even if the workload has moved on since."""
-    by_hand, names = _undone_to(top, update)
     is_undone = update.state == ROLLED_BACK and update.data
     owed = {
         item.claim: evolve(
             item, taken=evolve(t, served=t.served or (is_undone and update.was_ready))
         )
         for item in items
-        for t in reversed(item.marks.snapshots)
-        if item.marks.has_left(t) and (t.attempt in update.undone or t.name in names)
+        for t in reversed(ordered(top, update, item.marks))
+        if item.marks.has_left(t)
     }
     lost = (why_not_restorable(item.claim, item.volume, item.taken) for item in owed.values())
     why = next(filter(None, lost), "")
     if owed and not why:
         return Step(Do.RESTORE, top, [*owed.values()], "its data is being restored")
     foreign = next((item for item in items if item.marks.revision != revision), None)
-    if foreign is None or not (is_undone or by_hand == revision):
+    if foreign is None or not (is_undone or _is_undone_by_hand(top, update, foreign)):
         return None
     why = why or why_not_restorable(foreign.claim, foreign.volume, None)
     return Step(Do.WAIT, why=(
@@ -167,14 +167,12 @@ def _to_take(
     return Step(Do.WAIT, why="it has been stopped for an update") if asked else None
 
 
-def _undone_to(top: Top, update: Update) -> tuple[str, list[str]]:
-    """Return the revision and the snapshots that a person has asked for. The undo itself is the
-    next update. Later snapshots have other names, so the request is carried out once."""
-    revision, number, *names = top.metadata.annotations.get(
-        update_marks.RESTORE_RECORD, " 0"
-    ).split(" ")
-    is_current = update.number <= int(number) + 1 and update.state != OFF
-    return (revision, names) if is_current else ("", [])
+def _is_undone_by_hand(top: Top, update: Update, item: Item) -> bool:
+    """Return whether this update is an undo that asks for other data than the claim has. Its pods
+    need not have the revision of that data: a restart for changed values makes a new one."""
+    revision, number, _ = update_marks.asked_by_hand(top)
+    is_current = update.number <= number + 1 and update.state != OFF
+    return is_current and revision not in ("", item.marks.revision)
 
 
 def _is_wanted(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
@@ -195,13 +193,13 @@ def _planned(item: Item, top: Top, update: Update) -> Taken:
 
 
 def _note(
-    pod: Pod, top: Top, items: list[Item], revision: str, undone: Sequence[int] = ()
+    pod: Pod, top: Top, items: list[Item], revision: str, update: Update | None = None
 ) -> Step | None:
     """Give the volumes to a revision. The pod must wait if that changes what a restore does."""
     key, ready = f"{UPDATES_PREFIX}{top.metadata.uid}", podstate.is_ready(pod)
     changed, waits = [], False
     for item in items:
-        marks = _given(item.marks, revision, undone)
+        marks = _given(item.marks, revision, ordered(top, update, item.marks) if update else ())
         waits = waits or evolve(item.marks, problem="") != marks
         served = (evolve(t, served=t.served or ready) for t in marks.snapshots)
         marks = evolve(marks, snapshots=tuple(served))
@@ -211,9 +209,9 @@ def _note(
     return Step(Do.NOTE, top, changed, why) if changed else None
 
 
-def _given(marks: Marks, revision: str, undone: Sequence[int] = ()) -> Marks:
+def _given(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Marks:
     """Once a revision runs again, its earlier snapshot must never be restored unasked."""
-    stale = {t for t in marks.snapshots if revision in ("", t.revision) or t.attempt in undone}
+    stale = {t for t in marks.snapshots if revision in ("", t.revision) or t in undone}
     kept = (evolve(t, revision="", attempt=0) if t in stale else t for t in marks.snapshots)
     return evolve(marks, revision=revision, snapshots=tuple(kept), problem="")
 

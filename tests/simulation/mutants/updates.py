@@ -6,6 +6,7 @@ import math
 
 from edgek.api.podspec import state as podstate
 from edgek.behaviours import faults, pod
+from edgek.cache import update_marks
 from edgek.cache.node_liveness import LivenessTracker
 from edgek.controllers.workloads import probation
 from edgek.explain import findings
@@ -27,6 +28,11 @@ def _waits_for_its_image(container):
 
 def _only_while_rolled_back(revision, top, update, items):
     return None if update.is_open else _to_restore(revision, top, update, items)
+
+
+def _only_in_the_next_update(top, update, marks):
+    is_next = update.number <= update_marks.asked_by_hand(top)[1] + 1
+    return update_marks.ordered(top, update, marks) if is_next else []
 
 
 async def _at_once(self, volume):
@@ -62,6 +68,10 @@ BUGS = {
     "the next template cancels a restore": (
         ((steps, "_to_restore", _only_while_rolled_back),),
         ("old data", "deployment-with-data", trials.fixed_at_once),
+    ),
+    "a restart cancels an undo with data": (
+        ((steps, "ordered", _only_in_the_next_update),),
+        ("old data", "deployment-with-data", trials.undone_by_hand, trials.long_power_cut),
     ),
     "the snapshot is taken before the old pod has stopped": (
         ((Directories, "wait_stopped", _at_once),),

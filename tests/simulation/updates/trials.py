@@ -6,8 +6,11 @@ import itertools
 from collections.abc import Callable
 from contextlib import suppress
 
-from edgek.api import updates
+from edgek.api import levels, updates
+from edgek.api.cluster import Member
 from edgek.api.pod import Pod
+from edgek.api.restarts import restarts_of
+from edgek.cache.update_marks import revision_of
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
 from tests.simulation.cluster_agent import Agent, Machine
@@ -185,6 +188,38 @@ def _retry(world: UpdateWorld, agent: Agent) -> None:
     if (update := updates.update_of(workload)).state == updates.ROLLED_BACK:
         marked = with_annotations(workload, {updates.RETRY: str(update.number)})
         agent.commit(*edit(workload, marked), who="person")
+
+
+def undone_by_hand(world: UpdateWorld, accident: Callable) -> None:
+    """A version passes with its new values. While the data's host has an accident, a person takes
+    it back with its data on another host, and then puts the old values back too."""
+    agent = world.agents[0]
+    for member in agent.snapshot.list(Member):  # as `peers/levels.py` does
+        marked = with_annotations(member, {levels.ANNOTATION: str(levels.LEVEL)})
+        agent.commit(*edit(member, marked), who="levels")
+    revision = revision_of(agent.snapshot.list(Pod)[0])
+    world.change_values(agent, "old")
+    world.apply(agent, FIRST)
+    world.net.run(5.0)
+    world.change_values(agent, "new")
+    world.apply(agent, "sound:2")
+    _await_outcome(world, "sound:2")
+    world.net.run(5.0)
+    machine = world.rng.choice(_hosts_of(world, "sound:2"))
+    agent = world.rng.choice([each for each in world.agents if each.machine is not machine])
+    accident(world, machine)
+    world.undo_with_data(agent, revision, FIRST)
+    world.net.run(world.rng.choice((5.0, 20.0)))
+    world.change_values(agent, "old")
+    world.net.run(2.0 * DEADLINE_S)
+    world.calm()
+    expect(world.running() == [FIRST] * world.shape.pods, f"{world.running()} run")
+    expect(restarts_of(agent.snapshot.find(world.key)).count == 2, "not two restarts")
+
+
+def long_power_cut(world: UpdateWorld, machine: Machine) -> None:
+    world.stop(machine, power=True)
+    world.start_later(machine, AWAY_S[-1])
 
 
 def storm(world: UpdateWorld) -> None:

@@ -5,7 +5,7 @@
     old data    no version starts on data that another one has changed since it had them, nor on
                 what a version wrote whose rollback its node knows
     new data    a version starts on all writes, but for those that a rollback has undone, which are
-                never those of a version that has passed
+                never those of a version that has passed, unless a person has undone it
     undone      at rest after a rollback, all pods run the good version, the spec is the person's,
                 and every node says so
 
@@ -15,6 +15,7 @@ All checks of `cluster_world.py` apply too. So a broken version that is never ro
 
 from __future__ import annotations
 
+import copy
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
@@ -25,14 +26,17 @@ from edgek.api import updates
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.restarts import RELOADER
 from edgek.behaviours import registry as behaviours
 from edgek.controllers.runtime.naming import template_hash
 from edgek.explain.settled import UNSETTLED
-from edgek.store.api import Write
+from edgek.store.api import Replace, Write
+from edgek.util.revisions import RESTORE_DATA
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_ledger import Ledger
 from tests.simulation.cluster_manifests import Doc
+from tests.simulation.cluster_operators import _admit
 from tests.simulation.cluster_pods import Container
 from tests.simulation.cluster_world import ClusterWorld
 from tests.simulation.host import Broken
@@ -90,6 +94,7 @@ class Decisions(Ledger):
         self.passed: set[str] = set()  # images
         self.failed: dict[int, str] = {}  # the images of the attempts that were rolled back
         self.doomed: set[str] = set()  # images that were applied before one of those
+        self.undone_by_hand: set[str] = set()  # images
         self.latest = defaultdict[str, int](int)  # by image: its last attempt
         self._read: set[str] = set()
 
@@ -102,6 +107,8 @@ class Decisions(Ledger):
                 self._decided(agent, updates.merged({key: text}))
 
     def _decided(self, agent: Agent, update: updates.Update) -> None:
+        if (workload := agent.snapshot.find(self.world.key)) is not None:  # for a restart's stamp
+            self.images[template_hash(updates.wanted(workload))] = image_of(workload.template())
         image = self.images.get(update.revision)
         self.world.note(f"{agent.name} records {update.state} for {image} as {update.number}")
         self.latest[image] = max(self.latest[image], update.number)
@@ -144,7 +151,8 @@ class VersionedData(Data):
             raise Broken(f"old data: {starts}, which still has the writes of {min(failed)}")
         made = {n for n, each in enumerate(self.writes) if each.claim_uid == mount.claim_uid}
         for number in sorted(made - found - self.undone):
-            if (writer := self.writers[number]) not in ledger.doomed - ledger.passed:
+            writer = self.writers[number]
+            if writer not in (ledger.doomed - ledger.passed) | ledger.undone_by_hand:
                 raise Broken(f"new data: {starts}, which lacks a write of {writer}")
             self.undone.add(number)
         self._expected[mount.volume] -= self.undone
@@ -165,6 +173,7 @@ class UpdateWorld(ClusterWorld):
         self.is_offline = False  # The registry does not answer.
         self.behaves_as = ""  # the program that all containers run, whatever their image
         self.starting: Pod | None = None
+        self.annotations: dict[str, str] = {}  # of the workload
         self.on_step: Callable[[str], None] | None = None  # It gets each line of the trace.
         super().__init__(seed, 3, stateful=True)
         self.net.weather = self.fair
@@ -201,8 +210,30 @@ class UpdateWorld(ClusterWorld):
 
     def apply(self, agent: Agent, image: str) -> None:
         self.note(f"a person applies {image} on {agent.name}")
-        self.operators.apply(agent, self.shape.manifest(image))
+        doc = self.shape.manifest(image)
+        doc["metadata"]["annotations"] = self.annotations
+        self.operators.apply(agent, doc)
         self.ledger.images[template_hash(agent.snapshot.find(self.key).template())] = image
+
+    def change_values(self, agent: Agent, value: str) -> None:
+        """The workload restarts for this ConfigMap from its next `apply` on."""
+        self.note(f"a person sets the value {value} on {agent.name}")
+        self.annotations = {f"configmap.{RELOADER}reload": APP}
+        meta = {"name": APP, "namespace": "default", "labels": {"app": APP}}
+        doc = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": {"a": value}}
+        self.operators.apply(agent, doc)
+
+    def undo_with_data(self, agent: Agent, revision: str, image: str) -> None:
+        self.note(f"a person goes back to {image} with its data on {agent.name}")
+        old = agent.store.get(self.key)
+        doc = copy.deepcopy(old)
+        doc["metadata"]["annotations"][RESTORE_DATA] = revision
+        undone, doc["spec"]["template"]["spec"]["containers"][0]["image"] = (
+            image_of(agent.snapshot.find(self.key).template()), image
+        )  # fmt: skip
+        agent.commit(Replace(self.key, _admit(agent, doc, old), base=old), who="person")
+        agent.pump()
+        self.ledger.undone_by_hand.add(undone)
 
     def await_(self, holds: Callable[[], bool], otherwise: str) -> None:
         if not self._within(10.0 * DEADLINE_S, holds):

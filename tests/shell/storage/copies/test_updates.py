@@ -144,6 +144,10 @@ class Site:
     def annotate(self, obj, annotations):
         self.rig.store.commit_now(edit(obj, with_annotations(obj, annotations)))
 
+    def change_values(self, count):
+        record = restarts.Restarts(count=count, uid=self.web.metadata.uid, stamp=f"s{count}")
+        self.annotate(self.web, {f"{restarts.PREFIX}x": json.dumps(asdict(record))})
+
     def fail(self):
         self.annotate(self.web, {f"{FAULT_PREFIX}x": f"{update_of(self.web).number} it crashed"})
 
@@ -205,6 +209,18 @@ class Site:
 
     def verdict(self):
         return registry.settled(self.web, self.snapshot, self.now)
+
+    def why(self):
+        return "\n".join(registry.explain(self.web, self.snapshot, self.now))
+
+    def edit_snapshots(self, claim, change):
+        volume, uid = self.volumes()[CLAIMS.index(claim)], self.web.metadata.uid
+        marks = update_marks.marks_of(volume, uid)
+        marks = evolve(marks, snapshots=tuple(change(marks.snapshots)))
+        self.annotate(volume, {pv.UPDATES_PREFIX + uid: marks.encoded()})
+
+    def lose(self, claim):
+        self.edit_snapshots(claim, lambda _: ())
 
     def undo_with_data(self, revision, template, rights=None):
         old = unstructure(self.web)
@@ -366,7 +382,7 @@ async def test_a_restore_that_the_policy_withdraws_during_the_probation_is_not_d
         await site.runs("v2")
         site.apply(yaml.safe_load(rollback_policy(**policy)))
         await site.wait(1)
-        assert "restores" not in str([*registry.explain(site.web, site.snapshot, site.now)])
+        assert "restores" not in site.why()
         site.fail()
         await site.wait(10)
         await site.runs(runs)
@@ -377,22 +393,18 @@ async def test_a_restore_that_the_policy_withdraws_during_the_probation_is_not_d
 async def test_values_that_failed_do_not_get_the_restored_data(
     autojump_clock, opened, kind, monkeypatch
 ):
-    def change_values(count):
-        record = restarts.Restarts(count=count, uid=site.web.metadata.uid, stamp=f"s{count}")
-        site.annotate(site.web, {f"{restarts.PREFIX}x": json.dumps(asdict(record))})
-
     def stamps():
         pods = (pod for pod in site.snapshot.list(Pod) if pod.status.phase == "Running")
         return [pod.metadata.annotations.get(restarts.STAMP) for pod in pods]
 
     async with opened(kind) as site:
         monkeypatch.setattr(probation, "_was_ready", lambda _: False)  # The rig runs no probes.
-        change_values(1)
+        site.change_values(1)
         await site.until(lambda: stamps() == ["s1"])
         site.fail()
         await site.wait(20)
         assert (site.volumes()[0].epoch(), [*site.running()]) == (2, [])
-        change_values(2)
+        site.change_values(2)
         await site.until(stamps)
         assert stamps() == ["s2"]
 
@@ -491,6 +503,73 @@ async def test_an_undo_takes_the_data_back_only_if_asked(autojump_clock, opened,
         site.deploy("v1")
         await site.runs("v1")
         assert site.files() == [["v1", "v2"], ["v1", "v2"]]
+
+
+async def pass_an_update_with_new_values(site):
+    """Return what an undo needs."""
+    before = update_marks.revision_of(*site.snapshot.list(Pod)), site.web.template()
+    site.change_values(1)
+    site.deploy("v2")
+    await site.runs("v2")
+    await site.passes()
+    return before
+
+
+@pytest.mark.parametrize(("kind", "then"), [("Deployment", "values"), ("StatefulSet", "v3")])
+async def test_an_undo_with_data_comes_before_whatever_is_applied_next(
+    autojump_clock, opened, kind, then
+):
+    async with opened(kind) as site:
+        before = await pass_an_update_with_new_values(site)
+        site.full = "restore"
+        site.undo_with_data(*before)
+        await site.wait(10)
+        site.change_values(2) if then == "values" else site.deploy(then)
+        await site.wait(10)
+        assert "the claim data gets the data of its snapshot update-" in site.why()
+        site.full = ""
+        await site.runs(version := then.replace("values", "v1"))
+        assert site.files() == [sorted({"v1", version})] * 2
+        assert "gets the data" not in site.why()
+
+
+async def test_an_undo_with_data_to_the_revision_that_has_them_withdraws_it(autojump_clock, opened):
+    async with opened() as site:
+        before = await pass_an_update_with_new_values(site)
+        left = update_marks.revision_of(*site.snapshot.list(Pod)), site.web.template()
+        site.full = "restore"
+        site.undo_with_data(*before)
+        await site.wait(10)
+        site.undo_with_data(*left)
+        site.full = ""
+        await site.wait(20)
+        await site.runs("v2")
+        assert [volume.epoch() for volume in site.volumes()] == [1, 1]
+
+
+async def test_an_undo_waits_if_its_data_is_lost(autojump_clock, opened):
+    async with opened() as site:
+        before = await pass_an_update_with_new_values(site)
+        site.undo_with_data(*before)
+        site.lose("data")
+        site.lose("logs")
+        await site.wait(20)
+        assert "v1" not in dict(site.running())
+        site.deploy("v2")
+        await site.runs("v2")
+        assert [volume.epoch() for volume in site.volumes()] == [1, 1]
+
+
+async def test_an_undo_that_cannot_be_done_whole_is_not_done_in_part_later(autojump_clock, opened):
+    async with opened() as site:
+        site.undo_with_data(*await pass_an_update_with_new_values(site))
+        site.edit_snapshots("logs", lambda taken: (evolve(t, epoch=0) for t in taken))
+        await site.wait(20)
+        site.deploy("v2")
+        await site.runs("v2")
+        site.lose("logs")
+        await site.wait(20)
+        assert [volume.epoch() for volume in site.volumes()] == [1, 1]
 
 
 async def test_a_request_for_old_data_is_carried_out_once_whatever_runs_on_it(

@@ -19,6 +19,7 @@ from edgek.store.api import PutStatus
 from edgek.util import revisions
 from tests.support.controllerkit import Bench, deployment_yaml
 from tests.support.memberkit import member
+from tests.support.rollbackkit import Rollouts
 from tests.support.storagekit import manifest
 
 R = "reloader.stakater.com/"
@@ -273,7 +274,8 @@ def test_a_bad_configuration_is_one_attempt_and_its_correction_the_next():
     assert update_of(bench.deployment()).state == ROLLED_BACK
     assert {pod.key for pod in bench.live()} == good
     assert len(bench.sets()) == 3
-    assert why(bench)[-1].startswith("a rollback does not undo their values")
+    assert "does not undo a change of ConfigMap settings or Secret tls" in why(bench)[1]
+    assert why(bench)[-1] == "a change of one of those tries the template in the spec again"
     assert verdict(bench).state == "Unsettled"
     assert verdict(bench).remedy.startswith("correct the changed ConfigMap or Secret, apply")
     bench.apply(settings("good"))
@@ -281,6 +283,16 @@ def test_a_bad_configuration_is_one_attempt_and_its_correction_the_next():
     assert restarts(bench)
     bench.advance(60)
     assert update_of(bench.deployment()).state == PASSED
+
+
+def test_a_rollback_names_the_values_when_the_good_template_fails_too():
+    bench = Rollouts("Deployment", settings(), env_from=["settings"])
+    bench.crash(bench.start(2))
+    bench.run_all()
+    assert verdict(bench).remedy.startswith("apply a corrected template")
+    assert "a rollback does not undo a change of ConfigMap settings" in why(bench)[1]
+    bench.crash(bench.first_pod(1))
+    assert verdict(bench).remedy.startswith("put back ConfigMap settings if it changed too, apply")
 
 
 def test_why_says_that_a_pod_runs_on_older_values():
