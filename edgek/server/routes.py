@@ -114,62 +114,10 @@ def parse(method: str, path: str) -> Route:
     match parts:
         case ("api", "v1", *rest) if rest:
             return _resource(method, "", "v1", tuple(rest))
-        case ("apis", group, "v1", verb, *rest) if group == NATIVE_GROUP and verb in NATIVE_VERBS:
-            _allow(method, _NATIVE.get(verb, ("GET", "HEAD")))
-            return Route("native", native=verb, rest=tuple(rest))
-        case ("apis", group, "v1", verb, *rest) if group == NATIVE_GROUP and verb in CLUSTER_VERBS:
-            return Route("cluster", native=verb, rest=tuple(rest))  # its handler minds the methods
-        case ("apis", _, _, "images") if path == IMAGES:
-            _allow(method, ("GET", "HEAD", "POST", "DELETE"))
-            return Route("images")
-        case ("apis", group, "v1", "loops" | "notify" as verb, *rest) if group == NATIVE_GROUP:
-            _allow(method, ("POST",) if verb == "notify" else ("GET", "HEAD"))
-            return Route(verb, rest=tuple(rest))
-        case ("apis", "edgek.dev", "v1", "rebalance"):
-            _allow(method, ("POST",))
-            return Route("rebalance")
-        case ("apis", "edgek.dev", "v1", "devices"):
-            _allow(method, ("GET",))
-            return Route("devices")
-        case ("apis", group, "v1", "volumes", *rest) if group == NATIVE_GROUP:
-            _allow(method, ("GET", "POST", "DELETE"))
-            return Route("volumes", rest=tuple(rest))
-        case ("apis", "edgek.dev", "v1", "dashboard", "link" | "login" | "watch" as part):
-            _allow(method, ("GET",) if part == "watch" else ("POST",))
-            return Route("watches" if part == "watch" else "login", rest=(part,))
-        case ("apis", group, "v1", "inspect" | "plan" as verb, *rest) if group == NATIVE_GROUP:
-            _allow(method, ("GET",))
-            return Route(verb, rest=tuple(rest))
-        case ("apis", "edgek.dev", "v1", "edit" | "drain" as verb, *rest):
-            _allow(method, ("GET", "POST") if verb == "edit" else ("POST",))
-            return Route(verb, rest=tuple(rest))
-        case ("apis", group, "v1", "backup", part) if group == NATIVE_GROUP:
-            _allow(method, ("GET", "POST"))
-            return Route("backup", rest=(part,))
-        case ("apis", group, "v1", "autoscaling", *rest) if group == NATIVE_GROUP:
-            _allow(method, ("GET",))
-            return Route("autoscaling", rest=tuple(rest))
-        case ("apis", group, version, *rest) if rest and (group, version) == METRICS:
-            _allow(method, ("GET", "HEAD"))
-            return Route("metrics", rest=tuple(rest))
-        case ("apis", group, "v1", *scope, review) if REVIEWS.get(review) == group:
-            return _review(method, scope, review)
-        case ("apis", "authentication.k8s.io", "v1", "tokenreviews"):
-            _allow(method, ("POST",))
-            return Route("tokenreview")
-        case ("apis", group, version, *rest) if rest and (group, version) == AUTOSCALING_V1:
-            return evolve(_resource(method, group, "v2", tuple(rest)), converted="hpa_v1")
-        case ("apis", group, version, *rest) if rest and (group, version) == GATEWAY_V1BETA1:
-            return evolve(_resource(method, group, "v1", tuple(rest)), converted="gateway_v1beta1")
-        case ("apis", group, version, *rest) if rest and (group, version) == EVENTS_V1:
-            route = _resource(method, "", "v1", tuple(rest))
-            if route.kind is not KINDS.by_name["Event"]:
-                raise NotFound("the server could not find the requested resource")
-            return evolve(route, converted="events_v1")
-        case ("apis", *lease, name) if tuple(lease) == _NODE_LEASES and method == "GET":
-            return Route("get", KINDS.by_name["Node"], name=name, converted="node_lease")
+        case ("apis", "edgek.dev", "v1", verb, *rest):
+            return _native(method, path, verb, tuple(rest))
         case ("apis", group, version, *rest) if rest:
-            return _resource(method, group, version, tuple(rest))
+            return _in_group(method, group, version, tuple(rest))
         case ("ui", *_):
             _allow(method, ("GET", "HEAD"))
             return Route("ui")
@@ -186,6 +134,59 @@ def parse(method: str, path: str) -> Route:
 def is_upload(method: str, target: str) -> bool:
     """Whether the handler reads the body itself, piece by piece."""
     return method == "POST" and target.partition("?")[0] in _UPLOADS
+
+
+def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
+    """A path in edgek's own group, which has verbs as well as kinds."""
+    match verb, *rest:
+        case _ if verb in NATIVE_VERBS:
+            _allow(method, _NATIVE.get(verb, ("GET", "HEAD")))
+            return Route("native", native=verb, rest=rest)
+        case _ if verb in CLUSTER_VERBS:
+            return Route("cluster", native=verb, rest=rest)  # Its handler checks the method.
+        case ("dashboard", "link" | "login" | "watch" as part):
+            _allow(method, ("GET",) if part == "watch" else ("POST",))
+            return Route("watches" if part == "watch" else "login", rest=rest)
+        case ("images",) if path == IMAGES:
+            _allow(method, ("GET", "HEAD", "POST", "DELETE"))
+        case ("rebalance",) | ("notify" | "drain", *_):
+            _allow(method, ("POST",))
+        case ("devices",) | ("inspect" | "plan" | "autoscaling", *_):
+            _allow(method, ("GET",))
+        case ("loops", *_):
+            _allow(method, ("GET", "HEAD"))
+        case ("backup", _) | ("edit", *_):
+            _allow(method, ("GET", "POST"))
+        case ("volumes", *_):
+            _allow(method, ("GET", "POST", "DELETE"))
+        case _:
+            return _resource(method, NATIVE_GROUP, "v1", (verb, *rest))
+    return Route(verb, rest=rest)
+
+
+def _in_group(method: str, group: str, version: str, rest: tuple[str, ...]) -> Route:
+    """A path in another named group, whose objects may be computed or converted."""
+    match group, version, *rest:
+        case _ if (group, version) == METRICS:
+            _allow(method, ("GET", "HEAD"))
+            return Route("metrics", rest=rest)
+        case (_, "v1", *scope, review) if REVIEWS.get(review) == group:
+            return _review(method, scope, review)
+        case ("authentication.k8s.io", "v1", "tokenreviews"):
+            _allow(method, ("POST",))
+            return Route("tokenreview")
+        case _ if (group, version) == AUTOSCALING_V1:
+            return evolve(_resource(method, group, "v2", rest), converted="hpa_v1")
+        case _ if (group, version) == GATEWAY_V1BETA1:
+            return evolve(_resource(method, group, "v1", rest), converted="gateway_v1beta1")
+        case _ if (group, version) == EVENTS_V1:
+            route = _resource(method, "", "v1", rest)
+            if route.kind is not KINDS.by_name["Event"]:
+                raise NotFound("the server could not find the requested resource")
+            return evolve(route, converted="events_v1")
+        case (*lease, name) if tuple(lease) == _NODE_LEASES and method == "GET":
+            return Route("get", KINDS.by_name["Node"], name=name, converted="node_lease")
+    return _resource(method, group, version, rest)
 
 
 def _review(method: str, scope: list[str], review: str) -> Route:
