@@ -50,6 +50,8 @@ class Verbs(click.Group):
                 break
         if isinstance(command, click.Group) and rest in ([], ["-h"], ["--help"], ["--version"]):
             moved = []
+        if command is self and rest[:1] != ["--"]:
+            moved = []  # The error should name the flag that may not stand before the verb.
         if command is None or command is self:
             return super().parse_args(ctx, head + moved + rest)
         if command.name in _IGNORE_NAMESPACE and all("-n" not in p.opts for p in command.params):

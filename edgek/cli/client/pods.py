@@ -42,7 +42,9 @@ def running(client: Client, namespace: str, word: str) -> str:
         return found.name
     pods = [pod for pod in of(client, namespace, found) if _runs(pod)]
     if not pods:
-        raise Failure(f"{found} has no running pod", f"find out why: edgek why {found}")
+        raise Failure(
+            f"{found} has no running pod", f"find out why: edgek why {found.at(namespace)}"
+        )
     return str(min(pods, key=_rank)["metadata"]["name"])
 
 

@@ -23,6 +23,14 @@ class Target:
     def __str__(self) -> str:
         return f"{self.kind.resource}/{self.name}"
 
+    def at(self, namespace: str) -> str:
+        """The object as a command takes it, such as "deployment.apps/web -n shop"."""
+        return f"{self}{namespace_flag(namespace if self.kind.namespaced else '')}"
+
+
+def namespace_flag(namespace: str) -> str:
+    return "" if namespace in ("", "default") else f" -n {namespace}"
+
 
 def parse(args: Sequence[str]) -> list[Target]:
     """Raises Failure if there are no arguments, or if they mix the two forms."""

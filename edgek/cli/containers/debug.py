@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from edgek.cli import options
-from edgek.cli.client import complete, kinds, pods
+from edgek.cli.client import complete, kinds, pods, targets
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.containers.attach import attach_to
@@ -60,7 +60,7 @@ def debug(
     body = json.dumps({"spec": {"ephemeralContainers": [spec]}}).encode()
     client.request("PATCH", path, body, kind="application/strategic-merge-patch+json")
     if not stdin and not tty:
-        output.write(f"edgek logs -f {name} -c {container}\n")
+        output.write(f"edgek logs -f {name} -c {container}{targets.namespace_flag(namespace)}\n")
         return
     _await_start(client, namespace, name, container)
     sys.stderr.write("edgek: attached; if you do not see a prompt, press Enter\n")
@@ -80,7 +80,8 @@ def _await_start(client: Client, namespace: str, pod: str, container: str) -> No
         if reason.startswith("Err") or reason.endswith(("Error", "BackOff")):
             raise Failure(f"start {container}: {reason}: {waiting.get('message', '')}")
         if ended is not None:
-            hint = f"see its output: edgek logs {pod} -c {container}"
+            where = targets.namespace_flag(namespace)
+            hint = f"see its output: edgek logs {pod} -c {container}{where}"
             raise Failure(f"{container} has already exited ({ended.get('reason')})", hint)
         return state.get("running") is not None
 

@@ -109,7 +109,7 @@ def _wait_for(client: Client, wanted: list[Chosen], what: str, deadline: Deadlin
             client, target.kind, where, target.name, _existing(test, target, ever), deadline
         ):
             failure = timed_out(f"{what} of {target}")
-            failure.hint = f"find out why: edgek why {target}"
+            failure.hint = f"find out why: edgek why {target.at(where)}"
             raise failure
         output.write(f"{target} {'deleted' if what == 'delete' else 'condition met'}\n")
 

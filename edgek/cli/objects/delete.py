@@ -131,7 +131,7 @@ def _wait_gone(client: Client, going: list[tuple[Target, str, str]], timeout_s: 
             _say_why(client, target, namespace)
         if not until(client, target.kind, namespace, target.name, gone, deadline):
             failure = timed_out(f"{target} to be deleted")
-            failure.hint = f"find out why: edgek why {target}"
+            failure.hint = f"find out why: edgek why {target.at(namespace)}"
             raise failure
 
 

@@ -85,7 +85,7 @@ def status(args: tuple[str, ...], watch: bool, namespace: str, timeout_s: float)
 
     if not until(Client(), target.kind, namespace, target.name, test, Deadline(timeout_s)):
         failure = timed_out(f"the rollout of {target}")
-        failure.hint = f"find out why: edgek why {target}"
+        failure.hint = f"find out why: edgek why {target.at(namespace)}"
         raise failure
 
 
@@ -144,7 +144,9 @@ def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: st
         earlier = _numbered(known, to_revision, target)
     template = revisions.template(earlier)
     if doc["spec"].get("paused"):
-        raise Failure(f"{target} is paused", f"edgek rollout resume {target}, then undo")
+        raise Failure(
+            f"{target} is paused", f"edgek rollout resume {target.at(namespace)}, then undo"
+        )
     if template == doc["spec"]["template"]:
         same = f"{target} already has the template of revision {to_revision}"
         if with_data:
@@ -204,17 +206,18 @@ def resume(**opts: Any) -> None:
 def _change(patch: Document, done: str, *, refused: str, where: bool, **opts: Any) -> None:
     """Patch each object unless its paused state equals `where`. Raises Failure for the skipped ones
     at the end."""
-    client, left = Client(), list[Target]()
+    client, left = Client(), list[tuple[Target, str]]()
     for target, namespace, paused in _each(client, any_kind=done == "restarted", **opts):
         if paused is where:
-            left.append(target)
+            left.append((target, namespace))
             continue
         annotated = {"metadata": {"annotations": {PAUSED: "true" if where else None}}}
         _patch(client, target, namespace, annotated if target.kind.name in AUTOSCALERS else patch)
         output.write(f"{target} {done}\n")
     if left:
-        hint = f"edgek rollout resume {left[0]}, then restart" if done == "restarted" else ""
-        raise Failure("; ".join(f"{target} is {refused}" for target in left), hint)
+        first = Target.at(*left[0])
+        hint = f"edgek rollout resume {first}, then restart" if done == "restarted" else ""
+        raise Failure("; ".join(f"{target} is {refused}" for target, _ in left), hint)
 
 
 def _each(

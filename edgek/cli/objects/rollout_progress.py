@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from edgek.cli.client.targets import namespace_flag
 from edgek.cli.failure import Failure
 from edgek.util.humanize import counted
 
@@ -29,10 +30,11 @@ def progress(doc: Document) -> tuple[bool, str]:
     """Return whether the rollout is done, and a progress line. Raises Failure if it cannot end."""
     name, kind = doc["metadata"]["name"], doc.get("kind", "")
     spec, status = doc.get("spec") or {}, doc.get("status") or {}
+    at = name + namespace_flag(doc["metadata"].get("namespace", ""))
     if (spec.get("updateStrategy") or {}).get("type") == "OnDelete":
         raise Failure(
             f"{kind.lower()} {name} has no rollout to follow: its update strategy is OnDelete",
-            f"its pods are updated when you delete them; see: edgek why {kind.lower()}/{name}",
+            f"its pods are updated when you delete them; see: edgek why {kind.lower()}/{at}",
         )
     if (status.get("observedGeneration") or 0) < doc["metadata"].get("generation", 0):
         return False, f"waiting for the rollout of {name} to start"
@@ -45,14 +47,14 @@ def progress(doc: Document) -> tuple[bool, str]:
             f"{kind.lower()} {name} was rolled back: {update.fault}",
             f"correct its template or configuration, or try this one again: {again}",
         )
-    done, line = READERS.get(kind, _deployment)(name, spec, status)
+    done, line = READERS.get(kind, _deployment)(name, at, spec, status)
     has_pods = status.get("updatedReplicas") or status.get("updatedNumberScheduled")
     if done and has_pods and update is not None and update.is_open and update.good:
         return False, f"{name}: waiting for the new template to pass its probation"
     return done, line
 
 
-def _deployment(name: str, spec: Document, status: Document) -> tuple[bool, str]:
+def _deployment(name: str, at: str, spec: Document, status: Document) -> tuple[bool, str]:
     want = spec.get("replicas", 1)
     for condition in status.get("conditions") or ():
         if condition["type"] == "Progressing" and condition.get("reason") == (
@@ -60,7 +62,7 @@ def _deployment(name: str, spec: Document, status: Document) -> tuple[bool, str]
         ):
             raise Failure(
                 f"deployment {name} exceeded its progress deadline",
-                f"find out why: edgek why deploy/{name}; undo: edgek rollout undo deploy/{name}",
+                f"find out why: edgek why deploy/{at}; undo: edgek rollout undo deploy/{at}",
             )
     updated, total = status.get("updatedReplicas") or 0, status.get("replicas") or 0
     available = status.get("availableReplicas") or 0
@@ -74,7 +76,7 @@ def _deployment(name: str, spec: Document, status: Document) -> tuple[bool, str]
     return True, f"{name} rolled out"
 
 
-def _daemon_set(name: str, _: Document, status: Document) -> tuple[bool, str]:
+def _daemon_set(name: str, at: str, _: Document, status: Document) -> tuple[bool, str]:
     want = status.get("desiredNumberScheduled") or 0
     updated = status.get("updatedNumberScheduled") or 0
     available = status.get("numberAvailable") or 0
@@ -83,11 +85,11 @@ def _daemon_set(name: str, _: Document, status: Document) -> tuple[bool, str]:
     if available < want:
         return False, f"{name}: {available} of {counted(want, 'updated pod')} available"
     others = status.get("numberMisscheduled")
-    left = f", except on {counted(others, 'node')} (see: edgek why ds/{name})" if others else ""
+    left = f", except on {counted(others, 'node')} (see: edgek why ds/{at})" if others else ""
     return True, f"{name} rolled out{left}"
 
 
-def _stateful_set(name: str, spec: Document, status: Document) -> tuple[bool, str]:
+def _stateful_set(name: str, _: str, spec: Document, status: Document) -> tuple[bool, str]:
     replicas = spec.get("replicas", 1)
     partition = ((spec.get("updateStrategy") or {}).get("rollingUpdate") or {}).get("partition")
     want = max(0, replicas - (partition or 0))

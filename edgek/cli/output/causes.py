@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any
 
-from edgek.cli.client import kinds
+from edgek.cli.client import kinds, targets
 from edgek.cli.failure import printable
 from edgek.cli.output.live import ago
 
@@ -79,9 +79,7 @@ def named(entry: Entry) -> str:
     """The object as a command takes it, such as "deployment.apps/web -n shop"."""
     kind = kinds.named(entry["kind"])
     word = kind.resource if kind is not None else entry["kind"].lower()
-    namespace = entry["namespace"]
-    where = f" -n {namespace}" if namespace not in ("", "default") else ""
-    return f"{word}/{entry['name']}{where}"
+    return f"{word}/{entry['name']}{targets.namespace_flag(entry['namespace'])}"
 
 
 def one_line(text: str) -> str:

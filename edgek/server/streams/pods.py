@@ -22,6 +22,7 @@ import trio
 from attrs import evolve, frozen
 
 from edgek.api import codec
+from edgek.api.advice import command
 from edgek.api.pod import Pod
 from edgek.errors import BadRequest, EdgekError
 from edgek.printers.ages import seconds_of
@@ -280,7 +281,7 @@ def _pod_and_container(doc: Document, query: Query) -> tuple[Pod, str]:
     if wanted not in everyone:
         raise BadRequest(f"container {wanted[:253]} is not valid for pod {name}")
     if not pod.spec.node_name:
-        raise BadRequest(f"pod {name} is not assigned to a node yet", hint=f"edgek why pod {name}")
+        raise BadRequest(f"pod {name} is not assigned to a node yet", hint=command("why", pod.key))
     return pod, wanted
 
 

@@ -16,9 +16,10 @@ import h11
 import trio
 from attrs import evolve, frozen
 
+from edgek.api.advice import command
 from edgek.api.kinds.endpoints import address_problem
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL, EndpointSlice
-from edgek.api.meta import LabelSelector
+from edgek.api.meta import LabelSelector, ObjectKey
 from edgek.errors import BadRequest, EdgekError, Forbidden, NotFound, Unsupported
 from edgek.server.context import Context, fetch, kind_of, shown
 from edgek.server.http.messages import Answer, Headers, Reply, Request, Send, Stream
@@ -98,7 +99,8 @@ def _target(context: Context, route: Route) -> Target:
 def _of_pod(pod: Document, port: str) -> tuple[str, int]:
     name, status = pod["metadata"]["name"], pod.get("status") or {}
     if status.get("phase") != "Running" or not status.get("podIP"):  # It may be another's by now.
-        raise BadRequest(f"proxy request: pod {name} is not running", hint=f"edgek why pod {name}")
+        hint = command("why", ObjectKey("Pod", pod["metadata"]["namespace"], name))
+        raise BadRequest(f"proxy request: pod {name} is not running", hint=hint)
     declared = (p for c in pod["spec"]["containers"] for p in c.get("ports") or ())
     matching = (p["containerPort"] for p in declared if port in ("", p.get("name")))
     number = port_number(port) or next(matching, 0 if port else 80)
@@ -126,9 +128,8 @@ def _of_service(context: Context, service: Document, port: str) -> tuple[str, in
         and endpoint.node_name not in context.cache.presence.away
     ]
     if not ready:
-        raise NoEndpoint(
-            f'no endpoints available for service "{name}"', hint=f"edgek why service {name}"
-        )
+        hint = command("why", ObjectKey("Service", namespace, name))
+        raise NoEndpoint(f'no endpoints available for service "{name}"', hint=hint)
     return random.choice([e for e in ready if ":" not in e[0]] or ready)
 
 

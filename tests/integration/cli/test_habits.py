@@ -105,6 +105,22 @@ async def test_replace_keeps_to_the_version_and_tries_all_before_it_writes(both)
     assert await kubectl("get", "cm/cm", "-o", "jsonpath={.data}") == '{"b":"new"}'
 
 
+async def test_advised_commands_name_the_namespace(both):
+    kubectl, edgek = both
+    await kubectl("create", "namespace", "shop")
+    await kubectl("-n", "shop", "create", "deployment", "web", "--image=a:1")
+    await kubectl("-n", "shop", "rollout", "pause", "deploy/web")
+    await kubectl("-n", "shop", "run", "web", "--image=a:1")
+    for line, advice in (
+        ("rollout status deploy/web --timeout 1ms", "why deployment.apps/web"),
+        ("rollout restart deploy/web", "rollout resume deployment.apps/web"),
+        ("wait --for=delete pod/web --timeout 1ms", "why pod/web"),
+        ("exec deploy/web -- true", "why deployment.apps/web"),
+        ("logs web", "why pod/web"),
+    ):
+        assert f"edgek {advice} -n shop" in await edgek("-n", "shop", *line.split(), code=1)
+
+
 async def test_lists_are_those_of_kubectl(both):
     for line in (
         "api-resources -o wide",

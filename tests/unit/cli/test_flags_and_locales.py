@@ -50,6 +50,7 @@ def test_the_namespace_may_stand_anywhere(line, monkeypatch, tmp_path, capsys):
         ("-n shop backup a", 2, "No such option"),
         ("-n shop -- get pods", 2, "No such option"),
         ("--as bob delete pod a", 2, "No such option"),
+        ("-n shop -A get pods", 2, "No such option '-A'"),
         ("-n shop gett", 2, "No such verb: gett"),
         ("get pod \udcff", 1, "is not utf-8 text"),
         ("auth can-i get pods/\udcff", 1, "is not utf-8 text"),

@@ -172,9 +172,12 @@ def test_how_far_a_rollout_is(status, done, words):
 
 def test_a_rollout_past_its_deadline_fails():
     late = {"type": "Progressing", "status": "False", "reason": "ProgressDeadlineExceeded"}
-    doc = {"metadata": {"name": "web"}, "status": {"conditions": [late]}}
-    with pytest.raises(Failure, match="progress deadline"):
+    doc = {"metadata": {"name": "web", "namespace": "shop"}, "status": {"conditions": [late]}}
+    with pytest.raises(Failure, match="progress deadline") as raised:
         progress(doc)
+    assert raised.value.hint.endswith(
+        "why deploy/web -n shop; undo: edgek rollout undo deploy/web -n shop"
+    )
 
 
 def test_a_diff_leaves_out_what_the_system_says():
