@@ -42,10 +42,6 @@ def _ip_family_policy(spec: Part) -> str | None:
     return "RequireDualStack" if len(spec["ipFamilies"]) > 1 else "SingleStack"
 
 
-def _namespace_status(doc: Part) -> Part:
-    return {"phase": "Terminating" if "deletionTimestamp" in doc["metadata"] else "Active"}
-
-
 _SYSTEM_INFO = (
     "architecture bootID containerRuntimeVersion kernelVersion kubeProxyVersion kubeletVersion "
     "machineID operatingSystem osImage systemUUID"
@@ -55,7 +51,7 @@ _STRICT_CONDITION = {"reason": "", "message": ""}
 # A function gets the part with the fields above it, and returns None to add nothing.
 # Besides these, every status is present, and so is every number that is declared with `always`.
 DEFAULTS: Mapping[str, Part] = {
-    "Namespace": {"spec": {}, "status": _namespace_status},
+    "Namespace": {"spec": {}, "status": {"phase": "Active"}},
     "NamespaceSpec": {"finalizers": ["kubernetes"]},
     "Node": {"spec": {}},
     "NodeStatus": {"nodeInfo": {}},
@@ -100,6 +96,8 @@ def present(doc: Part) -> Part:
     kind = KINDS.get(doc.get("kind", ""))
     if kind is None or doc.get("apiVersion") != kind.api_version:
         return doc
+    if kind.name == "Namespace" and "deletionTimestamp" in doc["metadata"]:
+        doc = {**doc, "status": {**doc.get("status", {}), "phase": "Terminating"}}
     presenter = _presenter(cast("Any", kind.cls), "")
     return doc if presenter is None else cast("Part", presenter(doc))
 

@@ -80,7 +80,8 @@ def _terminate(namespace: Namespace, snapshot: Snapshot, now: float) -> Result:
     if not inside:
         left = tuple(f for f in namespace.metadata.finalizers if f != FINALIZER)
         meta = attrs.evolve(namespace.metadata, finalizers=left)
-        return Result(edit(namespace, attrs.evolve(namespace, metadata=meta)))
+        held = put_status(namespace, NamespaceStatus(phase="Terminating")) if left else ()
+        return Result((*held, *edit(namespace, attrs.evolve(namespace, metadata=meta))))
     wait_s = _stays_s(namespace, now)
     due = [obj for obj in inside if obj.metadata.deletion_timestamp is None and wait_s <= 0]
     if any(isinstance(obj, Pod) for obj in inside):

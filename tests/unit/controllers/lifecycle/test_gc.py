@@ -334,6 +334,18 @@ def test_what_is_in_a_namespace_stays_a_moment_for_whoever_deletes_both():
     assert bench.snapshot.get(Namespace, "", "team") is None
 
 
+def test_an_empty_namespace_that_a_finalizer_keeps_is_terminating():
+    bench = Bench()
+    bench.apply(
+        "{apiVersion: v1, kind: Namespace, metadata: {name: team, finalizers: [x.example/a]}}"
+    )
+    bench.settle()
+    bench.delete(Namespace, "team", namespace="")
+    bench.settle()
+    team = bench.snapshot.get(Namespace, "", "team")
+    assert (team.status.phase, team.metadata.finalizers) == ("Terminating", ("x.example/a",))
+
+
 def test_what_keeps_a_namespace_is_waited_for_and_named():
     bench = Bench()
     namespace(bench)
