@@ -112,7 +112,8 @@ def _replace(batch: Batch, w: Replace) -> Written:
     values: dict[str, Any] = {}
     raises = False
     payload = _rebased(wants.payload, had_read.payload, now_is.payload)
-    if not _same(payload, now_is.payload):
+    # A Node's spec is empty once its allocations are taken out, and that is no change.
+    if not _same(payload, now_is.payload) and (now_is.payload or payload != {"spec": {}}):
         values["spec"] = payload
         raises = _raises(payload, now_is.payload)
     if wants.scale is not None and wants.scale not in (had_read.scale, now_is.scale):

@@ -49,6 +49,7 @@ def admit(
     """
     cleaned = tidy(doc)
     kept: list[unknown_fields.Preserved] = []
+    unchanged: dict[str, Any] | None = None
     kind = KINDS.get(str(cleaned.get("kind"))) if isinstance(cleaned, dict) else None
     if old is not None and not create and kind is not None:
         from edgek.api.presentation import as_stored  # An idle agent updates nothing.
@@ -56,6 +57,9 @@ def admit(
         cleaned = as_stored(cleaned, old)
         if kind.prepare_update:
             cleaned = kind.prepare_update(cleaned, old)
+        content = {**tidy(old), "metadata": cleaned.get("metadata")}
+        if content == cleaned:  # It stays as it is, even if a controller left out the defaults.
+            unchanged = content
     obj, errors = validated, list[FieldError]()
     if obj is None or cleaned != doc:
         obj, errors = examine(cleaned, replicas=stated_replicas, old=old)
@@ -73,7 +77,7 @@ def admit(
     if kind and kind.scale and not stated_replicas and cleaned["spec"].get("replicas") is None:
         out["spec"].pop("replicas", None)  # `validated` has the default
     unknown_fields.graft(out, kept)
-    return out
+    return out if unchanged is None else {**unchanged, "metadata": out["metadata"]}
 
 
 def examine(
