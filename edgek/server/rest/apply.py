@@ -38,7 +38,7 @@ from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.allocation_wait import addressed
 from edgek.server.rest.bodies import ensure_object, read_yaml
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX
-from edgek.server.rest.subresources import replicas_in, scale_document
+from edgek.server.rest.subresources import replicas_in, scale_document, unknown_in_scale
 from edgek.server.rest.write import (
     MANAGERS_MAX,
     as_stored,
@@ -106,6 +106,8 @@ async def apply_scale(context: Context, route: Route, request: Request) -> Reply
         config |= {"spec": {"replicas": replicas}} if is_stated else {}
         new = {**old, "spec": {**old["spec"], "replicas": replicas}}
         batch = admission(context)
+        if doc.get("kind") != old["kind"]:  # kubectl --subresource sends the whole manifest.
+            batch.warnings = unknown_in_scale(doc, scale_document(old), request)
         await batch.admit(new, old, subresource=route.subresource)
         try:
             entries = _entries(_owners(old, config, options), old, new, config, options)

@@ -12,7 +12,7 @@ from typing import Any
 from edgek.api import codec
 from edgek.api.machinery.decode import examine, invalid
 from edgek.api.pod import Pod
-from edgek.errors import Conflict, FieldError
+from edgek.errors import BadRequest, Conflict, FieldError
 from edgek.server.context import Context, admission, dry_run, fetch, key_of, kind_of, revision_of
 from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.bodies import ensure_object, read_body
@@ -37,11 +37,13 @@ async def ephemeral_containers(context: Context, route: Route, request: Request)
         if route.verb == "replace":
             asked = ensure_object(await read_body(request, old=old), kind)
         else:
-            asked = await patched(kind, old, request)
+            asked = ensure_object({**await patched(kind, old, request)}, kind)
         if revision_of(asked) not in (None, revision_of(old)):
             raise conflict(kind, route.name)
         asked, warnings = await known_fields(request, kind, asked, old)
-        containers = (asked.get("spec") or {}).get(FIELD) or []
+        if not isinstance(spec := asked.get("spec") or {}, dict):
+            raise BadRequest("read body: spec must be an object")
+        containers = spec.get(FIELD) or []
         new = await offload(partial(_with, old, containers), old, containers)
         await admission(context).admit(new, old, subresource=route.subresource)
         if dry_run(request):
@@ -70,5 +72,5 @@ def _with(old: Document, asked: Any) -> Document:
     if len(wanted) > DEBUGGERS_MAX:
         message = f"expected at most {DEBUGGERS_MAX}, got {len(wanted)}"
         raise invalid(old, [FieldError(f"spec.{FIELD}", message)])
-    spec = {**old["spec"], FIELD: codec.unstructure(pod)["spec"][FIELD]}
-    return {**old, "spec": spec}
+    added = {FIELD: codec.unstructure(pod)["spec"][FIELD]} if wanted else {}
+    return {**old, "spec": {**old["spec"], **added}}

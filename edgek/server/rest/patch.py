@@ -21,7 +21,7 @@ from edgek.server.context import Context, admission, dry_run, key_of, kind_of, r
 from edgek.server.http.messages import Reply, Request
 from edgek.server.http.negotiate import APPLY, media_type
 from edgek.server.rest.allocation_wait import addressed
-from edgek.server.rest.bodies import ensure_object, read_json
+from edgek.server.rest.bodies import ensure_object, read_json, read_yaml
 from edgek.server.rest.write import (
     check_identity,
     conflict,
@@ -81,6 +81,10 @@ async def patched(kind: Kind | None, old: Document, request: Request) -> dict[st
     """`old` with the request's patch applied; `kind` None means no strategic merge keys.
 
     Raises Unsupported for an unknown patch type, BadRequest or Invalid for a wrong patch."""
+    if kind is not None and media_type(request) == APPLY:  # These subresources have no owners.
+        from edgek.api.patch.fieldsets import merge
+
+        return merge(old, ensure_object(await read_yaml(request.body), kind))
     body = read_json(request.body)
     old = present(old)
     new = await offload(partial(_patched, kind, old, body, media_type(request)), old, body)

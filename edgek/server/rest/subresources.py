@@ -37,9 +37,8 @@ from edgek.server.context import (
     revision_of,
 )
 from edgek.server.http.messages import Reply, Request
-from edgek.server.http.negotiate import APPLY, media_type
 from edgek.server.native.insight import caught_up
-from edgek.server.rest.bodies import ensure_object, read_body, read_yaml
+from edgek.server.rest.bodies import ensure_object, read_body
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
 from edgek.server.rest.write import DeleteOptions, check_identity, conflict, known_fields, preview
 from edgek.server.routes import Route
@@ -96,7 +95,7 @@ async def scale(context: Context, route: Route, request: Request) -> Reply:
         expected = _expected(doc, old, route)
         new = {**old, "spec": {**old["spec"], "replicas": replicas}}
         batch = admission(context)
-        batch.warnings = _unknown_in_scale(doc, now, request)
+        batch.warnings = unknown_in_scale(doc, now, request)
         await batch.admit(new, old, subresource=route.subresource)
         headers = statuses.warning_headers(batch.warnings)
         if dry_run(request):
@@ -206,10 +205,6 @@ def _selector(selector: Any) -> str:
 async def _changed(old: Document, request: Request, route: Route) -> dict[str, Any]:
     if route.verb == "replace":
         return ensure_object(await read_body(request, old=old), kind_of(route))
-    if media_type(request) == APPLY:  # A status has no owners, so this only merges.
-        from edgek.api.patch.fieldsets import merge
-
-        return merge(old, ensure_object(await read_yaml(request.body), kind_of(route)))
     return await patched(kind_of(route), old, request)
 
 
@@ -230,7 +225,7 @@ def _expected(doc: dict[str, Any], old: Document, route: Route) -> Any:
     return revision_of(old) if requested is not None or route.verb == "patch" else None
 
 
-def _unknown_in_scale(doc: Document, current: Document, request: Request) -> tuple[str, ...]:
+def unknown_in_scale(doc: Document, current: Document, request: Request) -> tuple[str, ...]:
     """Returns the warnings, or raises Invalid. A Scale without replicas means 0, so there a
     misspelled field or another kind would stop every pod."""
     spec = doc.get("spec") or {}

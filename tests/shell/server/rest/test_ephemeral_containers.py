@@ -33,6 +33,28 @@ async def test_containers_are_added_and_stay():
         assert "Ephemeral Containers:\n  d:\n" in page.body.decode()
 
 
+async def test_a_server_side_apply_adds_a_container():
+    async with serving() as world:
+        client, headers = await world.client(), {"content-type": "application/apply-patch+yaml"}
+        await world.put_pod(status={"phase": "Running"})
+        await add(client, DEBUGGER)
+        body = {"spec": {"ephemeralContainers": [{"name": "e", "image": "x:2"}]}}
+        answer = await client.ask(
+            "PATCH", f"{POD}/ephemeralcontainers?fieldManager=m", body, headers=headers
+        )
+        assert [c["name"] for c in answer.json()["spec"]["ephemeralContainers"]] == ["d", "e"]
+
+
+async def test_a_write_without_containers_changes_nothing():
+    async with serving() as world:
+        client, path = await world.client(), f"{POD}/ephemeralcontainers"
+        await world.put_pod(status={"phase": "Running"})
+        read = (await client.ask("GET", path)).json()
+        assert (await client.ask("PUT", path, read)).json() == read
+        for body in ({"spec": 3}, {"metadata": 3}):
+            assert (await client.ask("PATCH", path, body, headers=STRATEGIC)).status == 400
+
+
 async def test_what_cannot_be_added():
     async with serving() as world:
         client = await world.client()

@@ -1,11 +1,15 @@
 """What tests/reference cannot record of lists, fieldValidation and finalize: edgek's own limits."""
 
+import pytest
+
+from edgek.admission.chain import controller_writes
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Create, PutStatus
+from edgek.store.api import Allocate, Create, PutStatus
 from tests.reference.exchanges import collection, sample
 from tests.support.serverkit import serving
 
 MAPS, PODS = collection("ConfigMap"), collection("Pod")
+APPLY = {"content-type": "application/apply-patch+yaml"}
 
 
 async def test_pages_survive_a_change_of_status_but_an_exact_list_expires():
@@ -74,6 +78,48 @@ async def test_a_mistake_in_a_scale_does_not_scale_to_zero():
         assert (await client.ask("PUT", f"{path}?fieldValidation=Strict", extra)).status == 422
         assert (await client.ask("PUT", path, {"spec": {"replica": 3}})).status == 422
         assert (await client.ask("PUT", path, {"kind": "ConfigMap"})).status == 400
+        applied = f"{path}?fieldManager=m&force=true"
+        assert (
+            "spec.typo"
+            in (await client.ask("PATCH", applied, extra, headers=APPLY)).headers["warning"]
+        )
+        assert (
+            await client.ask("PATCH", applied, {"spec": {"replica": 3}}, headers=APPLY)
+        ).status == 422
+        whole, strict = sample("Deployment", "web"), f"{applied}&fieldValidation=Strict"
+        whole["spec"]["replicas"] = 2
+        assert (await client.ask("PATCH", strict, whole, headers=APPLY)).status == 200
         assert (await client.ask("GET", path)).json()["spec"] == {"replicas": 2}
         zero = await client.ask("PUT", path, {"kind": "Scale", "spec": {}})
         assert zero.json()["spec"] == {"replicas": 0}
+
+
+@pytest.mark.parametrize("kind", ["Node", "PersistentVolume", "EndpointSlice"])
+async def test_what_a_controller_stored_is_not_changed_by_writing_it_back(kind):
+    doc, path = sample(kind), f"{collection(kind)}/sample"
+    key = ObjectKey(kind, "default" if kind == "EndpointSlice" else "", "sample")
+    async with serving() as world:
+        if kind == "Node":
+            del doc["spec"]
+            await world.store.commit(
+                [Create(key, doc), Allocate(key, {"spec.podCIDR": "10.42.9.0/24"})]
+            )
+        else:  # Admission would give a port a name, and a hostPath a type.
+            doc |= {"ports": [{"port": 80}]} if kind == "EndpointSlice" else {}
+            await world.store.commit([*controller_writes([Create(key, doc)], world.cache.snapshot)])
+        client = await world.client()
+        read = (await client.ask("GET", path)).json()
+        assert (await client.ask("PUT", path, read)).json() == read
+        labelled = (await client.ask("PATCH", path, {"metadata": {"labels": {"a": "b"}}})).json()
+        assert labelled["metadata"]["labels"]["a"] == "b"
+        assert labelled["metadata"]["generation"] == read["metadata"]["generation"]
+
+
+async def test_the_answer_to_deleting_a_namespace_says_terminating():
+    async with serving() as world:
+        client, key = await world.client(), ObjectKey("Namespace", "", "sample")
+        await world.store.commit(
+            [Create(key, sample("Namespace")), PutStatus(key, {"phase": "Active"})]
+        )
+        answer = await client.ask("DELETE", "/api/v1/namespaces/sample")
+        assert answer.json()["status"] == {"phase": "Terminating"}
