@@ -23,6 +23,8 @@ from edgek.api.workload import Workload
 # On a workload, after `rollout undo --with-data`: the revision to restore, the number of the
 # update before the undo, and the names of the snapshots.
 RESTORE_RECORD = "record.edgek.dev/restore"
+# The message of a container that waits for a person. The cause, "; " and the remedy follow.
+NOT_RESTORED = "its data is another revision's, and "
 
 Find = Callable[[ObjectKey], Object | None]
 

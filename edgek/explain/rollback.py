@@ -27,7 +27,8 @@ def verdict(
     if workload.metadata.deletion_timestamp is not None:
         return running
     since_s = max(0.0, now - update.since)
-    if problem := snapshots.problem(workload, snapshot):
+    waiting = None if running.state == SETTLED else _not_restored(workload, snapshot)
+    if problem := snapshots.problem(workload, snapshot) or waiting:
         reason, remedy = problem
         return Settled(UNSETTLED, reason, since_s, remedy=remedy, warnings=running.warnings)
     if update.state == ROLLED_BACK:
@@ -46,6 +47,16 @@ def verdict(
         reason = f"{running.reason}; the new template is on probation"
         return evolve(running, state=SETTLING, reason=reason, since_s=since_s)
     return running
+
+
+def _not_restored(workload: Workload, snapshot: Snapshot) -> tuple[str, str] | None:
+    """Return why a pod waits for data that edgek cannot restore, and the remedy."""
+    for pod in filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot)[0]):
+        for waiting in filter(None, (c.state.waiting for c in podstate.container_statuses(pod))):
+            why, _, remedy = (waiting.message or "").partition("; ")
+            if why.startswith(update_marks.NOT_RESTORED):
+                return f"pod {pod.key.name} cannot start: {why}", remedy
+    return None
 
 
 def _correction(workload: Workload, update: Update, running: Settled, snapshot: Snapshot) -> str:

@@ -140,8 +140,9 @@ def _to_restore(revision: str, top: Top, update: Update, items: list[Item]) -> S
         return None
     why = why or why_not_restorable(foreign.claim, foreign.volume, None)
     return Step(Do.WAIT, why=(
-        f"its data is another revision's, and {why}; choose the data with `edgek volume restore`, "
-        f"or run the pod on it as it is: {command('rollout undo', top.key)}"
+        f"{update_marks.NOT_RESTORED}{why}; choose its data with `edgek volume recover "
+        f"{top.key.namespace}/{foreign.claim}`, or keep what it has: "
+        f"{command('rollout undo', top.key)}"
     ))  # fmt: skip
 
 

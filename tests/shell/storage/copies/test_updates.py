@@ -555,6 +555,8 @@ async def test_an_undo_waits_if_its_data_is_lost(autojump_clock, opened):
         site.lose("logs")
         await site.wait(20)
         assert "v1" not in dict(site.running())
+        assert site.verdict().state == "Unsettled"
+        assert "`edgek volume recover default/data`" in site.verdict().remedy
         site.deploy("v2")
         await site.runs("v2")
         assert [volume.epoch() for volume in site.volumes()] == [1, 1]
