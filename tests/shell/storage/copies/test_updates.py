@@ -541,6 +541,7 @@ async def test_an_undo_with_data_to_the_revision_that_has_them_withdraws_it(auto
         site.undo_with_data(*before)
         await site.wait(10)
         site.undo_with_data(*left)
+        await site.wait(10)  # A restore that has begun is not withdrawn, so let it fail.
         site.full = ""
         await site.wait(20)
         await site.runs("v2")
@@ -553,10 +554,9 @@ async def test_an_undo_waits_if_its_data_is_lost(autojump_clock, opened):
         site.undo_with_data(*before)
         site.lose("data")
         site.lose("logs")
-        await site.wait(20)
-        assert "v1" not in dict(site.running())
+        await site.until(lambda: "`edgek volume recover default/data`" in site.verdict().remedy)
         assert site.verdict().state == "Unsettled"
-        assert "`edgek volume recover default/data`" in site.verdict().remedy
+        assert "v1" not in dict(site.running())
         site.deploy("v2")
         await site.runs("v2")
         assert [volume.epoch() for volume in site.volumes()] == [1, 1]
