@@ -43,7 +43,7 @@ _CAUSES = (
      f"{MISSING}; check the address, and mount its disk"),
     ("Damaged",
      "contains errors|damaged|ciphertext|decrypting|invalid data|does not (match|exist)|not found",
-     "is damaged; run `restic check` and follow its advice, or use a new repository"),
+     "is damaged; repair it as `edgek help offsite` says, or use a new repository"),
 )  # fmt: skip
 
 

@@ -112,13 +112,16 @@ def _save(
         hint = "mount its disk or restore it; if it is meant to be empty, create any file in it"
         raise Failed("it has no files, but had some in its last backup", hint)
     args = [*args, *[f"--tag={layout.EMPTY}"] * (not has_files)]
-    began = time.time()
-    done = program.call("backup", "--json", *args, "--", source, allowed=restic.UNREAD)
-    for line in done.stderr.splitlines():
-        path = line.startswith(b'{"message_type":"error"') and json.loads(line).get("item")
-        if path and not _was_replaced(path, began):
-            raise Failed(f"{path} cannot be read", "check its disk, and that edgek may read it")
-    return layout.new_id(done.stdout), bool(done.returncode)
+    # restic 0.14 reports a file that it sends again after a repair like one that it cannot read.
+    for _ in range(1 if "--force" in args else 2):
+        began = time.time()
+        done = program.call("backup", "--json", *args, "--", source, allowed=restic.UNREAD)
+        errors = (e for e in done.stderr.splitlines() if e.startswith(b'{"message_type":"error"'))
+        paths = filter(None, (json.loads(error).get("item") for error in errors))
+        if not (path := next((each for each in paths if not _was_replaced(each, began)), "")):
+            return layout.new_id(done.stdout), bool(done.returncode)
+    path = path.removeprefix(f"{host.SCRATCH}/{source}/")
+    raise Failed(f"{path} cannot be read", "check its disk, and that edgek may read it")
 
 
 def _was_replaced(path: str, since: float) -> bool:

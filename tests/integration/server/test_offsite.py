@@ -188,6 +188,15 @@ async def test_a_listed_path_is_saved_without_protected_places(node, repository)
             await node.send(path=str(path), filled=filled)
 
 
+async def test_what_a_repair_has_removed_is_sent_again(node, repository):
+    (file := repository.parent / "photo").write_bytes(data := os.urandom(1 << 20))
+    first = await node.send(path=str(file))
+    max(repository.glob("data/*/*"), key=lambda path: path.stat().st_size).unlink()
+    run(repository, "rebuild-index")
+    second = await node.send(path=str(file), parent=first)
+    assert run(repository, "dump", second, str(file)) == data
+
+
 async def test_a_listed_path_fails_without_a_disk_that_fstab_names(node, repository, monkeypatch):
     (nas := repository.parent / "mnt/nas").mkdir(parents=True)
     (nas / "stray").write_text("written while the export was not mounted")
