@@ -192,8 +192,12 @@ class Snapshots:
         if not found.marked:
             volumes.state.directories[directory] = await volumes.disks.change("prepare", directory)
         volumes.state.directories.setdefault(directory, {})
-        path = f"{directory}/{MARKER}/import-{os.urandom(8).hex()}"
-        async with self.temporary(path):
+        prefix = f"{directory}/{MARKER}/import-"
+        left = [key for key in self._noted if key.startswith(prefix) and key not in self._busy]
+        with self._using(*left):
+            for key in left:  # A crash has left it, and the second attempt may need its room.
+                await self._discard(key)
+        async with self.temporary(path := prefix + os.urandom(8).hex()):
             yield Path(path)
 
     @asynccontextmanager

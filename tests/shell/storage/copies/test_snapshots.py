@@ -191,3 +191,16 @@ async def test_a_snapshot_that_is_being_deleted_cannot_be_read(rig, autojump_clo
         with pytest.raises(NotFound, match="being deleted"):
             async with mine.opened(uid, "one"):
                 pass
+
+
+async def test_an_import_gets_the_room_of_one_that_a_crash_has_left(rig, autojump_clock):
+    await rig.pods.storage.volumes.get().ensure(rig.volume())
+    (left := rig.directory / ".edgek/import-00").mkdir()
+    await rig.pods.storage.volumes.get().snapshots.note(str(left), "")
+    await rig.restart()
+    staging = rig.pods.storage.volumes.get().snapshots.staging
+    async with staging(str(rig.directory)) as first:
+        assert not left.exists()
+        first.mkdir()
+        async with staging(str(rig.directory)):
+            assert first.exists()
