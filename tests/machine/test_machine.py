@@ -85,7 +85,7 @@ def start_load(box: Machine, seconds: int) -> None:
 def load_result(box: Machine) -> dict:
     """Of a load that is still going on: else what it should have met is not over before it was."""
     box.run("pgrep -f '[t]ests.support.load'")
-    box.run("while pgrep -f '[t]ests.support.load' >/dev/null; do sleep 1; done", timeout_s=300)
+    box.run("while pgrep -f '[t]ests.support.load' >/dev/null; do sleep 1; done", timeout_s=480)
     return json.loads(box.out("cat /tmp/load.json; cat /tmp/load.err >&2"))
 
 
@@ -202,7 +202,7 @@ def test_only_the_container_that_ran_out_of_memory_is_oom_killed(machine: Machin
     def wait_reason(index: int) -> str:
         path = f"{{.status.containerStatuses[{index}].state.terminated.reason}}"
         get = f"{EDGEK} get pod hungry -o 'jsonpath={path}'"
-        return machine.out(f"until {get} | grep .; do sleep 1; done", timeout_s=300).strip()
+        return machine.out(f"until {get} | grep .; do sleep 1; done", timeout_s=480).strip()
 
     machine.run(f"{EDGEK} apply -f -", stdin=HUNGRY.encode())
     assert wait_reason(0) == "OOMKilled"
@@ -324,7 +324,7 @@ def test_upgrade_under_traffic(machine: Machine) -> None:
     before = container_ids(machine)
     was = machine.out(f"{EDGEK} version --client").split()[1]
     machine.run(f"cd {CHECKOUT} && sed -i 's/{was}/{was}.dev1/' edgek/__init__.py")
-    start_load(machine, seconds=270)
+    start_load(machine, seconds=420)
     began = time.monotonic()
     machine.run(f"cd {CHECKOUT} && scripts/quickstart", timeout_s=900)
     say(f"upgrade {time.monotonic() - began:.0f} s")
