@@ -202,7 +202,7 @@ def test_only_the_container_that_ran_out_of_memory_is_oom_killed(machine: Machin
     def wait_reason(index: int) -> str:
         path = f"{{.status.containerStatuses[{index}].state.terminated.reason}}"
         get = f"{EDGEK} get pod hungry -o 'jsonpath={path}'"
-        return machine.out(f"until {get} | grep .; do sleep 1; done", timeout_s=480).strip()
+        return machine.out(f"until {get} | grep .; do sleep 1; done", timeout_s=300).strip()
 
     machine.run(f"{EDGEK} apply -f -", stdin=HUNGRY.encode())
     assert wait_reason(0) == "OOMKilled"
