@@ -7,7 +7,6 @@ It compares the typed classes and `unsupported` with the official API in `refere
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Iterator
 
 from edgek.api.machinery import fields, unsupported
@@ -17,77 +16,59 @@ from edgek.api.schema.reference import load
 
 HEAD = """# Kubernetes kinds and fields
 
-These tables list every kind of the Kubernetes API, and every field of the supported kinds.
-**yes** means supported. **no** means that a manifest which uses it is refused with the reason
-shown, unless it has a value that the table lists as ignored. *planned* is refused in the same way
-for now. `scripts/fields` generates this page.
+edgek supports the Kubernetes kinds below, and all their fields except those in the last table.
+A manifest with a refused kind or field is rejected with the reason shown, unless the field has a
+value that is marked as ignored. `edgek explain` lists every kind, with edgek's own, and
+`edgek explain KIND.FIELD` describes each field. `scripts/fields` generates this page.
 """
-YES, PLANNED, NO = "yes", "*planned*", "no"
-Row = tuple[str, str, str]  # name, state, why
+Row = tuple[str, str, str]  # the type that has the field (empty for a kind), the name, the reason
 
 
 def render() -> str:
     """The whole file."""
-    reference = load()
-    classes = {c.__name__: c for kind in KINDS.kinds for _, c in types_in(kind.cls)}
-    tables = {name: list(_fields(name, classes[name]))
-              for name in sorted(classes) if name in reference.types}  # fmt: skip
-    kinds = list(_kinds(reference.kinds))
-    lines = [HEAD, f"Source: the {reference.source}.", ""]
-    lines += [_counted("kinds", kinds), _counted("fields", [r for t in tables.values() for r in t])]
-    lines += ["", "## Kinds", "", *_table("kind", kinds)]
-    for name, rows in tables.items():
-        lines += ["", f"## {name}", "", *_table("field", rows)]
+    kinds, refused = list(_kinds()), list(_refused())
+    official = [name for name in load().kinds if KINDS.get(name) is not None]
+    requests = [("", name, how) for name, how in sorted(unsupported.REQUESTS.items())]
+    lines = [HEAD, f"Source: the {load().source}.", "", "## Supported kinds", ""]
+    lines += [", ".join(official) + ".", "", "These are supported as requests, not in manifests:"]
+    lines += [*_table("Kinds | How", requests), "", "## Refused kinds"]
+    lines += [*_table("Kinds | Why, or what to do", kinds), "", "## Refused fields"]
+    lines += _table("Type | Fields | Why, or what to do", refused)
     return "\n".join(lines) + "\n"
 
 
 def unaccounted() -> list[str]:
     """Returns the official fields and kinds that are neither implemented nor refused by name."""
-    reference = load()
+    rows = (*_kinds(), *_refused())
+    return sorted(f"{of}.{name}".lstrip(".") for of, name, why in rows if not why)
+
+
+def _refused() -> Iterator[Row]:
+    types = load().types
     classes = {c.__name__: c for kind in KINDS.kinds for _, c in types_in(kind.cls)}
-    found = [name for name, state, why in _kinds(reference.kinds) if state == NO and not why]
-    for name, cls in classes.items():
-        if name in reference.types:
-            rows = _fields(name, cls)
-            found += [f"{name}.{wire}" for wire, state, why in rows if state == NO and not why]
-    return sorted(found)
-
-
-def _fields(name: str, cls: type) -> Iterator[Row]:
-    typed = set(fields.wire_names(cls))
-    for wire in sorted(load().types[name].fields):
-        if wire in typed:
-            yield wire, YES, ""
-        else:
-            why = unsupported.reasons(cls).get(wire, "")
+    for name in sorted(classes.keys() & types.keys()):
+        cls = classes[name]
+        for wire in sorted(types[name].fields.keys() - set(fields.wire_names(cls))):
+            shown = wire + " (planned)" * (f"{name}.{wire}" in unsupported.PLANNED)
             if values := unsupported.ignored_values(cls).get(wire):
                 words = {int: "any number", dict: "any value"}
-                shown = (words[v] if isinstance(v, type) else f"`{json.dumps(v)}`" for v in values)
-                why += f" (ignored: {', '.join(shown)})"
-            yield wire, PLANNED if f"{name}.{wire}" in unsupported.PLANNED else NO, why
+                each = (words[v] if isinstance(v, type) else f"`{json.dumps(v)}`" for v in values)
+                shown += f" (ignored: {', '.join(each)})"
+            yield name, shown, unsupported.reasons(cls).get(wire, "")
 
 
-def _kinds(official: tuple[str, ...]) -> Iterator[Row]:
-    for name in sorted({*official, *unsupported.KINDS, *unsupported.REQUESTS} - _NO_OBJECTS):
-        if KINDS.get(name) is not None:
-            yield name, YES, ""
-        elif name in unsupported.REQUESTS:
-            yield name, YES, f"as a request, not in a manifest; {unsupported.REQUESTS[name]}"
-        else:
-            planned = name in unsupported.PLANNED
-            yield name, PLANNED if planned else NO, unsupported.KINDS.get(name, "")
+def _kinds() -> Iterator[Row]:
+    responses = {"APIGroupDiscovery", "Scale", "Status"}
+    for name in sorted({*load().kinds, *unsupported.KINDS} - {*responses, *unsupported.REQUESTS}):
+        if KINDS.get(name) is None:
+            shown = name + " (planned)" * (name in unsupported.PLANNED)
+            yield "", shown, unsupported.KINDS.get(name, "")
 
 
-_NO_OBJECTS = {"APIGroupDiscovery", "Scale", "Status"}  # these are only API responses
-
-
-def _table(what: str, rows: list[Row]) -> Iterator[str]:
-    yield f"| {what} | | note |"
-    yield "|---|---|---|"
-    for name, state, why in rows:
-        yield f"| {name} | {state} | {why} |".replace("|  |", "| |")
-
-
-def _counted(what: str, rows: list[Row]) -> str:
-    count = Counter(state for _, state, _ in rows)
-    return f"- {what}: {count[YES]} supported, {count[PLANNED]} planned, {count[NO]} refused"
+def _table(head: str, rows: list[Row]) -> list[str]:
+    """Returns a table in which the names with the same type and reason share a row."""
+    groups: dict[tuple[str, str], list[str]] = {}
+    for of, name, why in rows:
+        groups.setdefault((f"{of} | " if of else "", why), []).append(name)
+    body = [f"| {of}{', '.join(names)} | {why} |" for (of, why), names in groups.items()]
+    return ["", f"| {head} |", "|---" * len(head.split("|")) + "|", *body]

@@ -1,10 +1,14 @@
 """docs/fields.md is true, and no official field is taken for a misspelling."""
 
+import re
 from pathlib import Path
 
 from edgek.api.container import Container
-from edgek.api.machinery import unsupported
+from edgek.api.machinery import fields, unsupported
+from edgek.api.registry import KINDS
 from edgek.api.schema import fieldtable
+from edgek.api.schema.facts import types_in
+from edgek.api.schema.reference import load
 
 TABLE = Path(fieldtable.__file__).parents[2] / "docs" / "fields.md"
 
@@ -21,8 +25,29 @@ def test_the_table_is_up_to_date():
 
 
 def test_a_row_says_what_is_so():
-    text = fieldtable.render()
-    container = text.partition("## Container\n")[2].partition("\n## ")[0]
-    assert "| image | yes | |" in container
     why = unsupported.reasons(Container)["volumeDevices"]
-    assert f"| volumeDevices | no | {why} (ignored: `[]`) |" in container
+    assert f"| Container | volumeDevices (ignored: `[]`) | {why} |" in fieldtable.render()
+
+
+def test_the_page_lists_exactly_the_official_fields_that_are_not_typed():
+    table = re.sub(r" \(.*?\)", "", fieldtable.render().partition("## Refused fields")[2])
+    rows = re.findall(r"^\| (\w+) \| (.*?) \|", table, re.M)[1:]
+    listed = {(of, name) for of, names in rows for name in names.split(", ")}
+    classes = {cls for kind in KINDS.kinds for _, cls in types_in(kind.cls)}
+    official = {c: load().types[c.__name__].fields for c in classes if c.__name__ in load().types}
+    lacking = {(c.__name__, n) for c in official for n in official[c].keys() - fields.wire_names(c)}
+    assert listed == lacking
+    assert ("Container", "image") not in listed
+
+
+def test_each_official_kind_is_named_once_and_in_its_section():
+    _, supported, refused, _ = fieldtable.render().split("\n## ")
+    served = supported.split("\n\n")[1].rstrip(".").split(", ")
+    requests, lacking = (
+        ", ".join(re.findall(r"^\| (.*?) \|", part, re.M)[1:]).split(", ")
+        for part in (supported, refused)
+    )
+    assert served == [name for name in load().kinds if KINDS.get(name)]
+    assert sorted(requests) == sorted(unsupported.REQUESTS)
+    expected = {*load().kinds, *unsupported.KINDS} - {"APIGroupDiscovery", "Scale", "Status"}
+    assert sorted(served + requests + lacking) == sorted(expected | set(requests))
