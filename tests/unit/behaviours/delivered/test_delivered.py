@@ -10,7 +10,7 @@ from edgek.behaviours.registry import BEHAVIOURS, settled, summary
 from edgek.cli.verbs import VERBS
 from tests.support.storagekit import three_nodes
 from tests.unit.behaviours.delivered.case import WARNING, every_case
-from tests.unit.behaviours.delivered.table import NO_CASE, PAGE, with_table
+from tests.unit.behaviours.delivered.table import NO_CASE, PAGE, render
 
 CASES = every_case()
 
@@ -57,5 +57,4 @@ def test_every_kind_has_a_case_or_a_reason_for_none():
 
 
 def test_the_manual_shows_the_cases():
-    page = PAGE.read_text()
-    assert page == with_table(page), "run: python -m tests.unit.behaviours.delivered.table"
+    assert PAGE.read_text() == render(), "run: python -m tests.unit.behaviours.delivered.table"
