@@ -17,20 +17,24 @@ GROUPS = {
     "Concepts": "concepts settledness failures security",
     "Guides": """
         workloads statefulsets daemonsets updates jobs containers images manifests compose
-        compose-routes python-apps git autoscaling quotas
-        grants folders devices gpus shares monitoring
-        volumes volume-files snapshots replicas moving-volumes recovery
-        networking ingress gateway annotations logins certificates acme firewalls lan
+        python-apps git autoscaling quotas grants folders devices shares monitoring
+        volumes volume-files moving-volumes
+        protecting-data snapshots replicas backup offsite host-state recovery
+        networking ingress gateway annotations logins certificates firewalls lan
         remote-access kubernetes-clients helm roles service-accounts
-        dashboard notifications troubleshooting backup offsite host-state moving-to-kubernetes
+        dashboard notifications troubleshooting moving-to-kubernetes
     """,
     "Reference": """
-        cli configuration fields compose-keys sensors metrics limits compatibility performance
+        cli configuration fields compose-keys verdicts sensors metrics limits compatibility
+        performance
     """,
     "Development": "architecture adding-a-kind",
 }
 # Topics that are sections of another page.
 ALIASES = {
+    "acme": "certificates",
+    "compose-routes": "compose",
+    "gpus": "devices",
     "loops": "settledness",
     "overlays": "manifests",
     "scale-to-zero": "autoscaling",

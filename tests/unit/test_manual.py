@@ -9,12 +9,24 @@ import pytest
 
 from edgek.api import manifest
 from edgek.cli.help import ALIASES, GROUPS, TOPICS
+from edgek.cli.root import run
 from edgek.cli.verbs import VERBS
 from edgek.config import Config
 
 ROOT = Path(__file__).parents[2]
 MANUAL = sorted((ROOT / "edgek" / "docs").glob("*.md"))
 PAGES = pytest.mark.parametrize("page", [ROOT / "README.md", *MANUAL], ids=lambda page: page.name)
+# The topics and aliases of 2026.12.2. One whose page is merged or renamed becomes an alias.
+RELEASED = """
+    acme adding-a-kind annotations architecture autoscaling backup certificates cli clusters
+    compatibility compose compose-keys compose-routes concepts configuration containers daemonsets
+    dashboard devices failures fields firewalls folders gateway git gpus grants helm host-state
+    images ingress install jobs kubernetes-clients lan limits logins loops manifests metrics
+    monitoring moving-to-kubernetes moving-volumes networking notifications offsite overlays
+    performance python-apps quotas recovery remote-access replicas roles scale-to-zero security
+    sensors server-side-apply service-accounts settledness shares snapshots statefulsets text
+    troubleshooting updates volume-disks volume-files volumes workloads
+"""
 
 
 def blocks(page, language):
@@ -43,6 +55,12 @@ def test_examples_are_accepted(page):
 def test_every_page_is_a_topic_once():
     assert sorted(TOPICS) == sorted(page.stem for page in MANUAL), "see GROUPS in cli/help.py"
     assert not ALIASES.keys() & set(TOPICS)
+
+
+@pytest.mark.parametrize("topic", RELEASED.split())
+def test_a_released_topic_still_opens_a_page(topic, capsys):
+    assert run(["help", topic]) == 0
+    assert capsys.readouterr().out.startswith("# ")  # A verb of that name would print its usage.
 
 
 def test_the_readme_lists_the_topics_as_help_does():
