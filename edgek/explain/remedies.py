@@ -136,7 +136,7 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
         return Settled(UNSETTLED, remedy=of_exit(pod, container, snapshot))
     host = f"prepare node {pod.spec.node_name} for it"
     if "CDI spec " in message:
-        host = f"generate the spec on node {pod.spec.node_name} (see `edgek help gpus`)"
+        host = f"generate the spec on node {pod.spec.node_name} (see `edgek help devices`)"
     return Settled(UNSETTLED, remedy=f"{host}, or change what it asks for: {edit}")
 
 
@@ -146,7 +146,7 @@ def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot, *, last: b
     if ended is not None and ended.reason == "OOMKilled":
         return f"raise its memory limit: {change(pod, snapshot)}"
     if ended is not None and "unresolvable CDI devices" in (ended.message or ""):
-        return f"Podman on node {pod.spec.node_name} rejects the CDI spec: see `edgek help gpus`"
+        return f"Podman on node {pod.spec.node_name} rejects the CDI spec: see `edgek help devices`"
     if ended is not None and ended.started_at is None:
         return f"it cannot start, so check its command and its mounts: {change(pod, snapshot)}"
     arguments = f"-c {container.name}" + " --previous" * (not last)
