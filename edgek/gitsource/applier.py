@@ -27,9 +27,9 @@ from edgek.errors import Conflict, EdgekError
 from edgek.filedrop import core, records
 from edgek.filedrop.commits import Committer
 from edgek.filedrop.reading import shown
-from edgek.server.native import preview
 from edgek.settledness import fields
 from edgek.sources.process import file_of
+from edgek.store import preview
 from edgek.store.api import Apply, Delete, Store, Write
 
 ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.

@@ -29,7 +29,6 @@ from edgek.server.context import Context, admission, built_in, find_kind, not_fo
 from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Stream
 from edgek.server.native import conflicts, insight
 from edgek.server.native.planning import lacks_of_valid, plan
-from edgek.server.native.preview import applied, without_omitted
 from edgek.server.rest.allocation_wait import all_addressed
 from edgek.server.rest.bodies import read_body
 from edgek.server.rest.events import cluster_events
@@ -37,6 +36,7 @@ from edgek.server.rest.read import unstored
 from edgek.server.routes import Route
 from edgek.server.statuses import of_error, warning_headers
 from edgek.store.api import Apply, Document, Listing, Write, Written
+from edgek.store.preview import applied, without_omitted
 from edgek.util import memory
 from edgek.util.timeslice import TimeSlice
 

@@ -15,7 +15,7 @@ from edgek.errors import EdgekError
 from edgek.explain.dry_run import SchedulingDryRun
 from edgek.server.context import Context
 from edgek.server.native.insight import caught_up
-from edgek.server.native.preview import applied
+from edgek.store.preview import applied
 from edgek.util.timeslice import TimeSlice, offload
 
 

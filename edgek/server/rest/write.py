@@ -31,7 +31,6 @@ from edgek.server.context import (
     revision_of,
 )
 from edgek.server.http.messages import Headers, Reply, Request
-from edgek.server.native.preview import with_assigned
 from edgek.server.rest.allocation_wait import addressed
 from edgek.server.rest.bodies import ensure_object, read_body
 from edgek.server.rest.read import select_all, unstored
@@ -39,6 +38,7 @@ from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
 from edgek.server.writers import manager_of
 from edgek.store.api import Create, Delete, Document, Replace, Revision
+from edgek.store.preview import with_assigned
 from edgek.util.timeslice import offload
 
 MANAGERS_MAX = 100  # of one object, because each write to it handles all of them

@@ -10,8 +10,8 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.behaviours.registry import simulate_scheduling
 from edgek.explain import dry_run
-from edgek.server.native.preview import applied
 from edgek.store.api import Apply
+from edgek.store.preview import applied
 from tests.support.apikit import obj
 from tests.support.controllerkit import Bench, deployment_yaml, facts
 from tests.support.memberkit import node
