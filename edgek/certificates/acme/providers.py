@@ -126,7 +126,7 @@ def _load(kind: str, options: dict[str, str]) -> tuple[Any, dict[str, Any]]:
     if kind not in known:
         raise AcmeFailed("there is no such provider", f"choose one of {', '.join(known)}")
     if not known[kind]:
-        hint = f"add dns-lexicon[{kind}] on every host; see `edgek help acme`"
+        hint = f"add dns-lexicon[{kind}] on every host; see `edgek help certificates`"
         raise AcmeFailed("its library is not installed", hint)
     provider_class = discovery.load_provider_module(kind).Provider
     provider_class.configure_parser(parser := argparse.ArgumentParser())
