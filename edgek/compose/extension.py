@@ -51,7 +51,7 @@ def _check(draft: Draft, at: Node, form: Any) -> None:
                 _check(draft, each, inner)
     elif isinstance(form, dict):
         if value is not None:
-            draft.refuse(at, "expected a mapping", "see `edgek help compose-routes`")
+            draft.refuse(at, "expected a mapping", "see `edgek help compose`")
     elif form is Quantity:
         try:
             Quantity.parse(str(value))
@@ -121,7 +121,7 @@ def _size(draft: Draft, unit: Unit, target: str, at: Node, sizes: dict[str, Quan
             with suppress(OSError):  # It is outside the tree, or only its container may read it.
                 if draft.site.tree.names(path) or draft.site.tree.read(path):
                     message = f"the claim starts empty: {mount['source']} is not copied to it"
-                    draft.warn(at, message, "see `edgek help compose-routes`")
+                    draft.warn(at, message, "see `edgek help compose`")
 
 
 def _replicate(draft: Draft, unit: Unit) -> None:
