@@ -8,8 +8,9 @@ from signal import Signals
 
 from edgek.api.podspec import options
 from edgek.api.podspec.validation_security import capability
-from edgek.compose.draft import Doc, Draft, Node, Unit
+from edgek.compose.draft import Draft, Node, Unit
 from edgek.compose.variables import SECRET_NAME
+from edgek.document import Doc
 
 _SECRET_VALUE = re.compile(r"(?i)://[^/@:]{0,200}:[^/@]{1,200}@|(password|pwd|token|secret)=")
 _SIGNALS = {str(signal.value): signal.name for signal in Signals}

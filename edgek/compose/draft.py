@@ -12,12 +12,12 @@ from attrs import Factory, define, frozen
 from edgek.api.files.places import Place, Spot
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.compose.project import Tree
+from edgek.document import Doc
 from edgek.errors import FieldError
 
 PROJECT = COMPOSE_PROJECT  # A label of every object.
 SERVICE = COMPOSE_SERVICE  # A label of a service's objects, and its pods' selector.
 NAME_CHARS_MAX = 52  # A DNS label has 63, and the rest is for suffixes such as "-ports".
-Doc = dict[str, Any]
 
 
 @frozen

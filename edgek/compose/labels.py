@@ -16,7 +16,8 @@ from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX
 from edgek.api.kinds.middleware import Middleware, MiddlewareSpec
 from edgek.api.machinery import fields
 from edgek.compose import routers
-from edgek.compose.draft import Doc, Draft, Node, Unit, dns_name
+from edgek.compose.draft import Draft, Node, Unit, dns_name
+from edgek.document import Doc
 
 _LABEL = re.compile(r"traefik\.http\.(routers|services|middlewares)\.([^.]+)\.(.+)")
 _ENTRY_POINTS = {"web": 80, "http": 80, "websecure": 443, "https": 443}

@@ -10,7 +10,8 @@ import re
 
 from edgek.api.kinds.service import ALIASES, NETWORKS
 from edgek.api.podspec import options
-from edgek.compose.draft import Doc, Draft, Node, Unit, dns_name
+from edgek.compose.draft import Draft, Node, Unit, dns_name
+from edgek.document import Doc
 
 MEMBER = "network.edgek.dev/"  # With a network's name, a label of the pods in it.
 _FAMILIES = {"0.0.0.0": "0.0.0.0/0", "::": "::/0"}  # A host port is open in both.

@@ -11,7 +11,8 @@ from attrs import frozen
 
 from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX, TRAEFIK
 from edgek.api.kinds.middleware import Middleware
-from edgek.compose.draft import Doc, Draft, Node, Unit
+from edgek.compose.draft import Draft, Node, Unit
+from edgek.document import Doc
 
 MATCHES_MAX = 256  # of one project, since all pairs are compared
 RULE_CHARS_MAX = 8192

@@ -13,7 +13,8 @@ from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE
 from edgek.api.machinery.data import DATA_BYTES_MAX
 from edgek.api.podspec import options
 from edgek.compose.containers import quantity
-from edgek.compose.draft import Doc, Draft, Node, Unit, dns_name
+from edgek.compose.draft import Draft, Node, Unit, dns_name
+from edgek.document import Doc
 
 CLAIM_SIZE = "1Gi"
 FILES_MAX = 500  # Entries of a folder that becomes a ConfigMap.

@@ -13,8 +13,9 @@ from typing import Any
 from edgek.api.files.documents import Written, invalid
 from edgek.api.podspec import options
 from edgek.compose import containers, extension, networks, storage
-from edgek.compose.draft import SERVICE, Doc, Draft, Node, Site, Unit, dns_name
+from edgek.compose.draft import SERVICE, Draft, Node, Site, Unit, dns_name
 from edgek.compose.project import Project
+from edgek.document import Doc
 from edgek.errors import FieldError
 
 CONFIG_HASH = "edgek.dev/config-hash"  # Of a pod's Secrets and files, so that a change restarts it.

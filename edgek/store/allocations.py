@@ -12,16 +12,18 @@ Source: Kubernetes' `patchAllocatedValues` (pkg/registry/core/service/storage/al
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any
 
+from edgek.document import Document
 from edgek.store.documents import MACHINES, Shape, lift
 
-Doc = Mapping[str, Any]
 CLAIM_REF = ("spec", "claimRef")
 
 
-def allocated(shape: Shape, old: Doc, new: Doc, read: Doc | None = None) -> dict[str, Any]:
+def allocated(
+    shape: Shape, old: Document, new: Document, read: Document | None = None
+) -> dict[str, Any]:
     """The allocations after `new` replaces `old`, by concrete path ("spec.ports.0.nodePort").
 
     `read` is the document that an update has edited. An applied manifest has none.
@@ -45,11 +47,11 @@ def allocated(shape: Shape, old: Doc, new: Doc, read: Doc | None = None) -> dict
     return stated | had
 
 
-def _type(doc: Doc) -> Any:
+def _type(doc: Document) -> Any:
     return (doc.get("spec") or {}).get("type")
 
 
-def _changes_claim_ref(old: Doc, new: Doc, read: Doc | None) -> bool:
+def _changes_claim_ref(old: Document, new: Document, read: Document | None) -> bool:
     """A manifest changes it only by naming another claim, because it never has the claim's uid."""
     had, wanted = ((doc.get("spec") or {}).get("claimRef") or {} for doc in (read or old, new))
     if read is not None:
@@ -57,11 +59,11 @@ def _changes_claim_ref(old: Doc, new: Doc, read: Doc | None) -> bool:
     return bool(wanted) and any(wanted.get(k) != had.get(k) for k in ("namespace", "name"))
 
 
-def _ports(doc: Doc) -> Sequence[Doc]:
+def _ports(doc: Document) -> Sequence[Document]:
     return (doc.get("spec") or {}).get("ports") or ()
 
 
-def _node_ports(old: Sequence[Doc], new: Sequence[Doc]) -> dict[str, int]:
+def _node_ports(old: Sequence[Document], new: Sequence[Document]) -> dict[str, int]:
     names = {port.get("name") for port in new}
     had = Counter(port.get("name") for port in old)  # an older edgek allowed several unnamed ports
     by_name = {p.get("name"): p.get("nodePort") for p in old if had[p.get("name")] == 1}
@@ -84,5 +86,5 @@ def _node_ports(old: Sequence[Doc], new: Sequence[Doc]) -> dict[str, int]:
     return out
 
 
-def _slot(port: Doc, field: str) -> tuple[Any, Any]:
+def _slot(port: Document, field: str) -> tuple[Any, Any]:
     return port.get("protocol"), port.get(field)

@@ -19,10 +19,10 @@ from typing import Any, NamedTuple, NewType, Protocol
 from attrs import field, frozen
 
 from edgek.api.meta import ObjectKey
+from edgek.document import Document as Document
 from edgek.replication.foreign import Flag, ForeignWrite
 from edgek.replication.registers import WriteStamp
 
-Document = Mapping[str, Any]  # JSON-shaped, as on the wire; never mutated once stored
 MANAGERS = "managers"  # a key in the `applied` register
 Revision = NewType("Revision", int)  # node prefix (24 bits) << 39 | local revision (39 bits)
 

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 from urllib.parse import urlencode
 
+from edgek.document import Doc
 from edgek.util.humanize import counted
 from edgek.util.selector_text import selector_text
-
-Document = dict[str, Any]
 
 VOLUME_NODE = "edgek.dev/node"  # annotation of a PersistentVolume: the node that has its data
 NAMED_MAX = 10  # pods named one by one; beyond, their number
@@ -33,11 +32,11 @@ class Deadline(Protocol):
 class Api(Protocol):
     async def ask(
         self, method: str, path: str, body: object = None, tolerated: Collection[str] = ()
-    ) -> Document:
+    ) -> Doc:
         """Raises for a refusal, but returns its Status if its reason is tolerated."""
 
     async def until(
-        self, kind: str, meta: Document, test: Callable[[Document | None], bool], seconds: float
+        self, kind: str, meta: Doc, test: Callable[[Doc | None], bool], seconds: float
     ) -> bool:
         """Return True once `test` accepts the object (None if missing), or False after the time."""
 
@@ -63,7 +62,7 @@ class Drain:
         self._api, self._report = api, report
 
     async def run(
-        self, node: str, pods: Sequence[Document], grace_s: int | None, deadline: Deadline
+        self, node: str, pods: Sequence[Doc], grace_s: int | None, deadline: Deadline
     ) -> None:
         status = (await self._api.ask("GET", f"/api/v1/nodes/{node}")).get("status") or {}
         conditions = {c["type"]: c["status"] for c in status.get("conditions") or ()}
@@ -84,7 +83,7 @@ class Drain:
             await self._await_gone(pod, deadline)
         await self._report(Progress("Drained", f"node/{node} drained"))
 
-    async def report_volumes(self, node: str, pods: Sequence[Document]) -> None:
+    async def report_volumes(self, node: str, pods: Sequence[Doc]) -> None:
         for pod in pods:
             if await is_pinned(self._api, pod, node):
                 text = (
@@ -94,7 +93,7 @@ class Drain:
                 await self._report(Progress("Pinned", text, pod["metadata"]["uid"]))
 
     async def evict(
-        self, pod: Document, grace_s: int | None, deadline: Deadline, *, dry_run: bool = False
+        self, pod: Doc, grace_s: int | None, deadline: Deadline, *, dry_run: bool = False
     ) -> str:
         """Evict a pod as soon as its budget allows. Returns what blocks it if waiting is futile."""
         meta, reported = pod["metadata"], ""
@@ -112,9 +111,9 @@ class Drain:
             await self._report(Progress("Evicted", f"pod/{meta['name']} evicted", meta["uid"]))
         return ""
 
-    async def _try(self, meta: Document, grace_s: int | None, dry_run: bool) -> str:
+    async def _try(self, meta: Doc, grace_s: int | None, dry_run: bool) -> str:
         """Return the budget's refusal, or "" if the pod is evicted or gone."""
-        options: Document = {"preconditions": {"uid": meta["uid"]}}
+        options: Doc = {"preconditions": {"uid": meta["uid"]}}
         if grace_s is not None:
             options["gracePeriodSeconds"] = grace_s
         body = {
@@ -148,14 +147,14 @@ class Drain:
         if stranded and possible <= status.get("desiredHealthy", -1):
             return stranded
 
-        def changed(doc: Document | None) -> bool:
+        def changed(doc: Doc | None) -> bool:
             return doc is None or doc["metadata"]["resourceVersion"] != version
 
         seconds = min(STALE_WAIT_S if allows else BUDGET_WAIT_S, deadline.left_s)
         await self._api.until("PodDisruptionBudget", pdb["metadata"], changed, seconds)
         return []
 
-    async def _stranded(self, pdb: Document) -> list[str]:
+    async def _stranded(self, pdb: Doc) -> list[str]:
         """The budget's stopping or pending pods whose volume is on a cordoned node."""
         query = urlencode({"labelSelector": selector_text(pdb["spec"].get("selector") or {})})
         path = f"/api/v1/namespaces/{pdb['metadata']['namespace']}/pods?{query}"
@@ -170,10 +169,10 @@ class Drain:
                 (stopping if deleted else pending).append(pod_name(pod))
         return max(stopping, pending, key=len)  # A pod and its replacement must not count twice.
 
-    async def _await_gone(self, pod: Document, deadline: Deadline) -> None:
+    async def _await_gone(self, pod: Doc, deadline: Deadline) -> None:
         meta = pod["metadata"]
 
-        def gone(doc: Document | None) -> bool:
+        def gone(doc: Doc | None) -> bool:
             return doc is None or doc["metadata"]["uid"] != meta["uid"]
 
         if not await self._api.until("Pod", meta, gone, deadline.left_s):
@@ -183,7 +182,7 @@ class Drain:
                 "Timeout",
             )
 
-    async def _report_away(self, node: str, pods: Sequence[Document]) -> None:
+    async def _report_away(self, node: str, pods: Sequence[Doc]) -> None:
         kept = [
             pod_name(pod)
             for pod in pods
@@ -198,19 +197,19 @@ class Drain:
         await self._report(Progress("Away", text))
 
 
-async def pods_on(api: Api, node: str, selector: str = "") -> list[Document]:
+async def pods_on(api: Api, node: str, selector: str = "") -> list[Doc]:
     """Pods bound to the node that have not ended."""
     query = urlencode({"fieldSelector": f"spec.nodeName={node}", "labelSelector": selector})
     pods = (await api.ask("GET", f"/api/v1/pods?{query}"))["items"]
     return [p for p in pods if (p.get("status") or {}).get("phase") not in ("Succeeded", "Failed")]
 
 
-async def is_pinned(api: Api, pod: Document, node: str) -> bool:
+async def is_pinned(api: Api, pod: Doc, node: str) -> bool:
     """Whether the pod's replacement must wait for this node, because its volume is there."""
     return bool(controller_kind(pod)) and await _volume_node(api, pod) == node
 
 
-async def _volume_node(api: Api, pod: Document) -> str:
+async def _volume_node(api: Api, pod: Doc) -> str:
     """The node that has the data of the pod's claims, or "" if none is known to the user."""
     unknown = ("NotFound", "Forbidden")
     for name in claims(pod):
@@ -223,12 +222,12 @@ async def _volume_node(api: Api, pod: Document) -> str:
     return ""
 
 
-def evictable(pods: Iterable[Document]) -> list[Document]:
+def evictable(pods: Iterable[Doc]) -> list[Doc]:
     return [pod for pod in pods if controller_kind(pod) != "DaemonSet"]
 
 
 def refusal(
-    node: str, pods: Sequence[Document], *, force: bool, ignore_daemonsets: bool
+    node: str, pods: Sequence[Doc], *, force: bool, ignore_daemonsets: bool
 ) -> tuple[str, str] | None:
     """The message and the hint if some pods need --force or --ignore-daemonsets."""
     daemons = [pod_name(pod) for pod in pods if controller_kind(pod) == "DaemonSet"]
@@ -246,18 +245,18 @@ def refusal(
     return None
 
 
-def controller_kind(pod: Document) -> str:
+def controller_kind(pod: Doc) -> str:
     """The kind of the pod's controller, or "" if it has none."""
     owners = pod["metadata"].get("ownerReferences") or ()
     return next((ref["kind"] for ref in owners if ref.get("controller")), "")
 
 
-def claims(pod: Document) -> Iterator[str]:
+def claims(pod: Doc) -> Iterator[str]:
     sources = (v.get("persistentVolumeClaim") for v in pod["spec"].get("volumes") or ())
     return (source["claimName"] for source in sources if source)
 
 
-def pod_name(pod: Document) -> str:
+def pod_name(pod: Doc) -> str:
     return f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
 
 

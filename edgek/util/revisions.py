@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any, TypeVar
 
-Document = Mapping[str, Any]
+from edgek.document import Document
+
 D = TypeVar("D", bound=Document)
 
 REVISION = "deployment.kubernetes.io/revision"

@@ -9,12 +9,13 @@ from typing import Any
 from attrs import field, frozen
 
 from edgek.api.duration import Duration
-from edgek.api.machinery.kind import Document, Kind
+from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Condition, Object, ObjectKey, always
 from edgek.api.podspec.replicated import REPLICAS_MAX
 from edgek.api.sensors import Sensor
 from edgek.api.workload import scalable
+from edgek.document import Document
 
 SENSORS_MAX = 16
 STABILIZATION_MS_MAX = 24 * 3_600_000

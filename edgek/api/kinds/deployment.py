@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from attrs import evolve, field, frozen
 
 from edgek.api.machinery.indexes import selector_pair
-from edgek.api.machinery.kind import Document, Kind, fill
+from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, IntOrString, LabelSelector, always
 from edgek.api.podspec import defaults, replicated
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import OnNodeLost, Workload
+from edgek.document import Document
 
 
 @frozen(kw_only=True)

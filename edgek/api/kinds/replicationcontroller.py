@@ -8,11 +8,12 @@ from attrs import evolve, field, frozen
 
 from edgek.api.kinds.replicaset import ReplicaSetStatus
 from edgek.api.machinery.indexes import hard_spread, selector_pair
-from edgek.api.machinery.kind import Document, Kind
+from edgek.api.machinery.kind import Kind
 from edgek.api.meta import LabelSelector, StrMap
 from edgek.api.podspec import replicated
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import OnNodeLost, Workload
+from edgek.document import Document
 
 
 @frozen(kw_only=True)

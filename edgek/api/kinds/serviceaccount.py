@@ -6,10 +6,11 @@ from collections.abc import Iterator
 
 from attrs import frozen
 
-from edgek.api.machinery.kind import Document, Kind
+from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object, ObjectReference, merged
 from edgek.api.podspec.spec import LocalObjectReference
+from edgek.document import Document
 
 
 @frozen(kw_only=True)

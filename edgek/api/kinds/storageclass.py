@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from attrs import field, frozen
 
 from edgek.api.machinery.fields import did_you_mean
-from edgek.api.machinery.kind import Document, Kind, fill
+from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings, absolute_path_problem, qualified_problem, show
 from edgek.api.meta import Object, ObjectMeta, StrMap
+from edgek.document import Document
 
 PROVISIONER = "edgek.dev/local"
 PROVISIONERS = (PROVISIONER, "rancher.io/local-path")  # k3s manifests name the second

@@ -16,9 +16,9 @@ from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import Workload
+from edgek.document import Document
 
 T = TypeVar("T")
-Document = Mapping[str, Any]
 
 
 @frozen

@@ -7,16 +7,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import Any
 
 from edgek.api.files.documents import read_one
 from edgek.api.files.places import Place
 from edgek.api.machinery.decode import admit
 from edgek.api.machinery.limits import VALUES_MAX
 from edgek.api.patch.diff import Patch, difference
+from edgek.document import Doc
 from edgek.errors import Invalid
 
-Document = dict[str, Any]
 _OF_THE_SYSTEM = ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields")
 _FORBIDDEN = re.compile(r" is forbidden: (?P<field>\w+[.\[]\S*): (?P<message>.*)", re.DOTALL)
 
@@ -29,13 +28,13 @@ class Refused(Exception):
         self.errors = errors
 
 
-def editable(doc: Document) -> Document:
+def editable(doc: Doc) -> Doc:
     """Remove the fields that only the system writes."""
     meta = {k: v for k, v in doc["metadata"].items() if k not in _OF_THE_SYSTEM}
     return {k: meta if k == "metadata" else v for k, v in doc.items() if k != "status"}
 
 
-def read(text: str) -> tuple[Document, Place]:
+def read(text: str) -> tuple[Doc, Place]:
     """Raises Refused."""
     try:
         doc, place = read_one(text.encode(), nodes_max=VALUES_MAX)
@@ -46,7 +45,7 @@ def read(text: str) -> tuple[Document, Place]:
     return doc, place
 
 
-def patch_of(before: Document, text: str) -> Patch:
+def patch_of(before: Doc, text: str) -> Patch:
     """The strategic merge patch from `before` to the text. Raises Refused."""
     edited, place = read(text)
     patch = difference(before, edited, before["kind"])
@@ -59,7 +58,7 @@ def patch_of(before: Document, text: str) -> Patch:
     return patch
 
 
-def refusal(status: Document, text: str) -> Refused:
+def refusal(status: Doc, text: str) -> Refused:
     """The errors of the server's Status, at the lines of the text that it refused."""
     named = _FORBIDDEN.search(status["message"])
     whole = named.groupdict() if named else {"message": status["message"]}

@@ -22,9 +22,9 @@ import orjson
 from edgek.api.machinery import fields
 from edgek.api.meta import PRIMITIVE
 from edgek.api.registry import KINDS
+from edgek.document import Document
 
 Path = tuple[str, ...]
-Document = Mapping[str, Any]
 PARENT = "\0parent"  # the value of a field whose parts are fields themselves
 METADATA = ("labels", "annotations", "finalizers", "ownerReferences", "generateName")  # with owners
 _NO_OWNER = ("apiVersion", "kind", "metadata", "status")

@@ -11,8 +11,9 @@ from edgek.api.home import HOME_KEYS
 from edgek.api.machinery import limits
 from edgek.api.machinery.decode import examine, tidy
 from edgek.api.patch import fieldsets, managers
-from edgek.api.patch.fieldsets import Document, Path
+from edgek.api.patch.fieldsets import Path
 from edgek.api.patch.managers import Manager, Owned, Owners
+from edgek.document import Document
 
 KUBECTL, CLIENT_SIDE = "kubectl", "kubectl-client-side-apply"  # kubectl's managers
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"

@@ -13,7 +13,8 @@ import orjson
 
 from edgek.api.machinery import limits
 from edgek.api.patch import fieldsets, handover, managers
-from edgek.api.patch.fieldsets import Document, Path
+from edgek.api.patch.fieldsets import Path
+from edgek.document import Document
 
 
 def repair(old: Document, patched: dict[str, Any]) -> dict[str, Any]:

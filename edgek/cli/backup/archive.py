@@ -25,6 +25,7 @@ from typing import IO, Any
 
 from edgek.cli.backup import age
 from edgek.cli.failure import Failure
+from edgek.document import Doc
 from edgek.storage import archive as volume_archive
 
 FORMAT = 1
@@ -34,7 +35,6 @@ CHUNK_BYTES = 256 << 10
 JSON_BYTES_MAX = 1 << 30
 _PART = re.compile(r"(cluster|images/\d+|volumes/[a-z0-9][-a-z0-9.]*)/\d{6,}")
 
-Document = dict[str, Any]
 Streams = Iterator[tuple[str, Iterator[bytes]]]
 
 
@@ -44,11 +44,11 @@ class Damaged(Exception):
 
 @dataclass(frozen=True)
 class Backup:
-    header: Document  # format, cluster, node, version, created, withVolumes
-    authority: Document  # certificate, key
-    objects: list[Document]
-    images: list[Document]  # path, name, id, sizeBytes
-    volumes: list[Document]  # path, name, namespace, claim, node, sizeBytes, perhaps replica
+    header: Doc  # format, cluster, node, version, created, withVolumes
+    authority: Doc  # certificate, key
+    objects: list[Doc]
+    images: list[Doc]  # path, name, id, sizeBytes
+    volumes: list[Doc]  # path, name, namespace, claim, node, sizeBytes, perhaps replica
     missing: list[str]
 
 
@@ -56,7 +56,7 @@ class Writer:
     def __init__(self, plain: IO[bytes]) -> None:
         self._plain = plain
 
-    def add_json(self, name: str, document: Document) -> None:
+    def add_json(self, name: str, document: Doc) -> None:
         self._add(name, json.dumps(document, indent=1).encode())
 
     def add_stream(self, path: str, chunks: Iterable[bytes]) -> int:
@@ -71,7 +71,7 @@ class Writer:
         self._add(f"{path}/{number:06}", part)
         return size
 
-    def finish(self, contents: Document) -> None:
+    def finish(self, contents: Doc) -> None:
         self.add_json(CONTENTS, contents)
         self._plain.write(bytes(2 * tarfile.BLOCKSIZE))
 

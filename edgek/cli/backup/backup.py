@@ -18,11 +18,12 @@ import click
 
 from edgek.cli import options
 from edgek.cli.backup import age, archive, common, repository
-from edgek.cli.backup.archive import Backup, Document
+from edgek.cli.backup.archive import Backup
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 from edgek.util.atomic import draft
 from edgek.util.humanize import binary_size, counted
 
@@ -131,7 +132,7 @@ def _write(writer: archive.Writer, volumes: bool, partial: bool, bytes_per_s: in
             raise Failure(f"cannot back up {problem}", "--partial writes a backup without it")
         contents["missing"].append(problem)
 
-    def add(group: str, path: str, what: str, item: Document, **query: str) -> None:
+    def add(group: str, path: str, what: str, item: Doc, **query: str) -> None:
         try:
             with closing(Client()) as client:
                 source, more = _open(client, group, urlencode(query))
@@ -155,7 +156,7 @@ def _write(writer: archive.Writer, volumes: bool, partial: bool, bytes_per_s: in
         sys.stderr.write(printable(f"Warning: {note}\n"))
 
 
-def _open(client: Client, group: str, query: str) -> tuple[Iterator[bytes], Document]:
+def _open(client: Client, group: str, query: str) -> tuple[Iterator[bytes], Doc]:
     """Return the archive of an image or a volume. If a volume is lost, return that of its replica,
     and the replica's description."""
     try:
@@ -180,11 +181,11 @@ def _open(client: Client, group: str, query: str) -> tuple[Iterator[bytes], Docu
     raise first
 
 
-def _title(volume: Document) -> str:
+def _title(volume: Doc) -> str:
     return f"the volume {common.volume_name(volume)}"
 
 
-def _summary(found: Backup) -> Document:
+def _summary(found: Backup) -> Doc:
     kinds = Counter(doc["kind"] for doc in found.objects)
     return {
         **found.header,

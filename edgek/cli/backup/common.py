@@ -14,6 +14,7 @@ from edgek.cli.backup import age, archive
 from edgek.cli.cluster.common import BASE
 from edgek.cli.failure import Failure
 from edgek.cli.output.bar import progress_bar
+from edgek.document import Doc
 from edgek.runtime import image_names
 
 PATH = f"{BASE}/backup"
@@ -71,7 +72,7 @@ def verified(file: IO[bytes], passphrase: bytes, name: str) -> archive.Backup:
         return archive.verify(file, passphrase, name, bar.advance)
 
 
-def volume_name(item: archive.Document) -> str:
+def volume_name(item: Doc) -> str:
     """Name a volume by the claim that it has or had."""
     return f"{item['namespace']}/{item['claim']}" if item["claim"] else str(item["name"])
 

@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli.backup import common
-from edgek.cli.backup.archive import Backup, Document
+from edgek.cli.backup.archive import Backup
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
@@ -23,6 +23,7 @@ from edgek.cli.output.bar import progress_bar
 from edgek.cli.reading import content
 from edgek.cli.volumes.places import one_line
 from edgek.cli.volumes.snapshots import records
+from edgek.document import Doc
 from edgek.storage.offsite import layout
 
 _VARIABLES = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
@@ -49,14 +50,14 @@ class Repository:
     ) -> None:  # fmt: skip
         if bool(schedule) == bool(repository) or (schedule and credentials):
             raise click.UsageError("expected either --schedule, or --repository with --credentials")
-        self._body: Document = {"bandwidth": bytes_per_s}
+        self._body: Doc = {"bandwidth": bytes_per_s}
         if repository:
             address = repository if ":" in repository else os.path.abspath(repository)
             self._body |= {"repository": address, "secret": _secret(credentials)}
         else:
             self._body["schedule"] = schedule
 
-    def points(self) -> list[Document]:
+    def points(self) -> list[Doc]:
         *_, done = self._ask("Listing")
         return list(done["items"])
 
@@ -81,13 +82,13 @@ class Repository:
         answer = self._ask(what, snapshot=snapshot, file=name)
         return (record["data"] for record in answer if record["op"] == "data")
 
-    def fetch(self, item: Document, directory: str) -> str:
+    def fetch(self, item: Doc, directory: str) -> str:
         """Have the agent fetch a volume, and return the name of its copy."""
         query = {"snapshot": item["snapshot"], "volume": item["name"], "directory": directory}
         *_, done = self._ask(f"volume {common.volume_name(item)}", **query)
         return str(done["copy"])
 
-    def _ask(self, what: str, **query: str) -> Iterator[Document]:
+    def _ask(self, what: str, **query: str) -> Iterator[Doc]:
         path, body = f"{common.PATH}/repository?{urlencode(query)}", json.dumps(self._body).encode()
         with progress_bar(one_line(what)) as bar:
             for record in records("POST", path, lambda *_: None, body):
@@ -108,7 +109,7 @@ def _secret(folder: str | None) -> dict[str, str]:
     return found
 
 
-def _chosen(points: list[Document], wanted: str | None, claim: str | None = None) -> str:
+def _chosen(points: list[Doc], wanted: str | None, claim: str | None = None) -> str:
     """By default, take the newest that has the `claim`, unless another one might be better."""
     hint = "choose one with --point; `edgek backup list` with the same repository shows them"
     if wanted is not None:
@@ -161,7 +162,7 @@ def show(schedule: str | None, address: str | None, credentials: str | None, for
         raise SystemExit(1)
 
 
-def _row(point: Document) -> tuple[str, ...]:
+def _row(point: Doc) -> tuple[str, ...]:
     names = (one_line(point[key]) for key in ("id", "time", "schedule", "cluster"))
     counts = (str(len(point[key])) for key in ("claims", "images", "paths"))
     return (*names, *counts, "complete" if point["complete"] else "partial")

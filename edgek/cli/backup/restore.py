@@ -19,13 +19,14 @@ import click
 
 from edgek.cli import options
 from edgek.cli.backup import age, archive, common, repository
-from edgek.cli.backup.archive import Backup, Document
+from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.repository import Repository
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.cluster.join import UNREACHABLE, watching_folder_of
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 from edgek.storage.offsite import layout
 from edgek.util.humanize import counted
 
@@ -102,7 +103,7 @@ def restore(
 
 def _only_claim(found: Backup, name: str) -> Backup:
     """The claim loses its owners, which are not restored. The agent picks its volume and class."""
-    objects, claims = list[Document](), list[Document]()
+    objects, claims = list[Doc](), list[Doc]()
     for doc in found.objects:
         meta = doc["metadata"]
         if not meta.get("namespace"):
@@ -117,7 +118,7 @@ def _only_claim(found: Backup, name: str) -> Backup:
 
 
 def _report(
-    found: Backup, plan: Document, namespace: str | None, unread: list[str], *, dry_run: bool
+    found: Backup, plan: Doc, namespace: str | None, unread: list[str], *, dry_run: bool
 ) -> None:
     gaps = [gap for name, gap in common.gaps(found).items() if name in plan["volumes"]]
     for warning in (*plan["warnings"], *gaps, *common.lacks(found, namespace), *unread):
@@ -141,7 +142,7 @@ def _report(
     output.write(printable("\n".join(lines) + "\n"))
 
 
-def _access(plan: Document, namespace: str | None) -> Iterator[str]:
+def _access(plan: Doc, namespace: str | None) -> Iterator[str]:
     if users := plan.get("users"):
         yield f"These users have access again, even if revoked since the backup: {', '.join(users)}"
         yield "To revoke one, run `edgek user revoke NAME`."
@@ -152,7 +153,7 @@ def _access(plan: Document, namespace: str | None) -> Iterator[str]:
 
 def _send_objects(
     found: Backup, namespace: str | None, staged: dict[str, str], *, dry_run: bool
-) -> Document:
+) -> Doc:
     request = {
         "namespace": namespace or "",
         "volumes": dict.fromkeys((v["name"] for v in found.volumes), "") if dry_run else staged,
@@ -184,7 +185,7 @@ def _send_authority(found: Backup) -> None:
     )
 
 
-def _send_data(found: Backup, plan: Document, plain: IO[bytes], bytes_per_s: int) -> dict[str, str]:
+def _send_data(found: Backup, plan: Doc, plain: IO[bytes], bytes_per_s: int) -> dict[str, str]:
     """Return the name of the copy that the agent has made of each volume."""
     images = {item["path"]: item for item in found.images if item["path"] in plan["images"]}
     volumes = {item["path"]: item for item in found.volumes if item["name"] in plan["volumes"]}
@@ -203,7 +204,7 @@ def _send_data(found: Backup, plan: Document, plain: IO[bytes], bytes_per_s: int
 
 
 def _fetch_data(
-    found: Backup, plan: Document, source: Repository, unread: list[str] | None
+    found: Backup, plan: Doc, source: Repository, unread: list[str] | None
 ) -> dict[str, str]:
     """As `_send_data`. With `unread`, what cannot be read is noted there and left out."""
 
@@ -232,6 +233,6 @@ def _fetch_data(
     return staged
 
 
-def _upload(path: str, chunks: Iterator[bytes]) -> Document:
+def _upload(path: str, chunks: Iterator[bytes]) -> Doc:
     with closing(Client()) as client:
         return client.upload(f"{cluster.BASE}/{path}", chunks).json()

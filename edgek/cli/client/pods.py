@@ -8,16 +8,15 @@ from __future__ import annotations
 
 import shlex
 import sys
-from typing import Any
 from urllib.parse import urlencode
 
 from edgek.cli.client import kinds, targets
 from edgek.cli.client.http import Client
 from edgek.cli.client.targets import Target
 from edgek.cli.failure import Failure
+from edgek.document import Doc
 from edgek.util.selector_text import selector_text
 
-Document = dict[str, Any]
 _BEFORE_OTHER_NAMES = ("-c", "--container", "--target", "-n", "--namespace")
 
 
@@ -48,18 +47,18 @@ def running(client: Client, namespace: str, word: str) -> str:
     return str(min(pods, key=_rank)["metadata"]["name"])
 
 
-def _runs(pod: Document) -> bool:
+def _runs(pod: Doc) -> bool:
     return bool((pod.get("status") or {}).get("phase") == "Running")
 
 
-def _rank(pod: Document) -> tuple[bool, bool]:
+def _rank(pod: Doc) -> tuple[bool, bool]:
     """A sort key that prefers pods that are not terminating, and then pods that are ready."""
     conditions = pod["status"].get("conditions") or ()
     ready = any(c["type"] == "Ready" and c["status"] == "True" for c in conditions)
     return "deletionTimestamp" in pod["metadata"], not ready
 
 
-def of(client: Client, namespace: str, owner: Target) -> list[Document]:
+def of(client: Client, namespace: str, owner: Target) -> list[Doc]:
     """All pods that an object's `spec.selector` selects. Raises Failure."""
     doc = client.get(owner.kind.path(namespace, owner.name))
     selector = selector_text(selector_of(doc))
@@ -69,20 +68,20 @@ def of(client: Client, namespace: str, owner: Target) -> list[Document]:
     return labelled(client, namespace, selector)
 
 
-def labelled(client: Client, namespace: str, selector: str) -> list[Document]:
+def labelled(client: Client, namespace: str, selector: str) -> list[Doc]:
     path = kinds.find("pods").path(namespace) + "?" + urlencode({"labelSelector": selector})
-    items: list[Document] = client.get(path)["items"]
+    items: list[Doc] = client.get(path)["items"]
     return items
 
 
-def selector_of(doc: Document) -> Document:
+def selector_of(doc: Doc) -> Doc:
     """An object's `spec.selector` as a LabelSelector. Some kinds have a plain map there."""
-    selector: Document = (doc.get("spec") or {}).get("selector") or {}
+    selector: Doc = (doc.get("spec") or {}).get("selector") or {}
     plain = all(isinstance(value, str) for value in selector.values())
     return {"matchLabels": selector} if plain else selector
 
 
-def pod_spec(doc: Document) -> tuple[list[str], Document]:
+def pod_spec(doc: Doc) -> tuple[list[str], Doc]:
     """The spec of a pod or of a workload's pod template, and the keys that lead to it."""
     path, spec = ["spec"], doc.get("spec") or {}
     while key := next((key for key in ("template", "jobTemplate") if key in spec), None):

@@ -7,21 +7,20 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from typing import Any
 
 from edgek.cli.client.http import Client
 from edgek.cli.client.selection import Chosen
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 
 ATTEMPTS_MAX = 8  # a pod that starts changes several times a second
-Document = dict[str, Any]
-PatchOf = Callable[[Document], Document]  # An empty patch is not sent.
+PatchOf = Callable[[Doc], Doc]  # An empty patch is not sent.
 
 
 def update(
-    client: Client, it: Chosen, doc: Document, patch_of: PatchOf, *, dry_run: bool
-) -> tuple[Document, Document]:
+    client: Client, it: Chosen, doc: Doc, patch_of: PatchOf, *, dry_run: bool
+) -> tuple[Doc, Doc]:
     """The object afterwards, and the patch."""
     target, namespace = it
     path, query = target.kind.path(namespace, target.name), "?dryRun=All" if dry_run else ""
@@ -43,7 +42,7 @@ def update(
 
 
 def update_all(
-    client: Client, found: Sequence[tuple[Chosen, Document]], patch_of: PatchOf, done: str, *,
+    client: Client, found: Sequence[tuple[Chosen, Doc]], patch_of: PatchOf, done: str, *,
     dry_run: bool, form: str,
 ) -> None:  # fmt: skip
     """Update and print the objects. If `patch_of` refuses one, none is changed."""

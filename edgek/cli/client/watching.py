@@ -5,13 +5,12 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable
-from typing import Any
 
 from edgek.cli.client.http import Client
 from edgek.cli.client.kinds import Kind
 from edgek.cli.failure import Failure
+from edgek.document import Doc
 
-Document = dict[str, Any]
 FOREVER_S = 10 * 365 * 86400.0
 
 
@@ -32,7 +31,7 @@ def until(
     kind: Kind,
     namespace: str,
     name: str,
-    test: Callable[[Document | None], bool],
+    test: Callable[[Doc | None], bool],
     deadline: Deadline,
 ) -> bool:
     """Return True once `test` accepts the object (None if missing), or False at the deadline."""
@@ -58,14 +57,14 @@ def until(
                 return False
 
 
-def _now(client: Client, kind: Kind, namespace: str, name: str) -> tuple[Document | None, str]:
+def _now(client: Client, kind: Kind, namespace: str, name: str) -> tuple[Doc | None, str]:
     """The object and the revision to watch from."""
     listing = client.get(kind.path(namespace) + f"?fieldSelector=metadata.name%3D{name}")
     items = listing["items"]
     return (items[0] if items else None), listing["metadata"]["resourceVersion"]
 
 
-def condition_is(doc: Document | None, name: str, value: str = "True") -> bool:
+def condition_is(doc: Doc | None, name: str, value: str = "True") -> bool:
     """Whether the condition has this value. A condition from an older generation does not count."""
     if doc is None:
         return False

@@ -22,9 +22,9 @@ from edgek.cli.cluster.cordon import node_names, nodes_argument, nodes_selector,
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.volumes import move
+from edgek.document import Doc
 from edgek.util import draining
 
-Document = dict[str, Any]
 T = TypeVar("T")
 VOLUME_EPOCH = "edgek.dev/epoch"  # Only a volume that edgek provisioned has this annotation.
 DEFAULT = click.core.ParameterSource.DEFAULT
@@ -107,16 +107,16 @@ class _Move(NamedTuple):
     namespace: str
     state: move.State
     bandwidth: str
-    pods: list[Document]
+    pods: list[Doc]
 
 
 def _planned_moves(
-    client: Client, found: dict[str, list[Document]], bandwidth: str, only_used: bool
+    client: Client, found: dict[str, list[Doc]], bandwidth: str, only_used: bool
 ) -> list[_Move]:
     """Group the nodes' provisioned volumes by their pods. Raises Failure if one cannot move."""
     pods, moves = [pod for pods in found.values() for pod in pods], list[_Move]()
 
-    def users(namespace: str, claims: list[str]) -> list[Document]:
+    def users(namespace: str, claims: list[str]) -> list[Doc]:
         near = (pod for pod in pods if pod["metadata"]["namespace"] == namespace)
         return [pod for pod in near if not set(claims).isdisjoint(draining.claims(pod))]
 
@@ -149,9 +149,7 @@ def _move(
     move.finish(client, namespace, state, copying)
 
 
-def _movable(
-    node: str, pods: list[Document], *, force: bool, ignore_daemonsets: bool
-) -> list[Document]:
+def _movable(node: str, pods: list[Doc], *, force: bool, ignore_daemonsets: bool) -> list[Doc]:
     """The pods to evict. Raises Failure if some need --force or --ignore-daemonsets."""
     if refused := draining.refusal(node, pods, force=force, ignore_daemonsets=ignore_daemonsets):
         raise Failure(*refused)
@@ -166,7 +164,7 @@ class _Api:
 
     async def ask(
         self, method: str, path: str, body: object = None, tolerated: Collection[str] = ()
-    ) -> Document:
+    ) -> Doc:
         data = None if body is None else json.dumps(body).encode()
         try:
             return self._client.request(method, path, data).json()
@@ -177,7 +175,7 @@ class _Api:
             return {**status, "reason": failure.reason, "message": failure.message}
 
     async def until(
-        self, kind: str, meta: Document, test: Callable[[Document | None], bool], seconds: float
+        self, kind: str, meta: Doc, test: Callable[[Doc | None], bool], seconds: float
     ) -> bool:
         deadline = Deadline(max(seconds, 0.001))  # 0 would mean never.
         return until(

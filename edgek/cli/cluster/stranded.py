@@ -4,18 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from typing import Any
 from urllib.parse import quote
 
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure
+from edgek.document import Doc
 
-Document = dict[str, Any]
 _KINDS = {"bound": "volume", "released": "released volume"}
 
 
-def ask(client: Client, node: str) -> Document:
+def ask(client: Client, node: str) -> Doc:
     """Return what removing the node would strand, or {} if the agent is too old to say."""
     try:
         found = cluster.get(client, f"removals/{quote(node, safe='')}")
@@ -38,7 +37,7 @@ def of_this_host() -> list[str]:
     return []
 
 
-def lines(found: Document) -> Iterator[str]:
+def lines(found: Doc) -> Iterator[str]:
     node, snapshots = found.get("node"), found.get("snapshots", ())
     for volume in found.get("volumes", ()):
         if not volume["claim"]:
@@ -61,11 +60,11 @@ def lines(found: Document) -> Iterator[str]:
         yield f"claim {_claim(each)} loses its snapshot {each['name']}"
 
 
-def _claim(item: Document) -> str:
+def _claim(item: Doc) -> str:
     return f"{item['namespace']}/{item['claim']}"
 
 
-def _copy(copy: Document) -> str:
+def _copy(copy: Doc) -> str:
     where = f"on node {copy['node']}" + ("" if copy["reachable"] else " (unreachable)")
     when = f", with the data of {copy['time']}" if copy["time"] else ""
     return f"the {_KINDS.get(copy['kind'], copy['kind'])} {copy['name']} {where}{when}"

@@ -11,8 +11,9 @@ from edgek.cli import options
 from edgek.cli.client import complete
 from edgek.cli.client.http import Client
 from edgek.cli.client.selection import chosen
-from edgek.cli.client.updating import Document, update_all
+from edgek.cli.client.updating import update_all
 from edgek.cli.failure import Failure
+from edgek.document import Doc
 
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 _TAINT = re.compile(
@@ -48,7 +49,7 @@ def taint(
         if any(_names(other, new) for other in (*added[:n], *removed)):
             raise Failure(f"the taint {new['key']} is given twice")
 
-    def patch_of(node: Document) -> Document:
+    def patch_of(node: Doc) -> Doc:
         old, about = node.get("spec", {}).get("taints", []), f"node/{node['metadata']['name']}"
         for given in (*removed, *added):
             is_there = any(_names(given, it) for it in old)
@@ -68,7 +69,7 @@ def taint(
     update_all(client, nodes, patch_of, done, **how)
 
 
-def _parse(word: str) -> Document:
+def _parse(word: str) -> Doc:
     found = _TAINT.fullmatch(word.removesuffix("-"))
     if found is None or not (found["effect"] or word.endswith("-")):
         hint = f"the effects are {', '.join(_EFFECTS)}"
@@ -76,5 +77,5 @@ def _parse(word: str) -> Document:
     return {field: text for field, text in found.groupdict().items() if text}
 
 
-def _names(given: Document, taint: Document) -> bool:
+def _names(given: Doc, taint: Doc) -> bool:
     return given["key"] == taint["key"] and given.get("effect") in (None, taint["effect"])

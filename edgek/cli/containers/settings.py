@@ -16,10 +16,11 @@ from edgek.cli import options
 from edgek.cli.client import complete, pods, targets
 from edgek.cli.client.http import Client
 from edgek.cli.client.selection import chosen
-from edgek.cli.client.updating import Document, update_all
+from edgek.cli.client.updating import update_all
 from edgek.cli.failure import Failure
 from edgek.cli.objects.label import split
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 
 _GROUPS = ("initContainers", "containers")
 
@@ -65,7 +66,7 @@ def image(args: tuple[str, ...], **how: Any) -> None:
     if not wanted:
         raise Failure("specify the image", "give CONTAINER=IMAGE, or '*=IMAGE' for all containers")
 
-    def change(container: Document) -> None:
+    def change(container: Doc) -> None:
         container["image"] = wanted.get(container["name"], wanted.get("*"))
 
     patterns = [name if name == "*" else glob.escape(name) for name in wanted]
@@ -93,7 +94,7 @@ def env(
 ) -> None:  # fmt: skip
     """Set or remove variables of containers. `edgek describe` shows them."""
     named, words = split(args)
-    wanted, removed = dict[str, Document](), set[str]()
+    wanted, removed = dict[str, Doc](), set[str]()
     for word in (*more, *words):
         name, equals, value = word.partition("=")
         if equals and name:
@@ -111,7 +112,7 @@ def env(
     if both := removed & wanted.keys():
         raise Failure(f"{min(both)} cannot be both set and removed")
 
-    def change(container: Document) -> None:
+    def change(container: Doc) -> None:
         old = [it for it in container.get("env", ()) if it["name"] not in removed]
         new = {name: {"name": name, **rest} for name, rest in wanted.items()}
         kept = [new.get(it["name"], it) for it in old]  # in place, since $(NAME) depends on order
@@ -123,14 +124,14 @@ def env(
     _change(named, [pattern], change, "env", **how)
 
 
-def _references(source: str, keys: list[str], prefix: str, namespace: str) -> dict[str, Document]:
+def _references(source: str, keys: list[str], prefix: str, namespace: str) -> dict[str, Doc]:
     """A variable for each key, named as kubectl names it. No value is copied."""
     target = targets.one([source])
     field = {"ConfigMap": "configMapKeyRef", "Secret": "secretKeyRef"}.get(target.kind.name)
     if field is None:
         raise Failure(f"--from takes a ConfigMap or a Secret, got {target}")
     data = Client().get(target.kind.path(namespace, target.name)).get("data") or {}
-    found: dict[str, Document] = {}
+    found: dict[str, Doc] = {}
     for key in sorted({*(keys or data)}):
         name = prefix + re.sub(r"\W", "_", key).upper()
         if key not in data:
@@ -156,7 +157,7 @@ def resources(args: tuple[str, ...], pattern: str, **how: Any) -> None:
     if not wanted:
         raise Failure("specify --requests or --limits", "for example: --limits memory=256Mi")
 
-    def change(container: Document) -> None:
+    def change(container: Doc) -> None:
         for part, item in wanted:
             name, _, amount = item.partition("=")
             if not name or not amount:
@@ -170,7 +171,7 @@ def _items(lists: Sequence[str]) -> list[str]:
     return [item for text in lists for item in text.split(",")]
 
 
-def _containers(doc: Document, patterns: Sequence[str]) -> list[Document]:
+def _containers(doc: Doc, patterns: Sequence[str]) -> list[Doc]:
     """Those that match a pattern. Raises Failure for a pattern that matches none."""
     pod = pods.pod_spec(doc)[1]
     every = {it["name"]: it for group in _GROUPS for it in pod.get(group, ())}
@@ -182,10 +183,10 @@ def _containers(doc: Document, patterns: Sequence[str]) -> list[Document]:
 
 
 def _change(
-    named: Sequence[str], patterns: Sequence[str], change: Callable[[Document], None], what: str,
+    named: Sequence[str], patterns: Sequence[str], change: Callable[[Doc], None], what: str,
     *, files: Sequence[str], namespace: str, selector: str, everything: bool, **how: Any,
 ) -> None:  # fmt: skip
-    def patch_of(doc: Document) -> Document:
+    def patch_of(doc: Doc) -> Doc:
         new = deepcopy(doc)
         for container in _containers(new, patterns):
             change(container)

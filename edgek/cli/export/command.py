@@ -10,10 +10,10 @@ from edgek.cli import options
 from edgek.cli.client import complete, destination, kinds
 from edgek.cli.client.http import Client
 from edgek.cli.export import convert
-from edgek.cli.export.manifests import Doc
 from edgek.cli.failure import Failure, printable
 from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 
 
 @click.command(

@@ -9,14 +9,8 @@ from typing import Any
 from edgek.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
 from edgek.api.kinds import gateway, ingressclass, persistentvolume, storageclass
 from edgek.cli.export import autoscalers
-from edgek.cli.export.manifests import (
-    Doc,
-    annotations_of,
-    containers,
-    labels_of,
-    manifest_of,
-    pod_of,
-)
+from edgek.cli.export.manifests import annotations_of, containers, labels_of, manifest_of, pod_of
+from edgek.document import Doc
 
 NEVER_APPLIED = ("Event", "Node", "Member", "ControllerRevision")
 # Each kind comes after those that it needs, and kinds that are not listed take the place of "".

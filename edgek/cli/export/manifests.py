@@ -6,15 +6,13 @@ import copy
 import json
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
 
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.job import NAME_LABELS, UID_LABELS
 from edgek.api.kinds.limitrange import DEFAULTED
 from edgek.api.kinds.service import STATED_NODE_PORTS
 from edgek.cli.client.kinds import LAST_APPLIED
-
-Doc = dict[str, Any]
+from edgek.document import Doc
 
 _ADDED_ANNOTATIONS = (
     LAST_APPLIED, DEFAULTED, "deployment.kubernetes.io/", "deprecated.daemonset.",

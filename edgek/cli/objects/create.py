@@ -14,8 +14,7 @@ from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
-
-Document = dict[str, Any]
+from edgek.document import Doc
 
 
 def creation_options(command: Any) -> Any:
@@ -315,8 +314,8 @@ def cronjob(
     make([new_object("CronJob", name, spec=spec)], **how)
 
 
-def _job_spec(name: str, image: str, argv: tuple[str, ...], restart: str) -> Document:
-    container: Document = {"name": name.replace(".", "-"), "image": image}
+def _job_spec(name: str, image: str, argv: tuple[str, ...], restart: str) -> Doc:
+    container: Doc = {"name": name.replace(".", "-"), "image": image}
     if argv:
         container["command"] = list(argv)
     return {"template": {"spec": {"restartPolicy": restart, "containers": [container]}}}
@@ -342,19 +341,19 @@ def _gathered(opts: dict[str, Any]) -> tuple[dict[str, bytes], dict[str, Any]]:
     return found, opts
 
 
-def _secret(name: str, kind: str, values: dict[str, bytes]) -> Document:
+def _secret(name: str, kind: str, values: dict[str, bytes]) -> Doc:
     data = {key: base64.b64encode(value).decode() for key, value in values.items()}
     return new_object("Secret", name, type=kind, **({"data": data} if data else {}))
 
 
-def new_object(kind: str, name: str, **rest: Any) -> Document:
+def new_object(kind: str, name: str, **rest: Any) -> Doc:
     return {
         "apiVersion": kinds.find(kind).api_version, "kind": kind, "metadata": {"name": name}, **rest
     }  # fmt: skip
 
 
 def make(
-    docs: list[Document], *, namespace: str, dry_run: bool, form: str, done: str = "created"
+    docs: list[Doc], *, namespace: str, dry_run: bool, form: str, done: str = "created"
 ) -> None:
     """Create the objects in order and print each. Raises Failure at the first rejection."""
     printer = output.printer(form) if form else None

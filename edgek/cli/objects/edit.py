@@ -16,7 +16,6 @@ import tempfile
 from collections.abc import Sequence
 from itertools import takewhile
 from pathlib import Path
-from typing import Any
 
 import click
 
@@ -26,8 +25,8 @@ from edgek.cli.client.http import Client, failure_of
 from edgek.cli.client.targets import Target
 from edgek.cli.failure import INTERRUPTED, Failure
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 
-Document = dict[str, Any]
 MARK = "#:"  # Starts our header lines, to tell them apart from the user's comments.
 HEADER = (
     "Edit the object below. Lines that start with #: are ignored. An empty file cancels the edit.",
@@ -178,7 +177,7 @@ def _run_editor(path: str) -> int:
 # --- the agent ------------------------------------------------------------------------------
 
 
-def _send(client: Client, target: Target, path: str, uid: str, before: Document, text: str) -> bool:
+def _send(client: Client, target: Target, path: str, uid: str, before: Doc, text: str) -> bool:
     """Return whether anything changed. Raises Refused for errors that the user can correct."""
     from edgek.api.patch import editing
 

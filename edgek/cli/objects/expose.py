@@ -12,8 +12,8 @@ from edgek.cli.client import complete, kinds, pods, targets
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.cli.objects.create import creation_options, make, new_object
+from edgek.document import Doc
 
-Document = dict[str, Any]
 _NGINX = "nginx.ingress.kubernetes.io/"
 
 
@@ -83,9 +83,9 @@ def expose(
 
 
 def _service(
-    doc: Document, about: str, name: str, port: int | None, target_port: str, kind: str,
+    doc: Doc, about: str, name: str, port: int | None, target_port: str, kind: str,
     protocol: str,
-) -> Document:  # fmt: skip
+) -> Doc:  # fmt: skip
     ports = ports_of(doc) if port is None else [{"port": port}]
     if not ports:
         raise Failure(f"{about} declares no port", "give one with --port N")
@@ -104,8 +104,8 @@ def _service(
 
 
 def _ingress(
-    service: Document, port: int | None, host: str, tls: bool, issuer: str | None, login: str | None
-) -> Document:
+    service: Doc, port: int | None, host: str, tls: bool, issuer: str | None, login: str | None
+) -> Doc:
     name = service["metadata"]["name"]
     ports = [p["port"] for p in ports_of(service) if p.get("protocol", "TCP") == "TCP"]
     if not ports or port not in (None, *ports):
@@ -124,7 +124,7 @@ def _ingress(
     return made
 
 
-def selector_of(doc: Document, about: str) -> dict[str, str]:
+def selector_of(doc: Doc, about: str) -> dict[str, str]:
     """The labels by which its pods are found. Raises Failure."""
     selector = pods.selector_of(doc)
     if selector.get("matchExpressions"):
@@ -135,7 +135,7 @@ def selector_of(doc: Document, about: str) -> dict[str, str]:
     return dict(found)
 
 
-def ports_of(doc: Document) -> list[Document]:
+def ports_of(doc: Doc) -> list[Doc]:
     """The ports that the object's containers, or the Service, declare."""
     spec = doc.get("spec") or {}
     if doc["kind"] == "Service":

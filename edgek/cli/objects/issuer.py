@@ -15,9 +15,10 @@ from edgek.cli.client import kinds, watching
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.cli.objects.apply_request import PATH
-from edgek.cli.objects.create import Document, new_object
+from edgek.cli.objects.create import new_object
 from edgek.cli.objects.data.key_values import content, gather
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 
 SERVERS = {
     "letsencrypt": "https://acme-v02.api.letsencrypt.org/directory",
@@ -72,7 +73,7 @@ def create(name: str, local: bool, default: bool, dry_run: bool, **acme: Any) ->
         _apply(Client(), name, docs)
 
 
-def _local(name: str) -> tuple[Document, list[Document]]:
+def _local(name: str) -> tuple[Doc, list[Doc]]:
     root = f"{name}-root"
     certificate = {
         "isCA": True,
@@ -89,7 +90,7 @@ def _local(name: str) -> tuple[Document, list[Document]]:
 def _acme(
     name: str, acme: str, email: str | None, ca_bundle: str | None, dns: str | None,
     dns_option: tuple[str, ...], token_file: tuple[str, ...],
-) -> tuple[Document, list[Document]]:  # fmt: skip
+) -> tuple[Doc, list[Doc]]:  # fmt: skip
     if not dns and (dns_option or token_file):
         raise Failure("--dns-option and --token-file need --dns PROVIDER")
     secret = f"{name}-dns"
@@ -112,7 +113,7 @@ def _acme(
     return {"acme": {key: value for key, value in spec.items() if value}}, docs
 
 
-def _provider(dns: str, given: dict[str, str], secret: str, keys: list[str]) -> Document:
+def _provider(dns: str, given: dict[str, str], secret: str, keys: list[str]) -> Doc:
     field = {"cloudflare": "apiTokenSecretRef", "rfc2136": "tsigSecretSecretRef"}.get(dns)
     if not keys or (field and len(keys) > 1):
         raise Failure(f"--dns {dns} needs one secret", "give it with --token-file FILE")
@@ -121,7 +122,7 @@ def _provider(dns: str, given: dict[str, str], secret: str, keys: list[str]) -> 
     return {dns: {**given, field: {"name": secret, "key": keys[0]}}}
 
 
-def _apply(client: Client, name: str, docs: list[Document]) -> None:
+def _apply(client: Client, name: str, docs: list[Doc]) -> None:
     """Write all objects or none, and replace only what this command made for the same issuer."""
     notes = docs[-1]["metadata"]["annotations"]
     for other in client.get(kinds.find("ClusterIssuer").path(""))["items"]:
@@ -158,7 +159,7 @@ def root(name: str) -> None:
         raise Failure(f"ClusterIssuer {name} is not a local CA", "edgek issuer create NAME --local")
     found: list[bytes] = []
 
-    def is_issued(secret: Document | None) -> bool:
+    def is_issued(secret: Doc | None) -> bool:
         data = (secret or {}).get("data") or {}
         pem = base64.b64decode(data.get("ca.crt") or data.get("tls.crt") or "")
         # Only certificates are printed, even if somebody has stored a key beside them.

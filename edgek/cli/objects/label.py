@@ -15,9 +15,10 @@ from edgek.cli import options
 from edgek.cli.client import complete
 from edgek.cli.client.http import Client
 from edgek.cli.client.selection import chosen
-from edgek.cli.client.updating import Document, update
+from edgek.cli.client.updating import update
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 
 
 class Change:
@@ -38,7 +39,7 @@ class Change:
                 )
             self.values[name] = value if equals else None
 
-    def patch(self, about: str, doc: Document) -> Document:
+    def patch(self, about: str, doc: Doc) -> Doc:
         """The entries that differ from what the object has. Raises Failure for a value that would
         be changed without --overwrite."""
         now = doc["metadata"].get(self.field) or {}

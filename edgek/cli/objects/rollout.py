@@ -22,6 +22,7 @@ from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.failure import Failure
 from edgek.cli.objects.rollout_progress import READERS, RETRY, ROLLED_BACK, progress, update_of
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 from edgek.util import revisions
 
 RESTARTED = "kubectl.kubernetes.io/restartedAt"  # the same key, so that either tool's restart shows
@@ -29,7 +30,6 @@ RESTARTED = "kubectl.kubernetes.io/restartedAt"  # the same key, so that either 
 PAUSED, NOT_PAUSED = "autoscaling.keda.sh/paused", ("false", "f", "0")
 AUTOSCALERS = ("Autoscaler", "HorizontalPodAutoscaler")
 
-Document = dict[str, Any]
 
 _object_argument = click.argument("args", metavar="KIND NAME | KIND/NAME", nargs=-1, required=True,
                         shell_complete=complete.objects)  # fmt: skip
@@ -73,7 +73,7 @@ def status(args: tuple[str, ...], watch: bool, namespace: str, timeout_s: float)
         _follow_settling(target, namespace, timeout_s, watch=watch)
         return
 
-    def test(doc: Document | None) -> bool:
+    def test(doc: Doc | None) -> bool:
         nonlocal shown
         if doc is None:
             raise Failure(f"{target} not found", reason="NotFound")
@@ -203,7 +203,7 @@ def resume(**opts: Any) -> None:
     _change({"spec": {"paused": None}}, "resumed", refused="not paused", where=False, **opts)
 
 
-def _change(patch: Document, done: str, *, refused: str, where: bool, **opts: Any) -> None:
+def _change(patch: Doc, done: str, *, refused: str, where: bool, **opts: Any) -> None:
     """Patch each object unless its paused state equals `where`. Raises Failure for the skipped ones
     at the end."""
     client, left = Client(), list[tuple[Target, str]]()
@@ -246,7 +246,7 @@ def _each(
             raise _no_rollouts(target)
 
 
-def _rolls_out(doc: Document) -> bool:
+def _rolls_out(doc: Doc) -> bool:
     """Whether a workload other than a Deployment replaces its pods when its template changes."""
     return "updateStrategy" in (doc.get("spec") or {})
 
@@ -279,14 +279,14 @@ def _patch(
     client.request("PATCH", path, json.dumps(patch).encode(), kind=kind)
 
 
-def _revisions(client: Client, target: Target, namespace: str) -> list[tuple[int, Document]]:
+def _revisions(client: Client, target: Target, namespace: str) -> list[tuple[int, Doc]]:
     """The ReplicaSets or ControllerRevisions with their numbers, which a partition can repeat."""
     doc = client.get(target.kind.path(namespace, target.name))
     holder = kinds.find(revisions.holder_kind(doc))
     return revisions.numbered(doc, client.get(holder.path(namespace))["items"])
 
 
-def _numbered(known: list[tuple[int, Document]], number: int, target: Target) -> Document:
+def _numbered(known: list[tuple[int, Doc]], number: int, target: Target) -> Doc:
     found = dict(known)
     if number not in found:
         shown = ", ".join(map(str, found)) or "none"

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from edgek.cli.client.targets import namespace_flag
 from edgek.cli.failure import Failure
+from edgek.document import Doc
 from edgek.util.humanize import counted
 
 if TYPE_CHECKING:
     from edgek.api.updates import Update
 
-Document = dict[str, Any]
 # As in `api/updates.py`, whose import would slow the command down.
 RECORD, RETRY, ROLLED_BACK = "record.edgek.dev/update-", "edgek.dev/retry", "RolledBack"
 
 
-def update_of(doc: Document) -> Update | None:
+def update_of(doc: Doc) -> Update | None:
     """Return the record of the workload's probation, which only a policy gives it."""
     annotations = doc["metadata"].get("annotations") or {}
     if not any(key.startswith(RECORD) for key in annotations):
@@ -26,7 +26,7 @@ def update_of(doc: Document) -> Update | None:
     return merged(annotations)
 
 
-def progress(doc: Document) -> tuple[bool, str]:
+def progress(doc: Doc) -> tuple[bool, str]:
     """Return whether the rollout is done, and a progress line. Raises Failure if it cannot end."""
     name, kind = doc["metadata"]["name"], doc.get("kind", "")
     spec, status = doc.get("spec") or {}, doc.get("status") or {}
@@ -54,7 +54,7 @@ def progress(doc: Document) -> tuple[bool, str]:
     return done, line
 
 
-def _deployment(name: str, at: str, spec: Document, status: Document) -> tuple[bool, str]:
+def _deployment(name: str, at: str, spec: Doc, status: Doc) -> tuple[bool, str]:
     want = spec.get("replicas", 1)
     for condition in status.get("conditions") or ():
         if condition["type"] == "Progressing" and condition.get("reason") == (
@@ -76,7 +76,7 @@ def _deployment(name: str, at: str, spec: Document, status: Document) -> tuple[b
     return True, f"{name} rolled out"
 
 
-def _daemon_set(name: str, at: str, _: Document, status: Document) -> tuple[bool, str]:
+def _daemon_set(name: str, at: str, _: Doc, status: Doc) -> tuple[bool, str]:
     want = status.get("desiredNumberScheduled") or 0
     updated = status.get("updatedNumberScheduled") or 0
     available = status.get("numberAvailable") or 0
@@ -89,7 +89,7 @@ def _daemon_set(name: str, at: str, _: Document, status: Document) -> tuple[bool
     return True, f"{name} rolled out{left}"
 
 
-def _stateful_set(name: str, _: str, spec: Document, status: Document) -> tuple[bool, str]:
+def _stateful_set(name: str, _: str, spec: Doc, status: Doc) -> tuple[bool, str]:
     replicas = spec.get("replicas", 1)
     partition = ((spec.get("updateStrategy") or {}).get("rollingUpdate") or {}).get("partition")
     want = max(0, replicas - (partition or 0))

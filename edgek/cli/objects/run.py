@@ -17,10 +17,10 @@ from edgek.cli.containers.exec import Printer
 from edgek.cli.failure import Failure
 from edgek.cli.objects.create import creation_options, make, new_object
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 
 START_TIMEOUT_S = 300.0  # The image may have to be pulled over a slow link.
 END_TIMEOUT_S = 30.0  # How long the exit code may take to appear after the output ends.
-Document = dict[str, Any]
 
 
 @click.command(
@@ -78,8 +78,8 @@ def run(
 def _container(
     name: str, argv: tuple[str, ...], *, image: str, whole: bool, env: tuple[str, ...],
     port: int | None, pull: str,
-) -> Document:  # fmt: skip
-    made: Document = {"name": name, "image": image}
+) -> Doc:  # fmt: skip
+    made: Doc = {"name": name, "image": image}
     if argv:
         made["command" if whole else "args"] = list(argv)
     if env:
@@ -127,11 +127,11 @@ def _follow(client: Client, namespace: str, pod: str, *, tty: bool, ends: bool) 
 
 def _await(
     client: Client, namespace: str, pod: str, wanted: tuple[str, ...], timeout_s: float
-) -> Document:
+) -> Doc:
     """Wait until the container's state is one of `wanted`. Raises Failure if it cannot start."""
-    seen: Document = {}
+    seen: Doc = {}
 
-    def look(doc: Document | None) -> bool:
+    def look(doc: Doc | None) -> bool:
         if doc is None:
             raise Failure(f"pod {pod} was deleted while waiting for it")
         statuses = (doc.get("status") or {}).get("containerStatuses") or [{}]

@@ -10,9 +10,10 @@ import click
 from edgek.cli import options
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
-from edgek.cli.client.watching import Deadline, Document, timed_out, until
+from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 
 SYNC = "edgek.dev/sync-requested-at"  # as in edgek.api.kinds.gitsource
 
@@ -34,7 +35,7 @@ def sync(name: str, wait: bool, timeout_s: float) -> None:
     patch = json.dumps({"metadata": {"annotations": {SYNC: request}}}).encode()
     client.request("PATCH", path, patch, kind="application/merge-patch+json")
 
-    def is_answered(doc: Document | None) -> bool:
+    def is_answered(doc: Doc | None) -> bool:
         if doc is None:
             raise Failure(f"{title} was deleted", reason="NotFound")
         status = doc.get("status") or {}

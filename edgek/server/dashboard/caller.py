@@ -6,7 +6,6 @@ Each is authenticated, authorized, admitted and logged as if the client had sent
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
-from typing import Any
 from urllib.parse import quote
 
 import orjson
@@ -15,12 +14,12 @@ from attrs import frozen
 
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.document import Doc
 from edgek.errors import EdgekError
 from edgek.server.context import Context
 from edgek.server.http.messages import JSON, Answer, Query, Reply, Request
 from edgek.server.rest.patch import STRATEGIC
 
-Document = dict[str, Any]
 Handle = Callable[[Context, Request], Awaitable[Answer]]
 
 
@@ -31,7 +30,7 @@ def path_of(key: ObjectKey) -> str:
     return f"{base}{where}/{kind.plural}/{quote(key.name, safe='')}"
 
 
-def error_of(status: Document) -> EdgekError:
+def error_of(status: Doc) -> EdgekError:
     """An error that gives the same Status."""
     known = {"reason": status["reason"], "status": status["code"]}
     error: EdgekError = type(status["reason"], (EdgekError,), known)(status["message"])
@@ -62,15 +61,15 @@ class Caller:
 
     async def ask(
         self, method: str, path: str, body: object = None, tolerated: Collection[str] = ()
-    ) -> Document:
+    ) -> Doc:
         reply = await self.send(method, path, body)
-        document: Document = orjson.loads(reply.body)
+        document: Doc = orjson.loads(reply.body)
         if reply.status >= 400 and document["reason"] not in tolerated:
             raise error_of(document)
         return document
 
     async def until(
-        self, kind: str, meta: Document, test: Callable[[Document | None], bool], seconds: float
+        self, kind: str, meta: Doc, test: Callable[[Doc | None], bool], seconds: float
     ) -> bool:
         key = ObjectKey(kind, meta["namespace"], meta["name"])
         with self.context.cache.changes([KINDS.by_name[kind].cls]) as changes:

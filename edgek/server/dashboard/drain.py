@@ -11,9 +11,10 @@ from collections.abc import Sequence
 import orjson
 import trio
 
+from edgek.document import Doc
 from edgek.errors import BadRequest, EdgekError
 from edgek.server.context import Context
-from edgek.server.dashboard.caller import Caller, Document, Handle, path_of
+from edgek.server.dashboard.caller import Caller, Handle, path_of
 from edgek.server.http.messages import Query, Request, Send, Stream
 from edgek.server.native.inspection import named
 from edgek.server.routes import Route
@@ -57,7 +58,7 @@ async def serve(handle: Handle, context: Context, route: Route, request: Request
 
 async def planned(
     caller: Caller, node: str, query: Query
-) -> tuple[list[Document], tuple[str, str] | None]:
+) -> tuple[list[Doc], tuple[str, str] | None]:
     """The pods to evict, and the message and hint if the drain is refused."""
     pods = await draining.pods_on(caller, node)
     force, ignore = query.flag("force"), query.flag("ignoreDaemonsets")
@@ -65,7 +66,7 @@ async def planned(
     return draining.evictable(pods), refused
 
 
-async def described(caller: Caller, node: str, pods: Sequence[Document]) -> list[Document]:
+async def described(caller: Caller, node: str, pods: Sequence[Doc]) -> list[Doc]:
     return [
         {
             **{field: pod["metadata"][field] for field in ("namespace", "name", "uid")},

@@ -22,9 +22,10 @@ import trio
 from edgek.api.patch import editing
 from edgek.api.patch.diff import difference
 from edgek.api.patch.merge import strategic_merge
+from edgek.document import Doc
 from edgek.errors import BadRequest
 from edgek.server.context import Context, dry_run
-from edgek.server.dashboard.caller import Caller, Document, Handle, error_of, path_of
+from edgek.server.dashboard.caller import Caller, Handle, error_of, path_of
 from edgek.server.http.messages import Reply, Request
 from edgek.server.native.inspection import named
 from edgek.server.rest.bodies import read_fields, read_text
@@ -56,7 +57,7 @@ async def serve(handle: Handle, context: Context, route: Route, request: Request
     raise conflict(kind, key.name)
 
 
-async def _save(caller: Caller, path: str, base: str, text: str) -> Document | None:
+async def _save(caller: Caller, path: str, base: str, text: str) -> Doc | None:
     """Returns None if the object was written meanwhile, perhaps only its status. Raises Refused."""
     live = await caller.ask("GET", path)
     patch, newer = await _compute(_compare, live, base, text)
@@ -82,7 +83,7 @@ async def _save(caller: Caller, path: str, base: str, text: str) -> Document | N
     }
 
 
-def _compare(live: Document, base: str, text: str) -> tuple[Document, Document | None]:
+def _compare(live: Doc, base: str, text: str) -> tuple[Doc, Doc | None]:
     """The user's patch, and the answer if `base` is out of date. Raises Refused."""
     before, now = editing.read(base)[0], editing.editable(live)
     if before.get("kind") != live["kind"]:
@@ -94,11 +95,11 @@ def _compare(live: Document, base: str, text: str) -> tuple[Document, Document |
     return patch, {"base": _text(now), "text": _text(merged), "diff": _diff(before, now)}
 
 
-def _text(doc: Document) -> str:
+def _text(doc: Doc) -> str:
     return yaml_text(editing.editable(doc))
 
 
-def _diff(old: Document, new: Document) -> list[str]:
+def _diff(old: Doc, new: Doc) -> list[str]:
     """The lines of a unified diff, without its two headers."""
     texts = _text(old).splitlines(), _text(_ordered(new, old)).splitlines()
     return list(difflib.unified_diff(*texts, lineterm=""))[2:]
