@@ -28,16 +28,11 @@ IN_CREATE = 0x100
 IN_DELETE = 0x200
 IN_DELETE_SELF = 0x400
 IN_MOVE_SELF = 0x800
-IN_UNMOUNT = 0x2000
 IN_Q_OVERFLOW = 0x4000
 IN_IGNORED = 0x8000
 IN_ONLYDIR = 0x1000000
-IN_DONT_FOLLOW = 0x2000000
-IN_EXCL_UNLINK = 0x4000000
-IN_MASK_CREATE = 0x10000000
 IN_MASK_ADD = 0x20000000
 IN_ISDIR = 0x40000000
-IN_ONESHOT = 0x80000000
 
 # One read. The largest single event is 16 + NAME_MAX + 1 = 272 bytes, so this takes at least 240
 # events and a burst costs few system calls; the memory is held only while a read runs.

@@ -64,13 +64,8 @@ def _own() -> list[Path]:
     return [Path(os.path.realpath(place)) for place in places]
 
 
-def refuse_system_disk(path: Path) -> None:
-    if _number(str(path)) in system_disks():
-        raise InstallError(f"{path} holds the system or files of edgek, so pods cannot have it.")
-
-
 def system_disks() -> set[str]:
-    """Return the numbers, such as "8:0", of the block devices through which those can be read."""
+    """Return the numbers, such as "8:0", of the devices that hold the system or edgek."""
     found: set[str] = set()
     swaps = (line.split()[0] for line in _lines(_PROC / "swaps")[1:])
     todo = [*filter(None, map(_number, swaps)), *_mounted()]
