@@ -15,6 +15,7 @@ from edgek.agent.clustering import Cluster
 from edgek.agent.leases import Leases
 from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.machinery.fields import camel
 from edgek.api.meta import ObjectKey
 from edgek.cache.cache import Cache
 from edgek.cache.claims import older_members
@@ -112,14 +113,9 @@ def _plain(value: Any) -> Any:
     if isinstance(value, ObjectKey):
         return str(value)
     if has(type(value)):
-        return {_camel(k): _plain(v) for k, v in asdict(value, recurse=False).items()}
+        return {camel(k): _plain(v) for k, v in asdict(value, recurse=False).items()}
     if isinstance(value, dict):
         return {str(k): _plain(v) for k, v in value.items()}
     if isinstance(value, list | tuple | set | frozenset):
         return [_plain(v) for v in value]
     return value if isinstance(value, str | int | float | bool) or value is None else str(value)
-
-
-def _camel(name: str) -> str:
-    head, *rest = name.split("_")
-    return head + "".join(word.capitalize() for word in rest)

@@ -14,6 +14,7 @@ from attrs import frozen
 from edgek import __version__
 from edgek.api.core import NodeSystemInfo
 from edgek.api.quantity import Quantity, Resources
+from edgek.node.usage import read_text
 
 # uname's names -> Go's, which Kubernetes manifests select by (kubernetes.io/arch)
 ARCHITECTURES = {
@@ -62,15 +63,15 @@ def read_facts(
         ),
         info=NodeSystemInfo(
             architecture=ARCHITECTURES.get(uname.machine, uname.machine),
-            boot_id=_text(root / "proc/sys/kernel/random/boot_id"),
+            boot_id=read_text(root / "proc/sys/kernel/random/boot_id"),
             container_runtime_version=runtime_version,
             kernel_version=uname.release,
             kube_proxy_version=f"edgek-{__version__}",
             kubelet_version=f"edgek-{__version__}",
-            machine_id=_text(root / "etc/machine-id"),
+            machine_id=read_text(root / "etc/machine-id"),
             operating_system="linux",
             os_image=_os_image(root),
-            system_uuid=_text(root / "sys/class/dmi/id/product_uuid"),
+            system_uuid=read_text(root / "sys/class/dmi/id/product_uuid"),
         ),
     )
 
@@ -86,19 +87,19 @@ def _resources(cpu_milli: int, memory: int, pods: int) -> Resources:
 
 def _cpus(root: Path) -> int:
     """Online processors, by /proc/cpuinfo (every architecture writes "processor" lines)."""
-    lines = _text(root / "proc/cpuinfo").splitlines()
+    lines = read_text(root / "proc/cpuinfo").splitlines()
     return sum(line.startswith("processor") for line in lines) or os.cpu_count() or 1
 
 
 def _memory_bytes(root: Path) -> int:
-    for line in _text(root / "proc/meminfo").splitlines():
+    for line in read_text(root / "proc/meminfo").splitlines():
         if line.startswith("MemTotal:"):
             return int(line.split()[1]) * 1024
     return 0
 
 
 def _os_image(root: Path) -> str:
-    for line in _text(root / "etc/os-release").splitlines():
+    for line in read_text(root / "etc/os-release").splitlines():
         name, _, value = line.partition("=")
         if name == "PRETTY_NAME":
             return value.strip().strip('"')
@@ -113,19 +114,12 @@ def pod_cgroups(root: Path, uid: int) -> list[Path]:
 
 
 def _cpu_limit_milli(path: Path) -> int | None:
-    quota, _, period = _text(path / "cpu.max").partition(" ")
+    quota, _, period = read_text(path / "cpu.max").partition(" ")
     if quota.isdigit() and period.isdigit() and int(period):
         return int(quota) * 1000 // int(period)
     return None
 
 
 def _memory_limit(path: Path) -> int | None:
-    text = _text(path / "memory.max")
+    text = read_text(path / "memory.max")
     return int(text) if text.isdigit() else None
-
-
-def _text(path: Path) -> str:
-    try:
-        return path.read_text(errors="replace").strip()
-    except OSError:
-        return ""

@@ -19,7 +19,7 @@ from attrs import frozen
 
 from edgek.node.facts import pod_cgroups
 from edgek.node.health import MEMORY, PIDS, HealthRegistry
-from edgek.node.usage import working_set
+from edgek.node.usage import read_text, working_set
 from edgek.util.humanize import binary_size
 
 # Work waited for 200 ms in 2 s. The window is the one that the kernel allows to users other than
@@ -66,7 +66,7 @@ class NodePressure:
 def read_left(root: Path = Path("/"), uid: int | None = None) -> Left:
     """`uid`: the user whose Podman runs the pods (default: this process')."""
     groups = pod_cgroups(root, os.getuid() if uid is None else uid)
-    threads = _text(root / "proc/loadavg").split()[3:4]
+    threads = read_text(root / "proc/loadavg").split()[3:4]
     running = int(threads[0].partition("/")[2]) if threads else 0
     kernel = root / "proc/sys/kernel"
     limits = [_number(kernel / name, UNKNOWN) for name in ("pid_max", "threads-max")]
@@ -163,7 +163,7 @@ def _trigger(root: Path, name: str) -> int | None:
 
 
 def _available(root: Path) -> int:
-    for line in _text(root / "proc/meminfo").splitlines():
+    for line in read_text(root / "proc/meminfo").splitlines():
         if line.startswith("MemAvailable:"):
             return int(line.split()[1]) * 1024
     return UNKNOWN
@@ -172,7 +172,7 @@ def _available(root: Path) -> int:
 def _unused(groups: Iterable[Path], what: str, used: Callable[[Path], int | None]) -> Iterator[int]:
     """Of each cgroup that has a limit."""
     for group in groups:
-        limit = _text(group / f"{what}.max")
+        limit = read_text(group / f"{what}.max")
         if limit.isdigit():
             yield int(limit) - (used(group) or 0)
 
@@ -182,12 +182,5 @@ def _processes(group: Path) -> int:
 
 
 def _number(path: Path, otherwise: int) -> int:
-    text = _text(path)
+    text = read_text(path)
     return int(text) if text.isdigit() else otherwise
-
-
-def _text(path: Path) -> str:
-    try:
-        return path.read_text(errors="replace").strip()
-    except OSError:
-        return ""

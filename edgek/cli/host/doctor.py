@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import sys
@@ -15,6 +14,7 @@ from pathlib import Path
 import click
 
 from edgek.cli import options
+from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
 from edgek.node.findings import CHECKS, ERROR, WARNING, Finding
@@ -37,14 +37,7 @@ edgek doctor -o json
     type=click.Path(path_type=Path, dir_okay=False, readable=False),
     help="The agent's settings  [default: /etc/edgek/agent.toml, if it exists]",
 )
-@click.option(
-    "-o",
-    "--output",
-    "form",
-    type=click.Choice(["text", "json", "yaml"]),
-    default="text",
-    show_default=True,
-)
+@cluster.form_option
 def doctor(file: Path | None, form: str) -> None:
     """Check this host, and print the command that fixes each problem.
 
@@ -61,10 +54,8 @@ def doctor(file: Path | None, form: str) -> None:
     }
     if form == "text":
         output.write(printable("\n".join(_lines(findings, unchecked, passed)) + "\n"))
-    elif form == "yaml":
-        output.write(output.yaml_text(document))
     else:
-        output.write(json.dumps(document, indent=2) + "\n")
+        cluster.show(document, form)
     sys.exit(1 if findings else 0)
 
 

@@ -10,6 +10,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.client.http import Client
+from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import printable
 from edgek.cli.output import formats as output
 from edgek.cli.output.status_page import lines
@@ -27,14 +28,7 @@ edgek status -o json
 )
 @click.option("--all", "every", is_flag=True, help="Also list each object that is not Settled.")
 @click.option("-w", "--watch", is_flag=True, help="Keep printing changes.")
-@click.option(
-    "-o",
-    "--output",
-    "form",
-    type=click.Choice(["text", "json", "yaml"]),
-    default="text",
-    show_default=True,
-)
+@cluster.form_option
 def status(every: bool, watch: bool, form: str) -> None:
     """Show the cluster's state, each cause with its remedy, and the agent's health."""
     client = Client()
@@ -47,9 +41,7 @@ def status(every: bool, watch: bool, form: str) -> None:
         width = shutil.get_terminal_size().columns if options.on_terminal(sys.stdout) else None
         output.write(printable("\n".join(lines(report, every=every, width=width)) + "\n"))
     else:
-        output.write(
-            output.yaml_text(report) if form == "yaml" else json.dumps(report, indent=2) + "\n"
-        )
+        cluster.show(report, form)
 
 
 def _watch(client: Client, path: str, form: str, every: bool) -> None:

@@ -54,8 +54,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         return DONE
     if not service.spec.selector or service.spec.type == "ExternalName":
         # Delete the slices that were created for a selector. Users' own slices stay.
-        made = (s for s in owned_slices(service, snapshot) if _is_of(service, s))
-        return Result(writes=tuple(map(delete, made)))
+        return Result(writes=tuple(map(delete, owned_slices(service, snapshot))))
     return Result(writes=tuple(slice_writes(service, snapshot)))
 
 
@@ -108,11 +107,6 @@ def slice_writes(service: Service, snapshot: Snapshot) -> Iterator[Write]:
             yield from edit(old, slice_)
     for surplus in before.values():
         yield delete(surplus)
-
-
-def _is_of(service: Service, slice_: EndpointSlice) -> bool:
-    owner = slice_.metadata.controller_ref()
-    return owner is not None and owner.uid == service.metadata.uid
 
 
 def owned_slices(service: Service, snapshot: Snapshot) -> list[EndpointSlice]:
