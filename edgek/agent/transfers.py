@@ -27,7 +27,7 @@ IMAGES, VOLUMES = "edgek-images/1", "edgek-volumes/1"
 def of_images(
     config: Config, peers: Peers, membership: Membership, runtime: Callable[[], Runtime]
 ) -> OnDemand[Transfers]:
-    """It also removes what interrupted transfers have left."""
+    """Return the image transfers, built on first use. Remove the files of interrupted ones now."""
     if any(config.images_incoming.glob("*")):
         from edgek.images.peers import spool
 

@@ -47,7 +47,7 @@ CDI = ("/run/cdi", "/etc/cdi")  # where Podman reads specs; the first wins
 
 
 class Devices:
-    """`said`: the lines of the configuration."""
+    """This host's devices and the containers that hold them. `said` are the setting's lines."""
 
     def __init__(self, said: Iterable[str] = (), grants: Grants | None = None) -> None:
         self._patterns: dict[str, str] = dict(parse(line) for line in said)
@@ -64,14 +64,14 @@ class Devices:
 
     @property
     def counts(self) -> Resources:
-        """For a Node's capacity; a class without any device is 0."""
+        """Count the devices of each class for a Node's capacity. An empty class counts 0."""
         return {
             name: Quantity.parse(str(SHARES if found and name in self._shared else len(found)))
             for name, found in self._present.items()
         }
 
     def look(self) -> bool:
-        """See what is there now. True when something has changed."""
+        """List the attached devices again. Return whether they have changed."""
         before = self.counts, self.attached
         found = {name: _usable(pattern) for name, pattern in self._patterns.items()}
         for grant in self.granted():
@@ -162,8 +162,8 @@ class Devices:
         return len(self.free(name, uid)) < (1 if name in self._shared else count)
 
     def take(self, uid: str, container: str, wanted: Mapping[str, int]) -> tuple[str, ...]:
-        """Return all names of the devices for a container: those it had, as far as they are there.
-        `wanted`: class -> how many. Raises Unavailable: another has them; then it has none."""
+        """Assign `wanted` (a count by class) to a container, preferring the devices that it had.
+        Return all their names. Raises Unavailable, and assigns nothing, if too few are free."""
         had = self._held.pop((uid, container), ())
         self._loose.discard((uid, container))
         same, near = self.names([path for path in had if "/by-id/" in path]), self.names(had)
@@ -185,7 +185,7 @@ class Devices:
         return self._held.get((uid, container), ())
 
     def hold(self, uid: str, container: str, paths: Iterable[str]) -> None:
-        """What a container has already (its label says so)."""
+        """Record that a container holds these devices, for example because its label says so."""
         if paths := tuple(paths):
             self._held[uid, container] = paths
 
@@ -199,7 +199,7 @@ class Devices:
         return key in self._loose
 
     def release(self, uid: str, container: str | None = None) -> None:
-        """Its pod has ended, or that container of it for good."""
+        """Free the devices of a pod that has ended, or of one container that will not restart."""
         for key in [key for key in self._held if key[0] == uid and container in (None, key[1])]:
             del self._held[key]
             self._loose.discard(key)
@@ -211,7 +211,7 @@ def has_twin(path: str) -> bool:
 
 
 def parse(line: str) -> tuple[str, str]:
-    """(class, pattern). Raises ValueError."""
+    """Split a line of the setting into its class and its pattern. Raises ValueError."""
     name, equals, pattern = line.partition("=")
     if not equals or "/" not in name or not pattern.startswith("/dev/"):
         raise ValueError(f"expected example.com/name=/dev/PATTERN, got {line!r}")
@@ -219,7 +219,7 @@ def parse(line: str) -> tuple[str, str]:
 
 
 def _watch(inotify: Inotify, folders: Iterable[str], also: int = 0) -> set[int]:
-    """Those that are there now; watching one twice is the same watch. Return the watches."""
+    """Watch the folders that exist, and return the watches. A folder never gets a second one."""
     watches = set()
     for folder in folders:
         with suppress(FileNotFoundError, NotADirectoryError, PermissionError):

@@ -43,7 +43,7 @@ class Left:
 
 @frozen
 class NodePressure:
-    """What is short, and since when there is room again (monotonic; None: there is none)."""
+    """A shortage, and the monotonic time at which it ended, or None while it lasts."""
 
     short: bool = False
     eased_at: float | None = None

@@ -160,12 +160,12 @@ def parse_revision(text: str) -> Revision | None:
 
 
 def dry_run(request: Request) -> bool:
-    """Raises BadRequest for anything but `All`."""
+    """Whether the query asks for a dry run. Raises BadRequest for any value but `All`."""
     if not request.query.pairs:
         return False
     values = request.query.all("dryRun")
     if any(v != "All" for v in values):
-        raise BadRequest("read query dryRun: only All is known")
+        raise BadRequest('read query: dryRun must be "All"')
     return bool(values)
 
 

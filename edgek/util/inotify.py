@@ -147,7 +147,7 @@ class Inotify(BlockingInotify):
 
 
 def parse(data: bytes) -> list[InotifyEvent]:
-    """What one read returned, as events. The kernel never splits an event between reads."""
+    """Parse the bytes of one read. The kernel never splits an event between reads."""
     events: list[InotifyEvent] = []
     at = 0
     while at + _HEADER.size <= len(data):

@@ -38,7 +38,7 @@ def set_() -> None:
 
 
 def _options(command: Any) -> Any:
-    """What all three verbs take."""
+    """Add the arguments and options that the three verbs share."""
     for option in (
         options.change_options, options.all_option, options.selector_option,
         options.namespace_option, options.files_option,

@@ -60,7 +60,7 @@ def split(args: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
 
 
 def _options(command: Any) -> Any:
-    """What both verbs take."""
+    """Add the arguments and options that `label` and `annotate` share."""
     for option in reversed((
         click.argument(
             "args", metavar="KIND [NAME...] | KIND/NAME... KEY=VALUE... KEY-...", nargs=-1,

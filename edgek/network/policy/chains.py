@@ -52,7 +52,7 @@ ANYBODY = _NOTHING + _NOTHING  # the class of every address
 
 
 def chains(f: Family) -> tuple[Chain, ...]:
-    """Entered by new connections of isolated pods; whoever returns from them may pass."""
+    """Chains for new connections of isolated pods. A packet that returns from them is allowed."""
     return (
         Chain("deny", _denials(f)),
         Chain("egress", _allow_rules(f, EGRESS, own=f.source, other=f.target)),
@@ -61,21 +61,21 @@ def chains(f: Family) -> tuple[Chain, ...]:
 
 
 def forwarded(f: Family) -> tuple[Rule, ...]:
-    """For what is no established connection and goes through this host."""
+    """Rules for new connections that this host forwards."""
     out = (*_isolated(f, f.source, EGRESS), Jump(f.chain("egress")))
     into = (*_isolated(f, f.target, INGRESS), Jump(f.chain("ingress")))
     return Rule("from an isolated pod", out), Rule("to an isolated pod", into)
 
 
 def sent(f: Family, pods: IPv4Network) -> Rule:
-    """For this host's own programs, which are relayed too if they call from an outside address."""
+    """The rule for this host's own connections from an address outside the pod range."""
     stranger = (*_new(), *f.within(f.source, pods, negate=True))
     relayed = (*f.known(f.target, 0), Lookup("relayed", 0, into=2))
     return Rule("to an isolated pod elsewhere", (*stranger, *relayed, Jump(f.chain("ingress"))))
 
 
 def received(f: Family) -> Rule:
-    """For what ends at this host. Of its own addresses only the DNS server's is in `peers`."""
+    """The rule for connections to this host. Of its addresses, only the DNS one is in `peers`."""
     return Rule(
         "isolated pod asks the host's DNS",
         (
@@ -117,7 +117,7 @@ def _block(f: Family, other: int, direction: bytes) -> tuple[Step, ...]:
 
 
 def _may(f: Family, own: int, direction: bytes) -> tuple[Step, ...]:
-    """Returns if the class in registers 6 and 7 may, and else goes on with the next rule."""
+    """Return if the class in registers 6 and 7 is allowed, or else go on to the next rule."""
     return (
         *f.key(own, 4),
         Load(5, direction),

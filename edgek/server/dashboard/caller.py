@@ -39,7 +39,7 @@ def error_of(status: Doc) -> EdgekError:
 
 @frozen
 class Caller:
-    """It is also a `draining.Api`."""
+    """Makes API requests as the page's user. It also serves as a `draining.Api`."""
 
     handle: Handle
     context: Context
