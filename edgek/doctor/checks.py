@@ -28,7 +28,7 @@ _NETWORK_MODULES = (
     "veth", "bridge", "nf_tables", "nf_conntrack_netlink", "nft_chain_nat", "nft_ct",
     "nft_fib_ipv4", "nft_masq", "nft_nat", "nft_numgen", "nft_reject_ipv4",
 )  # fmt: skip
-_NOT_FOR_PODS = ("passwd", "iproute2", "util-linux", "rsync", "age", "kustomize")
+_NOT_FOR_PODS = ("passwd", "iproute2", "util-linux", "age", "kustomize")
 
 
 class Directory(NamedTuple):

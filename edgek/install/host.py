@@ -59,9 +59,6 @@ def install(
             f"This host lacks system packages that edgek needs. Nothing was changed. Run:\n"
             f"  {packages.install_command(absent)}"
         )
-    if packages.locate(packages.RSYNC) is None:
-        command = packages.install_command([packages.RSYNC])
-        report(f"Copies of volumes to or from edgek 2026.12.1 need rsync. For them, run: {command}")
     if packages.locate(packages.AGE) is None:
         report(f"Backups need age. To make them, run: {packages.install_command([packages.AGE])}")
     with exclusive():

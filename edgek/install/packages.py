@@ -7,6 +7,7 @@ import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from edgek.document import Document
 from edgek.install.system import has_systemd
 
 PROGRAM_DIRECTORIES = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -47,7 +48,8 @@ WITH_SYSTEMD = (
 HAPROXY = Package("haproxy", "haproxy", ("haproxy",))  # Only Ingresses need it.
 AGE = Package("age", "age", ("age",))  # Only backups need it.
 RESTIC = Package("restic", "restic", ("restic",))  # Only off-site backups need it.
-RSYNC = Package("rsync", "rsync", ("rsync",))  # Only copies to and from 2026.12.1 need it.
+RSYNC = Package("rsync", "rsync", ("rsync",))
+RSYNC_REASON = "Copies of volumes to or from edgek 2026.12.1 need rsync."
 KUSTOMIZE = Package("kustomize", "kustomize", ("kustomize", "kubectl"))
 GIT = Package("git", "git-core", ("git",))  # GitSources need these three.
 SSH = Package("openssh-client", "openssh-clients", ("ssh",))
@@ -59,6 +61,13 @@ def missing(extra: Sequence[Package] = ()) -> list[Package]:
     """Return the required packages, and those of `extra`, that this host lacks."""
     wanted = (*REQUIRED, *(WITH_SYSTEMD if has_systemd() else ()), *extra)
     return [package for package in wanted if locate(package) is None]
+
+
+def lacks_rsync(membership: Document) -> bool:
+    """Whether this host lacks rsync and may exchange volumes with 2026.12.1 (feature level 2)."""
+    hosts = {m["name"]: m for m in membership.get("members", ()) if not m["witness"]}
+    older = any(member.get("featureLevel") == 2 for member in hosts.values())
+    return older and membership["me"] in hosts and locate(RSYNC) is None
 
 
 def locate(package: Package) -> str | None:

@@ -8,15 +8,19 @@ import sys
 import textwrap
 import threading
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import groupby
 from pathlib import Path
 
 import click
 
 from edgek.cli import options
+from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
+from edgek.document import Doc
+from edgek.install import packages
 from edgek.node.findings import CHECKS, ERROR, WARNING, Finding
 from edgek.util.humanize import counted
 
@@ -74,26 +78,34 @@ def _examine(file: Path | None) -> tuple[list[Finding], Sequence[tuple[str, str]
         return [programs.broken_python(python, error)], others
     found = facts.gather(file)
     try:
-        unsettled = _unsettled(os.environ.get("EDGEK_SOCKET") or str(found.config.socket))
+        of_cluster = _ask_agent(os.environ.get("EDGEK_SOCKET") or str(found.config.socket))
     except Failure as failure:
         reason = f"The agent did not give its verdict: {failure.message}."
         return checks.findings(found), (*found.unchecked, ("cluster", reason))
-    return [*checks.findings(found), *unsettled], found.unchecked
+    return [*checks.findings(found), *of_cluster], found.unchecked
 
 
-def _unsettled(socket: str) -> list[Finding]:
-    """Return the verdict of this host's agent as a finding, if it is Unsettled."""
-    from edgek.cli.client.http import Client
-    from edgek.cli.output.causes import named
-
+def _ask_agent(socket: str) -> list[Finding]:
+    """Return the findings that depend on the cluster, as this host's agent sees it."""
     client = Client(socket)
     timer = threading.Timer(ANSWER_S, client.abort)  # A doctor is needed most when it hangs.
     timer.start()
     try:
-        report = client.get("/apis/edgek.dev/v1/status")
+        found = _verdict(cluster.get(client, "status"))
+        with suppress(Failure):  # Only an administrator may list the members.
+            if packages.lacks_rsync(cluster.get(client, "membership")):
+                fix = packages.install_command([packages.RSYNC])
+                found.insert(0, Finding("packages", WARNING, packages.RSYNC_REASON, (fix,)))
+        return found
     finally:
         timer.cancel()
         client.close()
+
+
+def _verdict(report: Doc) -> list[Finding]:
+    """Return the agent's verdict as a finding, if it is Unsettled."""
+    from edgek.cli.output.causes import named
+
     if report["settled"]["state"] != "Unsettled":
         return []
     reason = report["settled"]["reason"]  # An older agent finds no causes.

@@ -65,7 +65,10 @@ def install(token: str | None, with_sample: bool, root: Path | None) -> None:
         node = _wait_for_node()
         if with_sample:
             _run_sample(image)
+        membership = json.loads(run(_EDGEK, "members", "-o", "json", check=False).stdout or "{}")
     click.echo(f"\nedgek {__version__} is running as node {node}.")
+    if packages.lacks_rsync(membership):
+        click.echo(f"{packages.RSYNC_REASON} Run: {packages.install_command([packages.RSYNC])}")
     if packages.locate(packages.HAPROXY) is None:
         click.echo(f"To serve Ingresses, run: {packages.install_command([packages.HAPROXY])}")
     click.echo(
