@@ -1,6 +1,6 @@
-"""Writes a person's text into units and udev rules so that it stays text.
+"""Writes a person's text into units so that it stays text.
 
-Source: systemd.syntax(7), systemd.service(5), systemd.unit(5) and udev(7).
+Source: systemd.syntax(7), systemd.service(5) and systemd.unit(5).
 """
 
 from __future__ import annotations
@@ -44,10 +44,3 @@ def unit_name(path: Path, suffix: str) -> str:
     if len(name) > UNIT_NAME_MAX:
         raise InstallError(f"{path} is too long for the name of a unit. Use a shorter path.")
     return name
-
-
-def udev_pattern(text: str) -> str:
-    """Return a quoted value that matches the text. A character that udev has no way to quote
-    becomes "?", which matches any one."""
-    literal = re.sub(r"[*?\[]", r"[\g<0>]", text)
-    return '"' + re.sub(r'["\\|\x00-\x1f\x7f]', "?", literal) + '"'

@@ -1,7 +1,6 @@
 """Root's side of grants, on a folder: the record, interruptions, quoting and refusals."""
 
 import contextlib
-import fnmatch
 import os
 import shutil
 import subprocess
@@ -162,9 +161,6 @@ def test_odd_text_stays_text():
     for quote, bad in ((text.unit_word, "a\nb"), (text.unit_value, "a\\"), (text.unit_value, "a ")):
         with pytest.raises(InstallError):
             quote(bad)
-    pattern = text.udev_pattern('a*[b]|"\n')
-    assert pattern == '"a[*][[]b]???"'
-    assert fnmatch.fnmatch('a*[b]|"\n', pattern[1:-1])
     assert file_name(rule("a/b")) != file_name(rule("a b"))
     assert file_name(rule(ODD)).replace("-", "").isalnum()
 
