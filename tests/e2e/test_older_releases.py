@@ -112,6 +112,7 @@ apis/edgek.dev/v1/status apis/edgek.dev/v1/membership apis/metrics.k8s.io/v1beta
 apis/apps/v1/namespaces/default/deployments/hello/scale api/v1/namespaces/default/pods/missing
 """
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.skipif(not release.is_available(), reason="needs the released commits in git"),
 ]
