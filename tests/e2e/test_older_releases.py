@@ -1,4 +1,4 @@
-"""Both releases beside this edgek, on one cluster of three real hosts. The tests run in order.
+"""The two older releases beside this edgek, on three real hosts. The tests run in order.
 
 node1 runs this edgek throughout. node3 starts with the release of feature level 1, and is upgraded,
 downgraded and upgraded again. node2 runs the release of level 2, which then stores one of
@@ -10,29 +10,39 @@ A switch changes only the agent. `Node.edgek` stays the command that the host st
 from __future__ import annotations
 
 import json
-import re
 import shutil
-import subprocess
-import tempfile
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from edgek.api.levels import ANNOTATION, LEVEL
+from edgek.api.levels import LEVEL
 from edgek.api.presentation import present
 from edgek.install.sample import root_tar
 from tests.e2e.conftest import NAME as E2E
 from tests.e2e.conftest import ROOT, Node, cluster, hosts
 from tests.e2e.test_fenced_hosts import until
+from tests.e2e.test_release import (
+    HELLO,
+    IMPORTED,
+    TOUR,
+    TOUR_OF_LEVEL_2,
+    Trio,
+    checked_out,
+    command,
+    copied,
+    keys,
+    levels,
+    served,
+    stored,
+    together,
+    tour,
+)
 from tests.e2e.test_volume_disks import inside, manifest
 from tests.support import archives, release
 from tests.support.release import LEVEL_1, LEVEL_2
 
-NAME = f"r{E2E}"[:8]
-HELLO = ROOT / "fixtures" / "hello" / "hello.yaml"
-IMPORTED = "localhost/ledger:1"
+NAME = f"o{E2E}"[:8]
 TUNED = """
 apiVersion: v1
 kind: Pod
@@ -52,84 +62,17 @@ spec:
     metadata: {labels: {app: legacy}}
     spec: {containers: [{name: main, image: "localhost/edgek-hello:1"}]}
 """
-# Each line is an exit code and a command. The tour ends with what it began with.
-TOUR = """
-0 create namespace NS
-0 create configmap c -n NS --from-literal=a=b -o json
-1 create configmap c -n NS --from-literal=a=b
-0 create secret generic s -n NS --from-literal=a=b
-0 apply -n NS -f HELLO --dry-run
-1 diff -n NS -f HELLO
-0 apply -n NS -f HELLO
-0 rollout status -n NS deployment/hello
-0 plan -n NS -f HELLO
-0 label -n NS configmap c x=y
-0 annotate -n NS configmap c x=y
-0 patch -n NS configmap c -p {"data":{"a":"c"}}
-0 get -n NS deployment/hello service/hello configmap/c secret/s -o json
-0 get -n NS all -o wide
-1 get -n NS configmap missing
-2 get --no-such-flag
-0 describe -n NS deployment hello
-0 why -n NS deployment/hello
-0 logs -n NS deployment/hello
-0 exec -n NS deployment/hello -- true
-0 scale -n NS deployment/hello --replicas=0
-0 rollout history -n NS deployment/hello
-0 events -n NS
-0 explain pod.spec
-0 top nodes
-0 conflicts -o json
-0 members -o json
-0 voters list -o json
-0 init -o json
-0 token create -o json
-0 keys list -o json
-0 version
-0 get node NODE -o json
-0 cordon NODE
-0 drain NODE --pod-selector=app=none
-0 uncordon NODE
-0 delete namespace NS
-"""
-# It follows the test that stores one of everything, and leaves all that as it was.
-TOUR_OF_LEVEL_2 = """
-0 get pvc,pv,storageclasses,volumereplicas,images,users -o json
-0 volume ls to-old -o json
-0 volume du to-old -o json
-1 volume cat to-old:missing
-0 volume status -o json
-0 volume snapshots -o json
-0 volume trash -o json
-0 image ls -o json
-0 user list -o json
-0 loops -o json
-0 create job NS --image=localhost/ledger:1 --dry-run -o json
-"""
-ROUTES = """
-version healthz readyz api apis api/v1 apis/apps/v1 apis/edgek.dev/v1 openapi/v3 api/v1/namespaces
-apis/edgek.dev/v1/status apis/edgek.dev/v1/membership apis/metrics.k8s.io/v1beta1/nodes
-apis/apps/v1/namespaces/default/deployments/hello/scale api/v1/namespaces/default/pods/missing
-"""
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.skipif(not release.is_available(), reason="needs the released commits in git"),
 ]
 
-Trio = tuple[Node, Node, Node]
-
 
 @pytest.fixture(scope="module")
 def released() -> Iterator[dict[str, Path]]:
-    """The checkout of each commit, where the user edgek can read it."""
-    with tempfile.TemporaryDirectory(prefix="edgek-release-", dir="/var/tmp") as parent:
-        Path(parent).chmod(0o755)
-        folders = {commit: Path(parent, commit) for commit in release.COMMITS}
-        for commit, folder in folders.items():
-            folder.mkdir()
-            release.check_out(commit, folder)
-        yield folders
+    with checked_out(LEVEL_1) as first, checked_out(LEVEL_2) as second:
+        yield {LEVEL_1: first, LEVEL_2: second}
 
 
 @pytest.fixture(scope="module")
@@ -147,61 +90,14 @@ def backup(released) -> tuple[str, ...]:
     return str(folder / "shelf.age"), f"--passphrase-file={folder / 'pass'}"
 
 
-def command(checkout: Path) -> str:
-    return str(checkout / ".venv/bin/edgek")
-
-
-def together(function, *arguments) -> list:
-    with ThreadPoolExecutor() as pool:
-        return list(pool.map(function, *arguments))
-
-
 def switch(node: Node, checkout: Path) -> None:
     cluster("restart", node.name, f"--checkout={checkout}", name=NAME)
-
-
-def levels(node: Node) -> dict[str, str | None]:
-    return {
-        m["metadata"]["name"]: m["metadata"].get("annotations", {}).get(ANNOTATION)
-        for m in node.json("get", "members")["items"]
-    }
 
 
 def refusal(node: Node, *argv: str, **kw) -> str:
     done = node.run("edgek", *argv, check=False, **kw)
     assert done.returncode == 1, done.stdout + done.stderr
     return done.stderr
-
-
-def keys(value: object, path: str = "") -> set[str]:
-    """The path and JSON type of every value. Entries of a list share one path."""
-    if isinstance(value, dict):
-        return {key for name, inner in value.items() for key in keys(inner, f"{path}.{name}")}
-    if isinstance(value, list):
-        return {key for inner in value for key in keys(inner, f"{path}[]")}
-    kind = "number" if type(value) in (int, float) else type(value).__name__
-    return set() if value is None else {f"{path}: {kind}"}
-
-
-def tour(lines: str, checkout: Path, node: Node) -> set[str]:
-    """Run a release's command on a host, check the exit codes, and return the JSON keys."""
-    found = set()
-    for line in lines.strip().splitlines():
-        text = line.replace("NS", f"tour-{checkout.name}-{node.name}").replace("NODE", node.name)
-        code, *argv = text.replace("HELLO", str(HELLO)).split()
-        done = node.run(command(checkout), *argv, check=False)
-        assert done.returncode == int(code), f"{node.name}: {text}\n{done.stdout}{done.stderr}"
-        if line.endswith("-o json"):
-            found |= keys(json.loads(done.stdout), line)
-    return found
-
-
-def stored(node: Node, kinds: str, shown=lambda item: item) -> dict[str, object]:
-    kinds = f"namespaces,deployments,replicasets,services,secrets,{kinds}"
-    return {
-        item["metadata"]["uid"]: (item.get("spec"), item.get("data"))
-        for item in map(shown, node.json("get", kinds, "-A")["items"])
-    }
 
 
 def meet(*nodes: Node) -> None:
@@ -265,40 +161,9 @@ def shown(node: Node) -> dict:
 
 
 def test_routes_and_metrics_are_kept(three: Trio):
-    def served(node: Node) -> set[str]:
-        def get(path: str) -> tuple[str, str]:
-            curl = ("curl", "-s", "-w", "%{http_code}", "--unix-socket", str(node.socket))
-            answer = node.run(*curl, f"http://localhost/{path}").stdout
-            return answer[-3:], answer[:-3]
-
-        found = set(re.findall(r"^# TYPE .*", get("metrics")[1], re.MULTILINE))
-        assert found
-        for path in ROUTES.split():
-            code, body = get(path)
-            found |= {f"{path} {code}"} | (keys(json.loads(body), path) if "{" in body else set())
-        return found
-
     three[0].settled()
     new, *older = together(served, three)
     assert [old - new for old in older] == [set(), set()]
-
-
-@pytest.mark.parametrize("commit", release.COMMITS)
-def test_every_released_setting_is_read_from_a_file(released, commit: str, tmp_path: Path):
-    from edgek.configload import load
-
-    program = (
-        "import json, attrs; from edgek.configload import FIELDS, load;"
-        "config = load({}, {}); print(json.dumps({n: getattr(config, n) for n in FIELDS},"
-        "default=lambda value: getattr(value, 'value', None) or str(value)))"
-    )
-    python = released[commit] / ".venv/bin/python"
-    settings = json.loads(subprocess.check_output([python, "-c", program], cwd=released[commit]))
-    file = tmp_path / "agent.toml"
-    lines = [f"{name} = {json.dumps(value)}\n" for name, value in settings.items() if value]
-    file.write_text("".join(lines))
-    config = load({}, {}, file)
-    assert [name for name in settings if not hasattr(config, name)] == []
 
 
 def test_newer_features_wait_for_level_1_even_while_it_is_away(three: Trio):
@@ -373,11 +238,6 @@ def test_volumes_and_images_travel_to_and_from_level_2(three: Trio, released):
     together(travel, ("to-old", "to-new"), (first, second), (second, first))
     until(lambda: len(first.json("get", "pv")["items"]) == 3, "both sources are discarded")
     assert f"upgrade edgek on {second.name}: until" in first.edgek("status", check=False)
-
-
-def copied(node: Node, replica: str) -> bool:
-    status = node.json("get", "volumereplica", replica).get("status", {})
-    return bool(status.get("copy"))
 
 
 def test_level_2_stores_one_of_everything_and_its_command_is_served(three: Trio, released, backup):

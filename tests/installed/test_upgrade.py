@@ -11,6 +11,7 @@ from tests.installed import cache
 from tests.installed.host import eventually
 from tests.support import release
 
+*OLDER, NEWEST = release.COMMITS
 pytestmark = [
     pytest.mark.rerun(reason="Starved pods drop requests."),
     pytest.mark.skipif(not release.is_available(), reason="needs the released commits in git"),
@@ -45,13 +46,17 @@ def fail_to_upgrade(host):
     host.settle()
 
 
-@pytest.mark.parametrize("commit", release.COMMITS)
+@pytest.mark.parametrize(
+    "commit", [*(pytest.param(commit, marks=pytest.mark.long) for commit in OLDER), NEWEST]
+)
 def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, commit, tmp_path):
     checkout = f"/srv/{commit}"
     cache.sh("git", "-C", cache.ROOT, "archive", "-o", tmp_path / "release.tar", commit)
     host.unpack(tmp_path / "release.tar", checkout)
     host.run(f"{checkout}/scripts/quickstart")
     host.run(f"ln -sf {checkout}/.venv/bin/edgek /usr/bin/edgek")  # /usr/local/bin comes first
+    if has_grants := commit not in (release.LEVEL_1, release.LEVEL_2):
+        host.run("edgek host privileged")
     uids, workloads = host.uids("nodes,deployments,replicasets,services"), host.workloads()
     agent = host.run("systemctl show --property InvocationID edgek")
     url = f"http://{host.service_address('hello')}/"
@@ -62,7 +67,7 @@ def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, com
     with subprocess.Popen(command, stdout=subprocess.PIPE) as traffic:
         try:
             eventually(lambda: connections_opened(host) > before + 20, "the traffic")
-            if commit == release.COMMITS[-1]:
+            if commit == NEWEST:
                 fail_to_upgrade(host)
             host.run("/root/v/bin/edgek install")
             host.settle()
@@ -78,6 +83,8 @@ def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, com
     assert host.uids("nodes,deployments,replicasets,services") == uids
     assert host.workloads() == workloads
     assert json.loads(host.run("edgek members -o json"))["featureLevelInUse"] == 1
+    grants = json.loads(host.run("edgek host list -o json"))["grants"]
+    assert [(g["type"], g["state"]) for g in grants] == [("privileged", "granted")] * has_grants
 
     host.run("edgek rollout restart deployment/hello && edgek rollout status deployment/hello")
     assert host.run(f"curl -fsS {url}").strip() not in result["bodies"]

@@ -1,4 +1,4 @@
-"""Programs written against a release still find its public Python names and signatures."""
+"""Programs written against a release still find its Python names, verbs, flags and settings."""
 
 import importlib
 import inspect
@@ -7,17 +7,27 @@ import subprocess
 import sys
 from pathlib import Path
 
+import click
 import pytest
 
+from edgek.cli.root import edgek
+from edgek.configload import load
 from tests.support import release
 
 API = """affinity apps cluster codec container core duration ingress manifest meta networkpolicy pod
          policies priority quantity registry selectors volume"""
 FIRST = ["edgek.errors", *(f"edgek.api.{name}" for name in API.split())]
 ADDED = ["edgek.manifests", "edgek.api.autoscalers", "edgek.api.claimspec", "edgek.api.sensors"]
-MODULES = {release.LEVEL_1: FIRST, release.LEVEL_2: FIRST + ADDED}
+MODULES = {
+    release.LEVEL_1: FIRST,
+    release.LEVEL_2: FIRST + ADDED,
+    release.LEVEL_3: [*FIRST, *ADDED, "edgek.api.grant"],
+}
 
-pytestmark = pytest.mark.skipif(not release.is_available(), reason="needs the releases in git")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not release.is_available(), reason="needs the releases in git"),
+]
 
 
 def describe(value):
@@ -37,10 +47,26 @@ def describe(value):
     return found
 
 
+def spellings(command, words="edgek"):
+    """Every verb, and every flag of it. A flag that takes a value ends in "="."""
+    yield words
+    for option in command.params:
+        if isinstance(option, click.Option):
+            value = "" if option.is_flag or option.count else "="
+            yield from (f"{words} {flag}{value}" for flag in option.opts + option.secondary_opts)
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            yield from spellings(command.get_command(context, name), f"{words} {name}")
+
+
 # Runs in the released tree. A module's public names are its `__all__`, or those that it defines.
 DESCRIBE_RELEASE = f"""
-import ast, importlib, inspect, json, sys
+import ast, click, importlib, inspect, json, sys
+from edgek.cli.root import edgek
+from edgek.configload import FIELDS, load
 {inspect.getsource(describe)}
+{inspect.getsource(spellings)}
 found = {{}}
 for module in map(importlib.import_module, sys.argv[1:]):
     nodes = ast.parse(inspect.getsource(module)).body
@@ -49,16 +75,20 @@ for module in map(importlib.import_module, sys.argv[1:]):
     names = (getattr(part, "name", None) or getattr(part, "id", "_") for part in parts)
     names = getattr(module, "__all__", names)
     found[module.__name__] = {{n: describe(getattr(module, n)) for n in names if n[0] != "_"}}
-print(json.dumps([module.__file__, found]))
+config = load({{}}, {{}})
+settings = {{name: getattr(config, name) for name in FIELDS}}
+told = dict(file=module.__file__, names=found, cli=list(spellings(edgek)), settings=settings)
+print(json.dumps(told, default=lambda value: getattr(value, "value", None) or str(value)))
 """
 
 
-def described(commit, folder):
+@pytest.fixture(scope="module", params=release.COMMITS)
+def released(request, tmp_path_factory):
+    commit, folder = request.param, tmp_path_factory.mktemp("release")
     release.export(commit, folder)
     command = [sys.executable, "-c", DESCRIBE_RELEASE, *MODULES[commit]]
-    output = subprocess.check_output(command, cwd=folder)
-    file, found = json.loads(output)
-    assert Path(file).is_relative_to(folder)
+    found = json.loads(subprocess.check_output(command, cwd=folder))
+    assert Path(found["file"]).is_relative_to(folder)
     return found
 
 
@@ -75,11 +105,21 @@ def check(name, old, value):
         check(f"{name}.{member}", inner, getattr(value, member))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("commit", release.COMMITS)
-def test_the_public_names_of_a_release_still_work(commit, tmp_path):
-    released = described(commit, tmp_path)
-    for module in MODULES[commit]:
-        assert released[module]
-        for name, old in released[module].items():
+def test_the_public_names_of_a_release_still_work(released):
+    for module, names in released["names"].items():
+        assert names
+        for name, old in names.items():
             check(f"{module}.{name}", old, getattr(importlib.import_module(module), name))
+
+
+def test_every_released_verb_and_flag_is_still_there(released):
+    assert "edgek rollout undo --to-revision=" in released["cli"]
+    assert set(released["cli"]) - set(spellings(edgek)) == set()
+
+
+def test_every_released_setting_is_read_from_a_file(released, tmp_path):
+    settings, file = released["settings"], tmp_path / "agent.toml"
+    lines = [f"{name} = {json.dumps(value)}\n" for name, value in settings.items() if value]
+    file.write_text("".join(lines))
+    config = load({}, {}, file)
+    assert [name for name in settings if not hasattr(config, name)] == []

@@ -1,0 +1,436 @@
+"""The newest release and this edgek, on three real hosts. The tests run in order.
+
+node1 runs the release alone, so that it is the release that stores one of everything. node3 is
+restored from its repository. node1 is then upgraded, and node2 joins it. node3 goes back to the
+release and joins too, and is upgraded in the end.
+
+A switch changes only the agent. `Node.edgek` stays the command that the host started with.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import tempfile
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from edgek.api.levels import ANNOTATION, LEVEL
+from edgek.install.sample import root_tar
+from tests.e2e.conftest import NAME as E2E
+from tests.e2e.conftest import ROOT, Node, cluster, hosts
+from tests.e2e.test_many_hosts import until
+from tests.e2e.test_volume_disks import inside, manifest
+from tests.support import archives, release
+
+NAME = f"r{E2E}"[:8]
+HELLO = ROOT / "fixtures" / "hello" / "hello.yaml"
+IMPORTED = "localhost/ledger:1"
+WAIT_S = 100
+WEB = """
+apiVersion: edgek.dev/v1
+kind: WorkloadPolicy
+metadata: {name: web}
+spec:
+  targets: {selector: {matchLabels: {app: web}}}
+  rollback: {probation: 1s}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      nodeSelector: {kubernetes.io/hostname: node1}
+      containers:
+      - name: main
+        image: localhost/edgek-hello:1
+        readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1, failureThreshold: 30}
+"""
+PRIVILEGED = """
+apiVersion: v1
+kind: Pod
+metadata: {name: NAME}
+spec:
+  nodeName: node1
+  containers: [{name: main, image: "localhost/edgek-hello:1", securityContext: {privileged: true}}]
+"""
+SCHEDULE = """
+apiVersion: v1
+kind: Secret
+metadata: {name: offsite, namespace: kube-system}
+stringData: {RESTIC_PASSWORD: horse}
+---
+apiVersion: edgek.dev/v1
+kind: BackupSchedule
+metadata: {name: offsite}
+spec: {repository: FOLDER, secretRef: {name: offsite}, schedule: "0 0 29 2 *"}
+"""
+# Each line is an exit code and a command. The tour ends with what it began with.
+TOUR = """
+0 create namespace NS
+0 create configmap c -n NS --from-literal=a=b -o json
+1 create configmap c -n NS --from-literal=a=b
+0 create secret generic s -n NS --from-literal=a=b
+0 apply -n NS -f HELLO --dry-run
+1 diff -n NS -f HELLO
+0 apply -n NS -f HELLO
+0 rollout status -n NS deployment/hello
+0 plan -n NS -f HELLO
+0 label -n NS configmap c x=y
+0 annotate -n NS configmap c x=y
+0 patch -n NS configmap c -p {"data":{"a":"c"}}
+0 get -n NS deployment/hello service/hello configmap/c secret/s -o json
+0 get -n NS all -o wide
+1 get -n NS configmap missing
+2 get --no-such-flag
+0 describe -n NS deployment hello
+0 why -n NS deployment/hello
+0 logs -n NS deployment/hello
+0 exec -n NS deployment/hello -- true
+0 scale -n NS deployment/hello --replicas=0
+0 rollout history -n NS deployment/hello
+0 events -n NS
+0 explain pod.spec
+0 top nodes
+0 conflicts -o json
+0 members -o json
+0 voters list -o json
+0 init -o json
+0 token create -o json
+0 keys list -o json
+0 version
+0 get node NODE -o json
+0 cordon NODE
+0 drain NODE --pod-selector=app=none
+0 uncordon NODE
+0 delete namespace NS
+"""
+# These need a host that has stored one of everything, and leave all that as it was.
+TOUR_OF_LEVEL_2 = """
+0 get pvc,pv,storageclasses,volumereplicas,images,users -o json
+0 volume ls to-old -o json
+0 volume du to-old -o json
+1 volume cat to-old:missing
+0 volume status -o json
+0 volume snapshots -o json
+0 volume trash -o json
+0 image ls -o json
+0 user list -o json
+0 loops -o json
+0 create job NS --image=localhost/ledger:1 --dry-run -o json
+"""
+TOUR_OF_LEVEL_3 = """
+0 get backupschedules,certificates,clusterissuers,ingresses,workloadpolicies -o json
+0 get devices -o json
+0 backup list -o json
+0 volume recover to-old -o json
+0 issuer root home
+1 rollout status deployment/web
+0 rebalance --dry-run
+0 api-resources
+0 auth can-i get pods
+0 auth whoami -o json
+0 set env deployment/web A=b --dry-run
+"""
+ROUTES = """
+version healthz readyz api apis api/v1 apis/apps/v1 apis/edgek.dev/v1 openapi/v3 api/v1/namespaces
+apis/edgek.dev/v1/status apis/edgek.dev/v1/membership apis/metrics.k8s.io/v1beta1/nodes
+apis/apps/v1/namespaces/default/deployments/hello/scale api/v1/namespaces/default/pods/missing
+"""
+pytestmark = [
+    pytest.mark.timeout(400),
+    pytest.mark.skipif(not release.is_available(), reason="needs the released commits in git"),
+    pytest.mark.skipif(not shutil.which("restic"), reason="needs restic"),
+    pytest.mark.skipif(not shutil.which("haproxy", path="/usr/sbin"), reason="needs haproxy"),
+]
+
+Trio = tuple[Node, Node, Node]
+
+
+@contextmanager
+def checked_out(commit: str) -> Iterator[Path]:
+    """A release's checkout, where the user edgek can read it."""
+    with tempfile.TemporaryDirectory(prefix="edgek-release-", dir="/var/tmp") as parent:
+        Path(parent).chmod(0o755)
+        (folder := Path(parent, commit)).mkdir()
+        release.check_out(commit, folder)
+        yield folder
+
+
+@pytest.fixture(scope="module")
+def released() -> Iterator[Path]:
+    """The checkout. Its folders `grants` and `repository` are shared by the hosts."""
+    with checked_out(release.LEVEL_3) as folder:
+        for name in ("grants", "repository"):
+            (folder / name).mkdir()
+            (folder / name).chmod(0o755)
+        yield folder
+
+
+@pytest.fixture(scope="module")
+def three(released: Path) -> Iterator[Trio]:
+    grants = f"--flag=--grants-file={released / 'grants' / 'grants.json'}"
+    with hosts(3, NAME, "--apart", f"--checkout=1={released}", grants) as nodes:
+        yield nodes
+
+
+@pytest.fixture(scope="module")
+def before(three: Trio, released: Path) -> dict[str, object]:
+    """Have the release store one of everything on node1, and return what must stay as it is."""
+    first = three[0]
+    edgek_host(first, released, released, "privileged")
+    first.edgek("issuer", "create", "home", "--local", "--default")
+    image = first.state_dir / "ledger.tar"
+    image.write_bytes(archives.docker(IMPORTED, layer=root_tar()))
+    first.edgek("image", "import", str(image))
+    ledger = manifest("to-old", "echo started >> /data/rows; exec sleep 9999", image=IMPORTED)
+    first.apply("\n---\n".join((WEB, PRIVILEGED.replace("NAME", "early"), ledger)))
+    first.edgek("expose", "deployment/web", "--port=8080", "--host=web.test", "--tls")
+    wait(first, "--for=condition=Ready", "pod/early", "pod/to-old")
+    first.edgek("rollout", "status", "deployment/web")
+
+    crash = {"containers": [{"name": "main", "command": ["/bin/sh", "-c", "exit 1"]}]}
+    first.edgek("patch", "deploy/web", "-p", json.dumps({"spec": {"template": {"spec": crash}}}))
+    first.edgek("volume", "snapshot", "to-old", "kept")
+    inside(first, "to-old", "echo later >> /data/rows")
+    assert is_rolled_back(first)
+    until(lambda: len(containers(first)) == 3, "the pod that crashes is gone", WAIT_S)
+    wait(first, "--for=condition=Ready", "certificate/web-tls")
+    (released / "root.crt").write_text(first.edgek("issuer", "root", "home"))
+    until(lambda: certificate(first, released), "the site is served", WAIT_S)
+
+    shutil.chown(released / "repository", "edgek", "edgek")
+    first.apply(SCHEDULE.replace("FOLDER", str(released / "repository")))
+    until(lambda: has_run(first, None), "the backup is complete", WAIT_S)
+    return lasting(first, released)
+
+
+def command(checkout: Path) -> str:
+    return str(checkout / ".venv/bin/edgek")
+
+
+def together(function, *arguments) -> list:
+    with ThreadPoolExecutor() as pool:
+        return list(pool.map(function, *arguments))
+
+
+def levels(node: Node) -> dict[str, str | None]:
+    return {
+        m["metadata"]["name"]: m["metadata"].get("annotations", {}).get(ANNOTATION)
+        for m in node.json("get", "members")["items"]
+    }
+
+
+def keys(value: object, path: str = "") -> set[str]:
+    """The path and JSON type of every value. Entries of a list share one path."""
+    if isinstance(value, dict):
+        return {key for name, inner in value.items() for key in keys(inner, f"{path}.{name}")}
+    if isinstance(value, list):
+        return {key for inner in value for key in keys(inner, f"{path}[]")}
+    kind = "number" if type(value) in (int, float) else type(value).__name__
+    return set() if value is None else {f"{path}: {kind}"}
+
+
+def tour(lines: str, checkout: Path, node: Node) -> set[str]:
+    """Run a release's command on a host, check the exit codes, and return the JSON keys."""
+    found = set()
+    for line in lines.strip().splitlines():
+        text = line.replace("NS", f"tour-{checkout.name}-{node.name}").replace("NODE", node.name)
+        code, *argv = text.replace("HELLO", str(HELLO)).split()
+        done = node.run(command(checkout), *argv, check=False)
+        assert done.returncode == int(code), f"{node.name}: {text}\n{done.stdout}{done.stderr}"
+        if line.endswith("-o json"):
+            found |= keys(json.loads(done.stdout), line)
+    return found
+
+
+def stored(node: Node, kinds: str, shown=lambda item: item) -> dict[str, object]:
+    kinds = f"namespaces,deployments,replicasets,services,secrets,{kinds}"
+    return {
+        item["metadata"]["uid"]: (item.get("spec"), item.get("data"))
+        for item in map(shown, node.json("get", kinds, "-A")["items"])
+    }
+
+
+def served(node: Node) -> set[str]:
+    """The metrics of a host, and the status and the JSON keys of its routes."""
+
+    def get(path: str) -> tuple[str, str]:
+        curl = ("curl", "-s", "-w", "%{http_code}", "--unix-socket", str(node.socket))
+        answer = node.run(*curl, f"http://localhost/{path}").stdout
+        return answer[-3:], answer[:-3]
+
+    found = set(re.findall(r"^# TYPE .*", get("metrics")[1], re.MULTILINE))
+    assert found
+    for path in ROUTES.split():
+        code, body = get(path)
+        found |= {f"{path} {code}"} | (keys(json.loads(body), path) if "{" in body else set())
+    return found
+
+
+def copied(node: Node, replica: str) -> bool:
+    status = node.json("get", "volumereplica", replica).get("status", {})
+    return bool(status.get("copy"))
+
+
+def switch(node: Node, checkout: Path) -> None:
+    cluster("restart", node.name, f"--checkout={checkout}", name=NAME)
+
+
+def wait(node: Node, *argv: str) -> None:
+    node.edgek("wait", f"--timeout={WAIT_S}s", *argv)
+
+
+def edgek_host(node: Node, released: Path, checkout: Path, *argv: str) -> str:
+    """Run a checkout's `edgek host` in a mount namespace, which hides this machine's own grants."""
+    script = (
+        "mount -t tmpfs none /run/lock && mount -t tmpfs none /var/lib && "
+        'mkdir /var/lib/edgek-install && mount --bind "$0" /var/lib/edgek-install && exec "$@"'
+    )
+    private = "unshare", "--mount", "sh", "-c", script, str(released / "grants")
+    return node.run(*private, command(checkout), "host", *argv).stdout
+
+
+def is_rolled_back(node: Node) -> bool:
+    done = node.run("edgek", "rollout", "status", "deployment/web", check=False)
+    return done.returncode == 1 and "rolled back" in done.stdout + done.stderr
+
+
+def has_run(node: Node, request: str | None) -> bool:
+    status = node.json("get", "backupschedule/offsite").get("status", {})
+    return (status.get("request"), status.get("phase")) == (request, "Succeeded")
+
+
+def containers(node: Node) -> dict[str, list]:
+    """By pod, the id and the restarts of each container."""
+    return {
+        pod["metadata"]["name"]: [
+            (status.get("containerID"), status["restartCount"])
+            for status in pod["status"].get("containerStatuses", ())
+        ]
+        for pod in node.json("get", "pods")["items"]
+    }
+
+
+def certificate(node: Node, released: Path) -> str:
+    """The certificate with which the host serves the site, or "". curl verifies it."""
+    curl = f"curl -sf -m 30 --noproxy * --connect-to ::{node.address}: -o /dev/null -w %{{certs}}"
+    root = str(released / "root.crt")
+    done = node.run(*curl.split(), "--cacert", root, "https://web.test/", check=False)
+    return "" if done.returncode else done.stdout.split("-----")[2]
+
+
+def lasting(node: Node, released: Path) -> dict[str, object]:
+    """What no upgrade or older member may change. The Secrets hold the certificates."""
+    kinds = "pods,pvc,pv,ingresses,workloadpolicies,clusterissuers,certificates,backupschedules"
+    repository = released / "repository"
+    web = node.json("get", "deployment/web")["metadata"]["annotations"]
+    return {
+        **stored(node, kinds),
+        **containers(node),
+        "rollback": {name: text for name, text in web.items() if name.startswith("record.")},
+        "served": certificate(node, released),
+        "repository": sorted(f for f in repository.glob("*/**/*") if f.parent.name != "locks"),
+        "level in use": node.json("members")["featureLevelInUse"],
+    }
+
+
+def check_unchanged(node: Node, released: Path, before: dict[str, object]) -> None:
+    wait(node, "--settled", "backupschedule/offsite", "certificate/web-tls", "ingress/web")
+    assert is_rolled_back(node)
+    after = lasting(node, released)
+    assert {name: after.get(name) for name in before} == before
+    assert len([name for name in after if name.startswith("web-")]) == 1
+    assert any("/update-" in name for name in after["rollback"])
+    assert after["level in use"] == 3
+
+
+def test_the_repository_of_the_release_is_restored(three: Trio, released: Path, before):
+    bare = three[2]
+    restore = "env", "RESTIC_PASSWORD=horse", "edgek", "restore", "--repository"
+    assert "1 image and 1 volume" in bare.run(*restore, str(released / "repository")).stdout
+    assert bare.edgek("volume", "cat", "to-old:rows").startswith("started\nlater\n")
+    assert "ledger" in bare.edgek("image", "ls")
+    assert bare.edgek("issuer", "root", "home") == (released / "root.crt").read_text()
+
+
+def test_all_that_the_release_stored_is_whole_and_in_use(three: Trio, released: Path, before):
+    first = three[0]
+    switch(first, ROOT)
+    assert [member["featureLevel"] for member in first.json("members")["members"]] == [LEVEL]
+    old, new = (edgek_host(first, released, c, "list", "-o", "json") for c in (released, ROOT))
+    assert keys(json.loads(old)) <= keys(json.loads(new))
+    assert [(g["type"], g["state"]) for g in json.loads(new)["grants"]] == [
+        ("privileged", "granted")
+    ]
+    first.apply(PRIVILEGED.replace("NAME", "late"))
+    wait(first, "--for=condition=Ready", "pod/late")
+    assert "Seccomp:\t0" in inside(first, "late", "cat /proc/1/status")
+    first.edgek("volume", "clone", "to-old", "clone", "--snapshot=kept")
+    assert first.edgek("volume", "cat", "clone:rows") == "started\n"
+    check_unchanged(first, released, before)
+
+
+def test_the_release_opens_a_newer_store_and_joins(three: Trio, released: Path, before):
+    first, second, old = three
+    switch(old, released)
+    assert old.json("members")["featureLevelInUse"] == 3
+    assert old.edgek("volume", "cat", "to-old:rows").startswith("started\nlater\n")
+    token = first.edgek("token", "create", "--uses=2").strip()
+    second.edgek("join", "-", input=token)
+    old.run(command(released), "join", "-", "--discard", input=token)
+    wanted = {"node1": str(LEVEL), "node2": str(LEVEL), "node3": "3"}
+    until(lambda: levels(old) == wanted, "the release knows every member", WAIT_S)
+    for node in (second, old):
+        until(lambda n=node: certificate(n, released), f"{node.name} serves the site", WAIT_S)
+        assert certificate(node, released) == before["served"]
+    # Nothing that the release has is refused or held back because it is a member.
+    assert "upgrade edgek" not in first.edgek("status", check=False)
+    second.apply(WEB.split("---")[0].replace("web", "other"))
+
+
+def test_the_released_command_routes_and_metrics_are_served(three: Trio, released: Path, before):
+    first, _, old = three
+    lines = TOUR + TOUR_OF_LEVEL_2.lstrip() + TOUR_OF_LEVEL_3.lstrip()
+    by_old, by_new = together(tour, [lines] * 2, [released] * 2, (old, first))
+    assert by_old - by_new == set()
+    # Only node3 had pods that it discarded, and only a starved host counts late timers.
+    lacking = served(old) - served(first)
+    assert [key for key in lacking if not re.search(r"unknownLinks\[|counts\.late", key)] == []
+    check_unchanged(first, released, before)
+
+
+def test_a_volume_travels_to_and_from_the_release_which_backs_it_up(three: Trio, before):
+    first, second, old = three
+    first.edgek("volume", "move", "to-old", old.name)
+    rows = "started\nlater\nstarted\n"
+    until(lambda: inside(old, "to-old", "cat /data/rows") == rows, "it has moved", WAIT_S)
+    assert old.json("get", "pod/to-old")["spec"]["nodeName"] == old.name
+    replica = {"apiVersion": "edgek.dev/v1", "kind": "VolumeReplica"}
+    spec = {"claimName": "to-old", "nodeName": second.name}
+    old.apply(json.dumps({**replica, "metadata": {"name": "to-old"}, "spec": spec}))
+    first.edgek("annotate", "backupschedule/offsite", "edgek.dev/run=1")
+    until(lambda: has_run(first, "1"), "the next backup is complete", WAIT_S)
+    until(lambda: copied(old, "to-old"), "the replica's first pass is complete", WAIT_S)
+    until(lambda: len(old.json("get", "pv")["items"]) == 2, "the source is discarded", WAIT_S)
+    earlier, later = second.json("backup", "list")["items"]
+    assert (later["complete"], len(later["claims"])) == (True, 2)
+    assert later["images"] == earlier["images"], "the image was not sent again"
+
+
+def test_the_last_upgrade_changes_nothing(three: Trio, released: Path, before):
+    first, _, old = three
+    was = lasting(old, released)
+    switch(old, ROOT)
+    until(lambda: set(levels(first).values()) == {str(LEVEL)}, "the upgrade is recorded", WAIT_S)
+    wait(old, "--settled", "volumereplica/to-old", "pod/to-old")
+    check_unchanged(old, released, was)
+    assert [node.json("members")["featureLevelInUse"] for node in three] == [3, 3, 3]
