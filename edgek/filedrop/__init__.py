@@ -6,7 +6,6 @@
     projects.py  builds kustomizations and Compose projects
     listing.py   lists the directory and watches its symbolic links
     watching.py  turns inotify events into files to read
-    kept_data.py finds the objects that stay because they hold data
     commits.py   admits and writes one file in one transaction
     status.py    reports the state of each file (pure)
     task.py      runs the loop

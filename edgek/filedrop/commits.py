@@ -7,6 +7,7 @@ error that the caller retries, and never deletes the wrong object.
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable, Iterable, Iterator
 
 from attrs import evolve
 
@@ -14,19 +15,20 @@ from edgek.admission import gate
 from edgek.admission.batch import Batch
 from edgek.admission.request import field_errors
 from edgek.admission.reserved import RECORDS_NAMESPACE, is_ensured
+from edgek.api import pruning
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
 from edgek.cache.cache import Cache
 from edgek.config import Config
+from edgek.controllers.lifecycle.namespace import content_kinds
 from edgek.controllers.runtime import writes
 from edgek.errors import Conflict, EdgekError, FieldError, Invalid, Unavailable
-from edgek.filedrop import core, kept_data, records
+from edgek.filedrop import core, records
 from edgek.filedrop.core import Applied, Elsewhere, Keyed
 from edgek.filedrop.reading import ERRORS_SHOWN_MAX, shown
-from edgek.store.api import Apply, Delete, Document, Store, Write
+from edgek.store.api import Apply, Delete, Replace, Store, Write
 from edgek.util.timeslice import TimeSlice
 
 log = logging.getLogger(__name__)
@@ -130,7 +132,7 @@ class Committer:
         Raises as the admission chain does.
         """
         found: list[Write] = []
-        owners: list[Document] = []
+        owners, awaited = set[str](), self.awaited()
         batch = Batch(self._store, self._config, self._cache)
         for key, uid in keyed:
             doc = self._store.get(key)
@@ -138,18 +140,43 @@ class Committer:
             lives = bool(uid) and meta.get("uid") == uid and not meta.get("deletionTimestamp")
             if doc is not None and lives and not is_ensured(key):
                 batch.admit_delete(doc)
-                if self.data_awaits(key):
-                    raise Conflict(f"delete {key}: it has just been bound")
+                if until := awaited(key):
+                    raise Conflict(f"delete {key}: it is now kept until {until}")
                 # The deletion of a claim fails if the claim is bound before the commit.
-                unchanged = key.kind == PersistentVolumeClaim.KIND
+                unchanged = key.kind == pruning.CLAIM
                 found.append(writes.delete(structure_lenient(doc), expected=unchanged))
-                owners.append(doc)
+                owners |= {uid} if key.kind != "Pod" else set()
         going = {write.key for write in found}
-        return [*(w for w in kept_data.disown(owners, self._store) if w.key not in going), *found]
+        return [*(w for w in self._disown(owners) if w.key not in going), *found]
 
-    def data_awaits(self, key: ObjectKey) -> str:
-        """What must happen before the object can be deleted without losing data, or ""."""
-        return kept_data.awaited(key, self._store, self._cache.snapshot.presence)
+    def awaited(self, listed: Iterable[ObjectKey] = ()) -> Callable[[ObjectKey], str]:
+        """A function that completes "It is kept until ..." as things are now, or returns "" if the
+        object may be deleted. The `listed` objects count as content of their Namespaces."""
+        store, presence = self._store, self._cache.snapshot.presence
+        filled = {key.namespace for key in listed}
+
+        def is_empty(name: str) -> bool:
+            stored = (store.list(cls.KIND, name, limit=1).docs for cls in content_kinds())
+            return name not in filled and not any(stored)
+
+        cluster = pruning.Cluster(
+            lambda kind, namespace: store.list(kind, namespace).docs, is_empty=is_empty,
+            behind={*presence.away, *presence.back}, unheard=presence.unheard,
+        )  # fmt: skip
+
+        def until(key: ObjectKey) -> str:
+            doc = None if is_ensured(key) else store.get(key)
+            return kept.until if doc and (kept := pruning.why_kept(doc, cluster)) else ""
+
+        return until
+
+    def _disown(self, uids: set[str]) -> Iterator[Write]:
+        """Writes that keep deleted owners, such as a StatefulSet, from taking claims along."""
+        for claim in self._store.list(pruning.CLAIM).docs if uids else ():
+            meta, refs = claim["metadata"], claim["metadata"].get("ownerReferences") or ()
+            if len(others := [ref for ref in refs if ref["uid"] not in uids]) < len(refs):
+                doc = {**claim, "metadata": {**meta, "ownerReferences": others}}
+                yield Replace(structure_lenient(claim).key, doc, uid=meta["uid"], base=claim)
 
     def _record(self, applied: Applied) -> Write:
         key = records.key_of(self._node, applied.file)
@@ -175,7 +202,8 @@ def _left(before: Applied, removal: core.Delete) -> Applied | None:
         kept = {k: before.objects[k] for k in before.listed}
         return evolve(before, objects={**kept, **dict(removal.held)}, held=held)
     # Without its hash: the same file put back is a new one.
-    return evolve(before, hash="", objects=dict(removal.held), held=held) if held else None
+    hash_ = core.UNSURE if removal.unsure and before.hash else ""
+    return evolve(before, hash=hash_, objects=dict(removal.held), held=held) if held else None
 
 
 def _placed(error: FieldError, name: str, manifest: Manifest) -> FieldError:

@@ -9,7 +9,7 @@
      - another node's file lists it (the last node to drop it deletes it),
      - an unreadable file may list it (see `ManifestFile.may_list`),
      - the directory is still changing (`busy`), or a file has not been read yet (`pending`),
-     - data would be deleted with it (`kept_data.py`), or
+     - the rule of all sources keeps it (`api/pruning.py`), or
      - the directory is not the one that the file was applied from (unmounted or replaced).
 4. A file is applied when it is new or saved, so later changes by users stay. It is also applied
    when the last differing file on another node drops one of its objects (`outlasting`), because
@@ -26,6 +26,7 @@ from edgek.api.meta import ObjectKey
 
 FILES_MAX = 1000  # manifests of one directory; each costs a read at start, and 1 kB of memory
 OBJECTS_MAX = 50_000  # of all files together: what the store of a small machine can hold
+UNSURE = "-"  # the hash in the record of a missing file, until its removal is known to be meant
 
 
 @frozen
@@ -83,6 +84,7 @@ class Delete:
     deletes: Keyed = ()
     held: Keyed = ()
     gone: bool = True
+    unsure: bool = field(default=False, eq=False)  # as `_Keep.unsure`
 
 
 @frozen
@@ -111,7 +113,7 @@ def plan(
     pending: bool = False,
     busy: bool = False,
     linked: Mapping[str, str] | None = None,
-    has_data: Callable[[ObjectKey], bool] = lambda key: False,
+    is_kept: Callable[[ObjectKey], object] = lambda key: False,
 ) -> list[Action]:
     """The actions in the order to carry them out: files by name, then removals.
 
@@ -130,8 +132,8 @@ def plan(
         waiting=frozenset(k for name in claims.refused for k in files[name].keys),
         elsewhere=elsewhere,
         pending=pending or bool(unknown),
-        busy=busy,
-        has_data=has_data,
+        unsure=busy or any(s.error and s.mentions is None for s in files.values()),
+        is_kept=is_kept,
     )
     actions: list[Action] = []
     for name, file in sorted(files.items()):
@@ -158,6 +160,12 @@ def location(name: str, directory: str, linked: Mapping[str, str] | None) -> str
     linked folder two more lines follow, from `linked`: that folder's real path and identity."""
     folder = (linked or {}).get(name.rpartition("/")[0])
     return f"{directory}\n{folder}" if folder else directory
+
+
+def may_release(changed: ObjectKey, kept: Iterable[ObjectKey]) -> bool:
+    """Whether a change of one object can end the reason why one of the others is kept."""
+    anywhere = not changed.namespace or changed.kind in ("PersistentVolumeClaim", "StatefulSet")
+    return any(anywhere or changed.namespace == (key.namespace or key.name) for key in kept)
 
 
 def _replaced(before: str, now: str) -> bool:
@@ -223,8 +231,8 @@ class _Keep:
     waiting: frozenset[ObjectKey]  # listed by files that are refused
     elsewhere: Collection[ObjectKey]
     pending: bool  # files are still to be looked at
-    busy: bool  # the folder is still changing
-    has_data: Callable[[ObjectKey], bool]
+    unsure: bool  # the folder is still changing, or a file may list any object
+    is_kept: Callable[[ObjectKey], object]
 
     def passed_on(self, key: ObjectKey) -> bool:
         """Whether another file on this node has taken the object over."""
@@ -235,8 +243,8 @@ class _Keep:
         """Whether another file may take the object over, or another node's file lists it. That node
         may be dropping it at the same moment, so this node must remember it too."""
         listed = key in self.owners or key in self.waiting or key in self.elsewhere
-        unsure = self.pending or self.busy or any(f.may_list(key) for f in self.unread)
-        return listed or unsure or self.has_data(key)
+        unsure = self.pending or self.unsure or any(f.may_list(key) for f in self.unread)
+        return listed or unsure or bool(self.is_kept(key))
 
     def part(self, dropped: Mapping[ObjectKey, str]) -> tuple[Keyed, Keyed]:
         """Splits objects into those to delete now and those to hold. Those that another file has
@@ -287,6 +295,7 @@ def _removal(applied: Applied, directory: str, keep: _Keep) -> list[Action]:
         )
         return [Complain(applied.file, "ManifestKept", message)]
     deletes, held = keep.part(applied.objects)
-    if applied.held and len(held) == len(applied.objects) == len(applied.held):
+    is_noted = keep.unsure or not applied.hash
+    if applied.held and is_noted and len(held) == len(applied.objects) == len(applied.held):
         return []  # waiting, as before
-    return [Delete(applied.file, deletes, held)]
+    return [Delete(applied.file, deletes, held, unsure=keep.unsure)]

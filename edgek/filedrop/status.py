@@ -16,7 +16,7 @@ from edgek.util.humanize import counted
 
 APPLIED, PENDING, REMOVED = "Applied", "Pending", "Removed"
 IGNORED = "ManifestIgnored"
-IGNORED_SHOWN_MAX = 20
+IGNORED_SHOWN_MAX, REASONS_SHOWN_MAX = 20, 5
 MESSAGE_CHARS_MAX = 500  # in the Node's condition
 
 
@@ -100,7 +100,11 @@ def _kept(
     others = sorted({shown(o) for key in held for o in elsewhere.get(key, {}).values()})
     if others:
         return f"{_first(held)} kept: also in {others[0]}"
-    return f"{_first(held)} kept until {awaited(min(held))}"
+    reasons: dict[str, list[ObjectKey]] = {}
+    for key in sorted(held):
+        reasons.setdefault(awaited(key), []).append(key)
+    told = [f"{_first(keys)} kept until {until}" for until, keys in reasons.items()]
+    return "; ".join(told[:REASONS_SHOWN_MAX]) + "; and more" * (len(told) > REASONS_SHOWN_MAX)
 
 
 def _first(keys: Collection[ObjectKey]) -> str:

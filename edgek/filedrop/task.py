@@ -20,12 +20,11 @@ from attrs import evolve
 
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
-from edgek.api.core import ConfigMap, Namespace, Node, Service
+from edgek.api.core import Namespace, Node, Service
 from edgek.api.kinds.node import MANIFEST_PENDING, MANIFESTS_APPLIED
-from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey, get_condition
+from edgek.api.registry import KINDS
 from edgek.cache.cache import Cache
 from edgek.cache.node_liveness import BACK_S
 from edgek.config import Config
@@ -86,7 +85,7 @@ class FileDrop:
         self._again: set[str] = set()  # saved anew: applied even if unchanged
         self._refused: dict[str, str] = {}  # file -> hash the store refused
         self._postponed: dict[str, str] = {}  # file -> hash to try again when the folder is quiet
-        self._with_data: set[ObjectKey] = set()  # kept at the last plan because they hold data
+        self._kept: set[ObjectKey] = set()  # by the rule of all sources, at the last plan
         self._busy = True  # the folder was not quiet at the last plan
         self._complaints: dict[str, Complain] = {}
         self._events: list[Write] = []
@@ -105,6 +104,7 @@ class FileDrop:
     def status(self) -> tuple[FileStatus, ...]:
         """The status of the directory, then of each file by name."""
         there = {name for name, file in self._seen.items() if file is not None}
+        awaited = self._rule()
         found = (
             status(
                 name,
@@ -113,17 +113,18 @@ class FileDrop:
                 self._complaints.get(name),
                 self._elsewhere,
                 self._deleted,
-                self._awaited,
+                lambda key: awaited(key) or self._awaited(key),
             )
             for name in sorted({*there, *self._index, *self._complaints})
         )
         unused = self._projects.unused if self._projects else {}
         return (*filter(None, found), *ignored(self._watching.listing, unused))
 
+    def _rule(self) -> Callable[[ObjectKey], str]:
+        return self._committer.awaited(k for file in self._seen.values() if file for k in file.keys)
+
     def _awaited(self, key: ObjectKey) -> str:
-        """What the deletion of an object waits for."""
-        if data := self._committer.data_awaits(key):
-            return data
+        """What in the folder the deletion of an object waits for."""
         for name, file in sorted(self._seen.items()):
             if file is not None and name in self._complaints and file.may_list(key):
                 return f"{shown(name)} is corrected or removed"
@@ -160,8 +161,7 @@ class FileDrop:
 
     async def _follow_the_store(self) -> None:
         """Starts a round when a change in the store may unblock a file or a deletion."""
-        storage = (PersistentVolumeClaim, PersistentVolume, Node)
-        with self._cache.changes({Namespace, Service, ConfigMap, Member, *storage}) as changes:
+        with self._cache.changes(kind.cls for kind in KINDS.kinds) as changes:
             while True:
                 keys = await changes.wait()
                 freed = (self._refused or self._failures) and any(
@@ -169,7 +169,8 @@ class FileDrop:
                 )
                 if freed:
                     self._refused.clear()
-                released = any(not self._committer.data_awaits(key) for key in self._with_data)
+                released = any(core.may_release(key, self._kept) for key in keys)
+                released = released and not all(map(self._rule(), self._kept))
                 if freed or released or any(self._is_of_another(key) for key in keys):
                     self._watching.retry_in(0.0)
 
@@ -231,8 +232,9 @@ class FileDrop:
         if name in self._index and self._index[name].listed:
             return ""
         for head in (os.path.join(os.path.dirname(name), one) for one in KUSTOMIZATIONS):
-            objects = self._index[head].objects if head in self._index else ()
-            if not all(map(self._committer.data_awaits, objects)):
+            # Earlier releases wrote no UNSURE. They kept only what the rule keeps, or were unsure.
+            last = self._index.get(head)
+            if last and (last.hash or not all(map(self._committer.awaited(), last.objects))):
                 return head
         return ""
 
@@ -296,7 +298,7 @@ class FileDrop:
             self._again |= {n for n, h in self._postponed.items() if self._hash(n) == h}
             self._postponed.clear()
         due = self._watching.due()
-        self._with_data = set()
+        self._kept, awaited = set(), self._rule()
         return core.plan(
             # What is due has changed since it was seen: nothing is known of it.
             {name: file for name, file in self._seen.items() if name not in due},
@@ -308,16 +310,15 @@ class FileDrop:
             pending=bool(due or (self._projects and self._projects.take_over(self._index))),
             busy=self._busy,
             linked=self._watching.listing.linked,
-            has_data=self._has_data,
+            is_kept=lambda key: awaited(key) and self._note_kept(key),
         )
 
-    def _has_data(self, key: ObjectKey) -> bool:
-        if self._committer.data_awaits(key):
-            self._with_data.add(key)
-            presence = self._cache.snapshot.presence
-            if presence.back or presence.unheard:  # These can end without a change of any object.
-                self._watching.retry_in(BACK_S)
-        return key in self._with_data
+    def _note_kept(self, key: ObjectKey) -> bool:
+        self._kept.add(key)
+        presence = self._cache.snapshot.presence
+        if presence.back or presence.unheard:  # These can end without a change of any object.
+            self._watching.retry_in(BACK_S)
+        return True
 
     async def _listed_identity(self) -> str:
         """The directory's identity if it is still the one that was listed, else ""."""

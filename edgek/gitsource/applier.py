@@ -7,7 +7,8 @@ therefore survive. Their objects are then taken together, and the newest commit 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import json
+from collections.abc import Callable, Collection, Mapping
 
 from attrs import evolve, frozen
 
@@ -20,10 +21,9 @@ from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
 from edgek.cache.cache import Cache
 from edgek.config import Config
-from edgek.controllers.lifecycle.namespace import content_kinds
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.writes import controller_of
-from edgek.errors import Conflict, EdgekError
+from edgek.errors import Conflict, EdgekError, Invalid
 from edgek.filedrop import core, records
 from edgek.filedrop.commits import Committer
 from edgek.filedrop.reading import shown
@@ -41,7 +41,9 @@ class Commit:
     id: str
     digest: str  # of everything that decides what is applied
     manifests: Mapping[ObjectKey, Manifest]
-    warnings: tuple[str, ...] = ()
+    warnings: tuple[str, ...]
+    path: str  # as in the spec
+    units: Mapping[str, list[str]]  # as in `Built`
 
 
 class Applier:
@@ -53,11 +55,13 @@ class Applier:
         self.elsewhere: dict[ObjectKey, str] = {}  # the file or GitSource that lists it too
         self.applied, self.commit = core.Applied(str(source.key), "", source.metadata.uid or ""), ""
         self._records: dict[ObjectKey, core.Applied] = {}
+        self._projects = ""  # JSON: the path, and the parts of each kustomization
         for doc in store.list("ConfigMap", RECORDS_NAMESPACE).docs:
             node, one = records.parse(doc) or ("", None)
             if one is not None and one.directory == self.applied.directory:
                 key = ObjectKey("ConfigMap", RECORDS_NAMESPACE, doc["metadata"]["name"])
                 self._records[key], self.applied, self.commit = one, one, doc["data"]["commit"]
+                self._projects = doc["data"].get("kustomizations", "")
             elif one is not None and not (node and store.is_deleted(ObjectKey("Member", "", node))):
                 self.elsewhere |= dict.fromkeys(one.listed, one.file)
         # A crash may have left out a uid, and an object that two nodes created may have a new one.
@@ -72,6 +76,18 @@ class Applier:
         # Its objects are those that this GitSource created and that still exist.
         self.applied = evolve(self.applied, objects=created, hash=digest)
 
+    def check_parts(self, commit: Commit, good: Commit | None) -> None:
+        """Raises Invalid if the commit would apply the parts of a kustomization that it lacks.
+        `good` is the applied commit, whose kustomizations a record of an earlier release omits."""
+        known = (good.path, good.units) if good else ("", {})
+        path, units = json.loads(self._projects) if self._projects else known
+        for folder in sorted(units.keys() - commit.units.keys()) if path == commit.path else ():
+            if raw := min(commit.units.keys() & units[folder], default=""):
+                raise Invalid(
+                    f"the kustomization in {folder}/ is gone, but its part {raw} is still there; "
+                    "put it back, remove its parts too, or rename them to apply them as they are"
+                )
+
     async def apply(self, commit: Commit, only: Collection[ObjectKey] | None = None) -> Changes:
         """Applies the commit, or `only` some of its objects again, and deletes what may go now.
         Returns what became of the objects that have left the repository.
@@ -81,7 +97,7 @@ class Applier:
         (action,) = core.plan(
             {before.file: core.ManifestFile(commit.digest, tuple(wanted))},
             {before.file: before}, before.directory, again={before.file},
-            has_data=lambda key: bool(self.awaited(key, wanted)),
+            is_kept=self._awaited(wanted),
         )  # fmt: skip
         assert isinstance(action, core.Apply)  # A source has fewer objects than the plan's limit.
         if only is not None and not only and not action.deletes:
@@ -109,23 +125,16 @@ class Applier:
             "NotDeleted": [f"{k} was not created by this GitSource" for k in left if self._uid(k)],
         }
 
-    def awaited(self, key: ObjectKey, listed: Collection[ObjectKey]) -> str:
-        """Completes "It is kept until ...", or returns "" if the object may be deleted."""
+    def _awaited(self, listed: Collection[ObjectKey]) -> Callable[[ObjectKey], str]:
+        """As `Committer.awaited`, with the reasons that only a GitSource has."""
         if not self._source.spec.prune:
-            return "spec.prune is true"
-        if key in self.elsewhere:
-            return f"it has also left {self.elsewhere[key]}"
-        if data := self._committer.data_awaits(key):
-            return data
-        if key.kind != "Namespace":
-            return ""
-        stored = (self._store.list(cls.KIND, key.name, limit=1).docs for cls in content_kinds())
-        in_use = any(other.namespace == key.name for other in listed) or any(stored)
-        return "it is empty" if in_use else ""
+            return lambda _: "spec.prune is true"
+        rule, others = self._committer.awaited(listed), self.elsewhere
+        return lambda key: f"it has also left {others[key]}" if key in others else rule(key)
 
     def kept(self) -> list[str]:
         there = sorted(self.applied.held & self.applied.objects.keys())
-        reasons = ((key, self.awaited(key, self.listed)) for key in there)
+        reasons = zip(there, map(self._awaited(self.listed), there), strict=True)
         return [f"{key} is kept until {reason}" for key, reason in reasons if reason]
 
     async def drift(self, manifest: Manifest) -> str:
@@ -150,7 +159,8 @@ class Applier:
         owner = unstructure_part(controller_of(self._source))
         doc["metadata"] |= {"name": key.name, "ownerReferences": [owner]}
         lines = "".join(f"\n{k}\t{shown(file_of(m))}" for k, m in commit.manifests.items())
-        doc["data"] |= {"commit": commit.id, "files": lines}
+        projects = json.dumps([commit.path, {unit: p for unit, p in commit.units.items() if p}])
+        doc["data"] |= {"commit": commit.id, "files": lines, "kustomizations": projects}
         return Apply(key, doc)
 
     def _marked(self, write: Write) -> Write:

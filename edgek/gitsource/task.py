@@ -30,6 +30,7 @@ from edgek.controllers.partition.home import may_act
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
 from edgek.errors import EdgekError, Invalid
+from edgek.filedrop.core import may_release
 from edgek.filedrop.reading import ERRORS_SHOWN_MAX, shown
 from edgek.gitsource.applier import Applier, Changes, Commit
 from edgek.gitsource.errors import Refused, Unreachable
@@ -93,12 +94,17 @@ class _Follower:
         self._conditions = source.status.conditions
         self._changed: set[ObjectKey] = set()  # since they were compared
         self._drift: dict[ObjectKey, str] = {}
+        self._held: frozenset[ObjectKey] = frozenset()  # no longer listed, and not deleted yet
         self._recorder = Recorder(agent.config.node_name)
         self._events: list[Write] = []  # for the end of this step
 
     def observe(self, obj: Object, prev: Object | None) -> None:
         key = obj.key
-        if key == self._source.key or key in self._source.spec.secrets():
+        if (
+            key == self._source.key
+            or key in self._source.spec.secrets()
+            or may_release(key, self._held)
+        ):
             self._wake.set()
         if self._good and key in self._good.manifests and _edits(obj) != (prev and _edits(prev)):
             self._changed.add(key)
@@ -162,6 +168,7 @@ class _Follower:
             about = f"commit {head[:12]} is not applied: "
             commit = await self._commit(source, head, secret)
             if (applier := self._applier(source)).applied.hash != commit.digest:
+                applier.check_parts(commit, self._good)
                 self._report(await applier.apply(commit))
         except Unreachable as error:
             known = get_condition(self._conditions, kind.READY)
@@ -205,7 +212,8 @@ class _Follower:
                 digest = blake2b(parts, digest_size=16).hexdigest()
                 objects = {m.key: m for m in built.manifests}
                 warnings = _listed([self._hidden(str(warning)) for warning in built.warnings])
-                self._read = (id_, self._inputs), Commit(id_, digest, objects, warnings)
+                commit = Commit(id_, digest, objects, warnings, spec.path or "", built.units)
+                self._read = (id_, self._inputs), commit
         if isinstance(found := self._read[1], EdgekError):
             raise found.with_traceback(None)
         return found
@@ -213,6 +221,7 @@ class _Follower:
     async def _maintain(self, source: GitSource) -> None:
         """Finds and repairs drift, and deletes what no longer needs to be kept."""
         good, applier, turn = self._good, self._applier(source), TimeSlice()
+        self._held = applier.applied.held if source.spec.prune else frozenset()
         if good is None or good.digest != applier.applied.hash:
             self._good, self._drift = None, {}
             return

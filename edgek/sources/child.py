@@ -26,35 +26,37 @@ def main() -> None:
     tree, warnings = Tree(root), list[FieldError]()
     manifests: list[Manifest] = []
     errors: tuple[FieldError, ...] = ()
+    units: dict[str, list[str]] = {}
     try:
         os.chdir(root)
         tree.check(path)
-        found = _read(
-            path, tree, warnings, objects.Options(**options), bytes_max, recursive=recursive
-        )
+        whole = recursive and os.path.isdir(path)
+        names = find.units(path, tree, warnings, recursive=True) if whole else [path]
+        found = _read(path, names, tree, warnings, objects.Options(**options), bytes_max)
         manifests = load_written(found, path, namespace=namespace)
+        for name in names if whole else ():
+            parts = sorted(map(os.path.relpath, find.parts(name, tree)))
+            units[os.path.relpath(os.path.realpath(name))] = parts
     except Invalid as error:
         errors = error.errors or (FieldError("", error.message, error.hint),)
     except OSError as error:
         errors = refusal(error.filename or path, str(error.strerror)).errors
-    pickle.dump((tuple(manifests), errors, tuple(warnings), tree.inputs), sys.stdout.buffer)
+    pickle.dump((tuple(manifests), errors, tuple(warnings), tree.inputs, units), sys.stdout.buffer)
 
 
 def _read(
     path: str,
+    units: list[str],
     tree: Tree,
     warnings: list[FieldError],
     options: objects.Options,
     bytes_max: int,
-    *,
-    recursive: bool,
 ) -> list[Written]:
     if path.lower().endswith(".py") and not os.path.isdir(path):
         raise refusal(path, "the agent never runs Python", "use the output of `edgek render`")
-    whole = recursive and os.path.isdir(path)
     found: list[Written] = []
     errors: list[FieldError] = []
-    for unit in find.units(path, tree, warnings, recursive=True) if whole else [path]:
+    for unit in units:
         at_root = unit == "." or ("/" not in unit and os.path.isfile(unit))
         own = options if at_root else options._replace(default_name="")
         try:

@@ -24,14 +24,17 @@ def units(folder: str, tree: Tree, warnings: list[FieldError], *, recursive: boo
 
     Raises Invalid or OSError."""
     found = list(_walk(Path(folder), tree, warnings, recursive=recursive))
-    if len(found) < 2 or not any(map(kustomization_in, found)):
-        return found
+    used = {part for unit in found for part in parts(unit, tree)} if found[1:] else set()
+    return [unit for unit in found if os.path.realpath(unit) not in used]
+
+
+def parts(unit: str, tree: Tree) -> set[str]:
+    """The real paths of the files and bases that the unit uses, if it is a kustomization."""
+    if not kustomization_in(unit):
+        return set()
     from edgek.sources import kustomize
 
-    parts = {
-        part for unit in found if kustomization_in(unit) for part in kustomize.parts(unit, tree)
-    }
-    return [unit for unit in found if os.path.realpath(unit) not in parts]
+    return kustomize.parts(unit, tree)
 
 
 def _walk(

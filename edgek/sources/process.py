@@ -30,6 +30,7 @@ class Built(NamedTuple):
     errors: tuple[FieldError, ...] = ()
     warnings: tuple[FieldError, ...] = ()
     inputs: Mapping[str, tuple[int, ...]] = {}  # as `Tree.inputs`
+    units: Mapping[str, list[str]] = {}  # what was read of a tree, with a kustomization's parts
 
 
 def file_of(manifest: Manifest) -> str:

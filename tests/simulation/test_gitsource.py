@@ -19,6 +19,7 @@ from tests.simulation.cluster_world import ClusterWorld
 from tests.simulation.seeds import seeds
 from tests.simulation.storage.tasks import Patched, Tasks
 from tests.support.gitkit import FakeGit, gitsource, maps
+from tests.support.prunekit import pod
 
 KEY = ObjectKey("GitSource", "", "site")
 
@@ -107,6 +108,32 @@ def test_another_host_goes_on_and_the_old_one_brings_nothing_back(accident):
             assert site._within(90, lambda: site.is_applied(others)), seed  # noqa: B023
             site.push()
             site.net.run(10)
+            site.recover()
+            site._check_quiet()
+
+
+@pytest.mark.slow
+def test_configuration_in_use_outlasts_the_home_node_and_goes_after_its_user():
+    user = ObjectKey("Pod", "default", "user")
+    for seed in seeds(2):
+        with Site(seed) as site:
+            home = site.home()
+            others = [agent for agent in site.agents if agent is not home.agent]
+            doc = pod("user", "only-1")
+            doc["spec"]["nodeSelector"] = {"no": "node"}
+            others[0].commit(Apply(user, _admit(others[0], doc, None, apply=True)), who="person")
+            site.agree()
+            site.push()
+            site.net.run(10)
+            site.stop(home, power=True)
+            site.push()
+            wanted = {"every": "3", "only-1": "1", "only-3": "3"}
+            assert site._within(90, lambda: [*map(site.values, others)] == [wanted] * 2), seed  # noqa: B023
+            site.net.run(10)
+            (kept,) = others[1].snapshot.find(KEY).status.kept
+            assert "only-1 is kept until Pod user" in kept
+            others[1].commit(Delete(user), who="person")
+            assert site._within(30, lambda: site.is_applied(others)), seed  # noqa: B023
             site.recover()
             site._check_quiet()
 

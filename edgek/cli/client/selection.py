@@ -43,8 +43,8 @@ def described(files: Sequence[str], namespace: str, deleter: Client | None = Non
     """The objects in files, last first, because later objects may depend on earlier ones. Only
     their kinds and names have to be valid. With `deleter`, a Compose project is what it has in
     the cluster, without its data."""
+    from edgek.api.pruning import is_project_data
     from edgek.cli.manifests import files as manifests
-    from edgek.cli.objects.pruning import is_project_data
 
     found, loaded = [], manifests.stated(files, namespace)
     for it in loaded:

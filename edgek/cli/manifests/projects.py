@@ -78,7 +78,7 @@ def leftovers(
         names = ", ".join(sorted(absent))
         sys.stderr.write(f"Warning: {project} also has {names}, which --prune would delete\n")
         old = [doc for doc in old if _service(doc) in services]
-    return [Leftover(doc, frozenset(), "") for doc in old]
+    return [Leftover(doc, frozenset()) for doc in old]
 
 
 def _check_renames(old: Sequence[Doc], created: Sequence[Doc]) -> None:

@@ -48,6 +48,7 @@ def ask(
         known = {it.key for it in leftovers}
         more = projects.leftovers(client, project, previews, prune=prune)
         leftovers += [it for it in more if it.key not in known]
+    leftovers = pruning.judged(client, leftovers, previews) if leftovers else []
     return {**_send(client, files, namespace, loaded, docs, **how), "leftovers": leftovers}
 
 

@@ -14,25 +14,18 @@ import json
 import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from functools import cache
 from hashlib import sha256
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
+from edgek.api.pruning import CLAIM, Cluster, why_kept
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.cli.manifests.files import Loaded
 
 PREFIX = "app.edgek.dev/"
-_CLAIM = "PersistentVolumeClaim"
-_PROJECT = "edgek.dev/compose-project"  # as edgek.compose.draft.PROJECT
-_DATA = ("Namespace", _CLAIM, "Secret", "VolumeReplica")
-_NEVER = {
-    "Namespace": "everything in it would go with it",
-    "PersistentVolume": "it may hold data",
-    "StorageClass": "volumes may need it",
-    "Node": "it is a host",
-}
 Doc = dict[str, Any]
 Key = tuple[str, str, str]  # kind, namespace and name
 
@@ -42,7 +35,7 @@ class Leftover(NamedTuple):
 
     doc: Doc
     labels: frozenset[str]  # those of this command's applications
-    kept: str
+    kept: str = ""
 
     @property
     def key(self) -> Key:
@@ -111,7 +104,7 @@ def leftovers(client: Client, labels: set[str], previews: Sequence[Doc]) -> list
         names = ", ".join(sorted(hidden))
         sys.stderr.write(f"Warning: not pruned, because you may not list them: {names}\n")
     return [
-        Leftover(doc, frozenset(labels & _owners(doc)), _why_kept(client, doc))
+        Leftover(doc, frozenset(labels & _owners(doc)))
         for key, doc in sorted(found.items())
         if key not in applied and not doc["metadata"].get("deletionTimestamp")
     ]
@@ -133,31 +126,22 @@ def listed(
     return None
 
 
-def is_project_data(doc: Doc) -> bool:
-    labels = doc["metadata"].get("labels")
-    return doc["kind"] in _DATA and isinstance(labels, dict) and _PROJECT in labels
+def judged(client: Client, found: Sequence[Leftover], previews: Sequence[Doc]) -> list[Leftover]:
+    """The leftovers, each with the reason why it stays once the previews are applied."""
 
+    @cache
+    def docs(name: str, namespace: str) -> list[Doc]:
+        stored = listed(client, kinds.find(name), [namespace] if namespace else []) or ()
+        after = {key_of(doc): doc for doc in (*stored, *(p["after"] for p in previews))}
+        return [doc for key, doc in after.items() if key[0] == name and namespace in ("", key[1])]
 
-def _why_kept(client: Client, doc: Doc) -> str:
-    kind, namespace, _ = key_of(doc)
-    spec = doc.get("spec") or {}
-    if kind in _NEVER:
-        return _NEVER[kind]
-    if is_project_data(doc):
-        return "a Compose project's data is never pruned"
-    if kind == _CLAIM:
-        if spec.get("volumeName"):
-            return "it is bound, and pruning never deletes data"
-        return "" if _all_nodes_ready(client) else "a node that is not ready may have bound it"
-    policy = spec.get("persistentVolumeClaimRetentionPolicy") or {}
-    if spec.get("volumeClaimTemplates") and policy.get("whenDeleted") == "Delete":
-        return "its claims would go with it"
-    if kind != "Pod":  # A pod's own claims are ephemeral.
-        claims = listed(client, kinds.find(_CLAIM), [namespace] if namespace else []) or ()
-        refs = (ref for claim in claims for ref in claim["metadata"].get("ownerReferences") or ())
-        if any(ref["uid"] == doc["metadata"]["uid"] for ref in refs):
-            return "its claims would go with it"
-    return ""
+    unheard = any(it.key[0] == CLAIM for it in found) and not _all_nodes_ready(client)
+    cluster = Cluster(docs, unheard=unheard)
+    going = [
+        it.doc["metadata"]["uid"] for it in found if not (it.shared or why_kept(it.doc, cluster))
+    ]
+    cluster = Cluster(docs, unheard=unheard, going=going)
+    return [it._replace(kept=k.why) if (k := why_kept(it.doc, cluster)) else it for it in found]
 
 
 def _all_nodes_ready(client: Client) -> bool:
@@ -183,7 +167,7 @@ def prune(client: Client, found: Sequence[Leftover], *, dry_run: bool) -> Iterat
             continue
         else:
             # The deletion of a claim fails if the claim has been bound since it was listed.
-            same = ("uid", "resourceVersion") if kind.name == _CLAIM else ("uid",)
+            same = ("uid", "resourceVersion") if kind.name == CLAIM else ("uid",)
             body = {"propagationPolicy": "Background", "preconditions": {k: meta[k] for k in same}}
             method, outcome = "DELETE", "pruned"
         if not dry_run:

@@ -7,8 +7,10 @@ import pytest
 import yaml
 
 from edgek.api.meta import ObjectKey
+from edgek.store.api import Create, Delete
 from tests.integration.cli.test_applications import names
 from tests.integration.cli.test_verbs import edgek as edgek
+from tests.support import prunekit
 from tests.support.clients import needs
 from tests.support.clients import on_path as on_path
 
@@ -161,6 +163,40 @@ async def test_a_kustomization_is_pruned_without_an_earlier_prune(on_path, edgek
     (folder / "kustomization.yaml").write_text("resources: [a.yaml]")
     assert "configmap/b pruned" in await edgek("apply", "-k", str(folder), "--prune")
     assert names(edgek) == ["a"]
+
+
+async def test_a_prune_keeps_what_is_marked_or_used(edgek, folder):
+    file, user = folder / "a.yaml", ObjectKey("Pod", "default", "user")
+    staying, going = prunekit.deployment("web", "old"), prunekit.deployment("job", "its-own")
+    maps = "---\n".join(map(config_map, ("old", "its-own", "used")))
+    file.write_text(prunekit.text(*prunekit.MARKED, prunekit.SHOP, staying, going) + maps)
+    await edgek("apply", "-f", file, "--prune")
+    await edgek.world.store.commit([Create(user, prunekit.pod("user", "used"))])
+    file.write_text(prunekit.text(prunekit.deployment("web", "new")) + config_map("new"))
+    out = await edgek("apply", "-f", file, "--prune")
+    assert "configmap/used kept: Pod user still uses it" in out
+    assert "secret/helm kept: helm.sh/resource-policy marks it to stay" in out
+    assert names(edgek) == ["new", "used"]
+    await edgek.world.store.commit([Delete(user)])
+    assert "configmap/used pruned" in await edgek("apply", "-f", file, "--prune")
+    assert names(edgek, "Secret") == ["argo", "flux", "helm"]
+    assert "shop" in names(edgek, "Namespace", "")
+
+
+async def test_a_project_keeps_what_is_marked_or_used(edgek, folder):
+    configs = "configs: {page: {content: hello}}\n"
+    services = "services: {web: {image: web, configs: [page]}, old: {image: old}}"
+    (folder / "compose.yaml").write_text(configs + services)
+    await edgek("apply", "-f", ".")
+    await edgek("annotate", "-n", "blog", "deploy/old", "helm.sh/resource-policy=keep")
+    user = ObjectKey("Pod", "blog", "user")
+    await edgek.world.store.commit([Create(user, prunekit.pod("user", "page", "blog"))])
+    (folder / "compose.yaml").write_text("services: {web: {image: web}}")
+    out = await edgek("apply", "-f", "compose.yaml", "--prune")
+    assert "configmap/page kept: Pod user still uses it" in out
+    assert names(edgek, "Deployment", "blog") == ["old", "web"]
+    await edgek.world.store.commit([Delete(user)])
+    assert "configmap/page pruned" in await edgek("apply", "-f", "compose.yaml", "--prune")
 
 
 async def test_a_renamed_service_does_not_run_twice_on_its_data(edgek, folder):

@@ -1,4 +1,4 @@
-"""Removing a manifest never deletes a bound claim."""
+"""What stays when a manifest is removed: data, marked objects and configuration in use."""
 
 import pytest
 import yaml
@@ -9,6 +9,7 @@ from edgek.filedrop import task
 from edgek.store.api import Allocate, Create, Delete, Replace
 from tests.shell.filedrop.test_task import directory, manifest, quick, world  # noqa: F401
 from tests.support import storagekit
+from tests.support.prunekit import MARKED, SHOP, pod, secret, text
 
 SPACE, DISK = ObjectKey("Namespace", "", "db"), ObjectKey("PersistentVolume", "", "disk")
 CLASS = ObjectKey("StorageClass", "", "ssd")
@@ -62,6 +63,7 @@ async def test_the_rest_goes_when_a_person_deletes_the_claim(world):  # noqa: F8
         assert "no longer listed, but Namespace db" in world.state("a.yaml").message
         await world.store.commit([Delete(DATA)])
         await finish(world, DATA)
+        await finish(world, UNUSED)
         await world.until(lambda: not any(lives(world, key) for key in (SPACE, CLASS, DISK)))
 
 
@@ -147,6 +149,65 @@ async def test_a_namespace_waits_for_unseen_claims(world, uses_volumes):  # noqa
         await remove_during_a_partition(world, manifest("z", namespace="db"))
         await world.rest()
         assert lives(world, SPACE) == uses_volumes
+
+
+async def test_a_namespace_stays_until_what_was_made_there_by_hand_is_gone(world):  # noqa: F811
+    shop, mine = ObjectKey("Namespace", "", "shop"), ObjectKey("Secret", "shop", "mine")
+    async with world.agent():
+        world.write("a.yaml", text(SHOP) + manifest("x", namespace="shop"))
+        await world.state_is("a.yaml", "Applied")
+        await world.store.commit([Create(mine, secret("mine", "shop"))])
+        (world.directory / "a.yaml").unlink()
+        await world.until(lambda: world.value("x", "shop") is None)
+    async with world.agent():
+        await world.rest()
+        assert world.state("a.yaml").message == "removed, but Namespace shop kept until it is empty"
+        assert lives(world, shop)
+        await world.store.commit([Delete(mine)])
+        await world.until(lambda: not lives(world, shop) and not world.drop.status())
+
+
+async def test_a_namespace_stays_for_objects_that_arrive_as_it_leaves(world):  # noqa: F811
+    async with world.agent():
+        world.write("a.yaml", text(SHOP))
+        await world.state_is("a.yaml", "Applied")
+        world.write("a.yaml", manifest("x", namespace="shop"))
+        await world.until(lambda: world.value("x", "shop"))
+        await world.store.commit([Delete(ObjectKey("ConfigMap", "shop", "x"))])
+        await world.rest()
+        assert lives(world, ObjectKey("Namespace", "", "shop"))
+
+
+async def test_a_file_that_lists_the_default_namespace_leaves_no_trace(world):  # noqa: F811
+    async with world.agent():
+        await world.store.commit([Create(ObjectKey("Secret", "default", "s"), secret("s"))])
+        world.write("a.yaml", storagekit.manifest("Namespace", "default"))
+        await world.state_is("a.yaml", "Applied")
+        (world.directory / "a.yaml").unlink()
+        await world.until(lambda: not world.drop.status())
+
+
+async def test_marked_and_used_objects_stay_until_their_reasons_end(world):  # noqa: F811
+    user, flux = ObjectKey("Pod", "default", "user"), ObjectKey("Secret", "default", "flux")
+    async with world.agent():
+        world.write("a.yaml", text(*MARKED) + manifest("used", "x"))
+        await world.state_is("a.yaml", "Applied")
+        await world.store.commit([Create(user, pod("user", "used"))])
+        (world.directory / "a.yaml").unlink()
+        await world.value_is("x", None)
+        await world.rest()
+    revision = world.store.revision()
+    async with world.agent():
+        await world.rest()
+        assert world.store.revision() == revision
+        message = world.state("a.yaml").message
+        assert "ConfigMap default/used kept until Pod user no longer uses it" in message
+        assert message.count("until you delete it or remove its mark") == len(MARKED)
+        await world.store.commit([Delete(user)])
+        await world.value_is("used", None)
+        await world.store.commit([Replace(flux, secret("flux"))])
+        await world.until(lambda: not lives(world, flux))
+        assert len(world.store.list("Secret").docs) == len(MARKED) - 1
 
 
 async def finish(place, key):

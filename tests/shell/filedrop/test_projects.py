@@ -5,9 +5,11 @@ from attrs import evolve
 
 from edgek.api.meta import ObjectKey
 from edgek.filedrop import upgrade
+from edgek.store.api import Create
 from tests.shell.filedrop.test_folder import busy, world  # noqa: F401
 from tests.shell.filedrop.test_task import directory, key, manifest, quick  # noqa: F401
 from tests.support.clients import needs, on_path  # noqa: F401
+from tests.support.prunekit import pod
 from tests.unit.cli.test_tree import write
 
 # ruff: noqa: F811
@@ -92,6 +94,24 @@ async def test_a_lost_kustomization_deletes_nothing_and_its_parts_are_not_applie
         (world.directory / "app").unlink()
         await world.until(lambda: not names(world) and not world.drop.status())
         (world.directory / "app").symlink_to(app)
+        await world.value_is("a", "1")
+
+
+@needs("kubectl")
+async def test_parts_are_not_applied_when_all_that_was_built_is_kept_anyway(world):
+    write(world.directory, {"a.yaml": manifest("a"), "kustomization.yaml": PREFIXED})
+    async with world.agent(DEADLINE_S):
+        await world.value_is("k-a", "1")
+        await world.store.commit([Create(ObjectKey("Pod", "default", "p"), pod("p", "k-a"))])
+        (world.directory / "kustomization.yaml").unlink()
+        await says(world, "a.yaml", "because kustomization.yaml is missing")
+        await world.rest()
+    async with world.agent(DEADLINE_S):
+        await says(world, "a.yaml", "because kustomization.yaml is missing")
+        (world.directory / "a.yaml").unlink()
+        await world.rest()
+        assert names(world) == {"k-a"}
+        world.write("a.yaml", manifest("a"))
         await world.value_is("a", "1")
 
 

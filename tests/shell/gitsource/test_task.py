@@ -23,6 +23,8 @@ from edgek.testing.store import MemoryStore
 from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.gitkit import FakeGit, gitsource, maps
 from tests.support.jobkit import job_doc
+from tests.support.prunekit import MARKED, deployment, pod, record
+from tests.support.prunekit import text as text_of
 
 POLL_S = 11
 SITE, WEB = ObjectKey("GitSource", "", "site"), ObjectKey("Deployment", "default", "web")
@@ -202,6 +204,39 @@ async def test_data_and_a_namespace_with_other_content_are_kept():
         await it.write(Delete(key("foreign", "shop")))
         await trio.sleep(POLL_S)
         assert (it.store.get(shop), it.status().kept) == (None, ())
+
+
+async def test_marked_objects_stay():
+    async with following(text_of(*MARKED) + maps("a")) as it:
+        await it.push(maps("b"))
+        assert len(it.store.list("Secret").docs) == len(it.status().kept) == len(MARKED)
+        assert "remove its mark argocd.argoproj.io/sync-options" in it.status().kept[0]
+        assert await it.rests()
+
+
+async def test_configuration_stays_for_a_rollback_and_goes_without_a_poll():
+    def commit(name):
+        return maps(name) + text_of(deployment("web", name))
+
+    def note(*update):
+        return lambda doc: doc["metadata"].setdefault("annotations", {}).update(record(*update))
+
+    async with following(commit("old")) as it:
+        await it.edit(WEB, note(2, "RolledBack", "old"))
+        await it.apply(pod("web-1", "old"))
+        await it.push(commit("new"))
+        assert it.status().kept == (
+            "ConfigMap default/old is kept until the last good template of Deployment web "
+            "no longer uses it",
+        )
+        assert (it.verdict().state, it.verdict().warnings) == ("Settled", ())
+        assert await it.rests()
+        await it.apply(gitsource(interval="1h"))
+    async with it.agent():
+        await it.edit(WEB, note(3, "Passed", "new"))
+        assert "until Pod web-1 no longer" in it.status().kept[0]
+        await it.write(Delete(ObjectKey("Pod", "default", "web-1")))
+        assert (it.values().keys(), it.status().kept) == ({"new"}, ())
 
 
 async def test_without_prune_objects_stay_until_it_is_set():

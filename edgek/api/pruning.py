@@ -1,0 +1,212 @@
+"""The one rule for an object that its source no longer lists: why must it stay?
+
+The manifests folder, GitSources, `apply --prune` and Compose all call `why_kept`. It reads plain
+documents and imports only the standard library, so that the CLI starts quickly and needs nothing
+new of the agent.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import cache
+from typing import Any, NamedTuple
+
+Doc = Mapping[str, Any]
+
+CLAIM, VOLUME = "PersistentVolumeClaim", "PersistentVolume"
+# These repeat constants of modules that need attrs. A test compares them.
+HOME, PROJECT = "edgek.dev/home", "edgek.dev/compose-project"
+UPDATE = "record.edgek.dev/update-"
+PROVISIONED = {"pv.kubernetes.io/provisioned-by", "edgek.dev/epoch"}
+# Labels or annotations. Case does not matter, and Argo CD separates its options with commas.
+_MARKS = {
+    "kustomize.toolkit.fluxcd.io/prune": "disabled",
+    "kustomize.toolkit.fluxcd.io/reconcile": "disabled",
+    "argocd.argoproj.io/sync-options": "prune=false prune=confirm delete=false delete=confirm",
+    "helm.sh/resource-policy": "keep",
+}
+_NEVER_BY_COMMAND = {
+    "Namespace": "everything in it would go with it",
+    VOLUME: "it may hold data",
+    "StorageClass": "volumes may need it",
+    "Node": "it is a host",
+}
+_OF_PROJECT = {"Secret": "the password for", "VolumeReplica": "a copy of"}
+# Owners come before what they own.
+_USERS = ("CronJob", "Deployment", "StatefulSet", "DaemonSet", "Job", "ReplicaSet", "Pod")
+_REFERENCES = {
+    **dict.fromkeys(("configMap", "configMapRef", "configMapKeyRef"), "ConfigMap"),
+    **dict.fromkeys(("secret", "secretRef", "secretKeyRef", "imagePullSecrets"), "Secret"),
+}
+
+
+class Kept(NamedTuple):
+    why: str = ""  # A command prints it after "kept:".
+    until: str = ""  # The agent, which deletes the object later, prints it after "kept until".
+
+
+class Cluster:
+    """What the rule reads. It remembers answers, so make a new one when objects have changed."""
+
+    def __init__(
+        self,
+        docs: Callable[[str, str], Sequence[Doc]],  # by kind and namespace, where "" means all
+        *,
+        is_empty: Callable[[str], bool] | None = None,  # of a Namespace; a command gives none
+        behind: Collection[str] = (),  # the nodes whose writes may be missing here
+        unheard: bool = False,  # Those of any node may be missing.
+        going: Collection[str] = (),  # the uids of the objects that are deleted in the same step
+    ) -> None:
+        self.docs, self.is_empty, self.behind, self.unheard = docs, is_empty, behind, unheard
+        self.users = cache(lambda namespace: _users(docs, namespace, set(going)))
+
+
+def why_kept(doc: Doc, cluster: Cluster) -> Kept | None:
+    """Return why the object must stay, or None if it may be deleted now."""
+    kind, meta = doc["kind"], doc["metadata"]
+    if meta.get("deletionTimestamp"):
+        return None
+    if cluster.is_empty is None:
+        if why := _by_command(doc, cluster):
+            return Kept(why)
+    elif until := _by_agent(doc, cluster):
+        return Kept(until=until)
+    for key, words in _MARKS.items():
+        values = ((meta.get(field) or {}).get(key, "") for field in ("labels", "annotations"))
+        if any(one.strip().lower() in words.split() for one in ",".join(values).split(",")):
+            return Kept(f"{key} marks it to stay", f"you delete it or remove its mark {key}")
+    if kind in ("ConfigMap", "Secret") and (
+        user := cluster.users(meta["namespace"]).get((kind, meta["name"]))
+    ):
+        return Kept(f"{user} still uses it", f"{user} no longer uses it")
+    if kind == "Namespace" and cluster.is_empty and not cluster.is_empty(meta["name"]):
+        return Kept(until="it is empty")
+    return None
+
+
+def is_project_data(doc: Doc) -> bool:
+    labels = doc["metadata"].get("labels")
+    is_data = doc["kind"] in ("Namespace", CLAIM, *_OF_PROJECT)
+    return is_data and isinstance(labels, dict) and PROJECT in labels
+
+
+def _by_command(doc: Doc, cluster: Cluster) -> str:
+    """A command cannot wait for other nodes or release claims, so it keeps more than the agent."""
+    kind, meta = doc["kind"], doc["metadata"]
+    if kind in _NEVER_BY_COMMAND:
+        return _NEVER_BY_COMMAND[kind]
+    if is_project_data(doc):
+        return "a Compose project's data is never pruned"
+    if kind == CLAIM:
+        if doc["spec"].get("volumeName"):
+            return "it is bound, and pruning never deletes data"
+        return "a node that is not ready may have bound it" if cluster.unheard else ""
+    # A pod's own claims are ephemeral.
+    claims = cluster.docs(CLAIM, meta.get("namespace", "")) if kind != "Pod" else ()
+    owns = any(ref["uid"] == meta["uid"] for claim in claims for ref in _owners(claim))
+    return "its claims would go with it" if owns or _deletes_claims(doc) else ""
+
+
+def _by_agent(doc: Doc, cluster: Cluster) -> str:
+    """The agent keeps only what data needs, or may need on a node that it has not heard from."""
+    kind, meta, docs = doc["kind"], doc["metadata"], cluster.docs
+    if kind in (CLAIM, VOLUME):
+        return _data(doc, cluster)
+    if kind == "StorageClass":
+        volumes = (v for v in docs(VOLUME, "") if v["spec"].get("storageClassName") == meta["name"])
+        return next(filter(None, (_data(volume, cluster) for volume in volumes)), "")
+    if kind == "Namespace":
+        for claim in docs(CLAIM, meta["name"]):
+            ephemeral = any(
+                ref["kind"] == "Pod" and ref.get("controller") for ref in _owners(claim)
+            )
+            if not ephemeral and (until := _data(claim, cluster)):
+                return until
+        return _unseen_claims(cluster) if docs(VOLUME, "") or docs("StatefulSet", "") else ""
+    if is_project_data(doc) and any(_data(c, cluster) for c in docs(CLAIM, meta["namespace"])):
+        command = f"edgek delete {kind.lower()} {meta['name']} -n {meta['namespace']}"
+        return f"you run `{command}`, because it may hold {_OF_PROJECT[kind]} a claim's data"
+    # The agent releases a deleted owner's claims, but it cannot release one that has not arrived.
+    return _unseen_claims(cluster) if _deletes_claims(doc) else ""
+
+
+def _data(doc: Doc, cluster: Cluster) -> str:
+    """What the deletion of a claim or a volume waits for."""
+    meta, ref = doc["metadata"], doc["spec"].get("claimRef") or {}
+    name, notes, is_claim = meta["name"], meta.get("annotations") or {}, doc["kind"] == CLAIM
+    if is_claim and meta.get("deletionTimestamp"):
+        return ""
+    for claim in cluster.docs(CLAIM, ref.get("namespace", "")) if ref else ():
+        if claim["metadata"]["uid"] == ref.get("uid"):
+            return _data(claim, cluster) or f"{CLAIM} {ref['namespace']}/{ref['name']} is gone"
+    if doc["spec"].get("volumeName") if is_claim else notes.keys() >= PROVISIONED:
+        what = f"pvc {name} -n {meta['namespace']}" if is_claim else f"pv {name}"
+        return f"you run `edgek delete {what}`, because removing a manifest never deletes data"
+    if notes.get(HOME) in cluster.behind or cluster.unheard:
+        what = "claim" if is_claim else "volume"
+        return f"node {notes.get(HOME)}, which may have bound {what} {name}, is reachable"
+    return ""
+
+
+def _unseen_claims(cluster: Cluster) -> str:
+    metas = (member["metadata"] for member in cluster.docs("Member", ""))
+    members = {meta["name"] for meta in metas if not meta.get("deletionTimestamp")}
+    if node := min(members.intersection(cluster.behind), default=""):
+        return f"node {node}, which may have created claims for it, is reachable or removed"
+    return "the other members are reachable" if cluster.unheard else ""
+
+
+def _deletes_claims(doc: Doc) -> bool:
+    spec = doc.get("spec") or {}
+    policy = spec.get("persistentVolumeClaimRetentionPolicy") or {}
+    return bool(spec.get("volumeClaimTemplates")) and policy.get("whenDeleted") == "Delete"
+
+
+def _owners(doc: Doc) -> Sequence[Doc]:
+    return doc["metadata"].get("ownerReferences") or ()
+
+
+def _users(
+    docs: Callable[[str, str], Sequence[Doc]], namespace: str, going: set[str]
+) -> dict[tuple[str, str], str]:
+    """Map the kind and name of each ConfigMap and Secret that is in use to its first user."""
+    found: list[tuple[str, Any]] = []
+    for doc in (doc for kind in _USERS for doc in docs(kind, namespace)):
+        meta, user = doc["metadata"], f"{doc['kind']} {doc['metadata']['name']}"
+        if meta.get("uid") in going or any(ref["uid"] in going for ref in _owners(doc)):
+            going.add(meta.get("uid", ""))
+        elif not _has_ended(doc):
+            found += [(user, doc["spec"]), (f"the last good template of {user}", _good(meta))]
+    return {used: user for user, spec in reversed(found) for used in _named(spec)}
+
+
+def _has_ended(doc: Doc) -> bool:
+    """Whether it is a finished pod or Job, or a ReplicaSet that is only a Deployment's history."""
+    status = doc.get("status") or {}
+    true = {c["type"] for c in status.get("conditions") or () if c["status"] == "True"}
+    is_history = doc["kind"] == "ReplicaSet" and _owners(doc) and doc["spec"].get("replicas") == 0
+    return bool(is_history or {status.get("phase"), *true} & {"Succeeded", "Failed", "Complete"})
+
+
+def _good(meta: Doc) -> list[Any]:
+    """The templates that a rollback may return to. Until the latest update has passed, that of any
+    node's record may be chosen (`updates.merged`)."""
+    notes = meta.get("annotations") or {}
+    records = [json.loads(text) for key, text in notes.items() if key.startswith(UPDATE)]
+    latest = max((one["number"] for one in records), default=0)
+    ended = [
+        one for one in records if one["number"] == latest and one["state"] in ("Passed", "Off")
+    ]
+    return [one["good"] for one in ended or records]
+
+
+def _named(value: Any, field: str = "") -> Iterator[tuple[str, str]]:
+    if isinstance(value, list | tuple):
+        for each in value:
+            yield from _named(each, field)
+    elif isinstance(value, Mapping):
+        if field in _REFERENCES:
+            yield _REFERENCES[field], value.get("name") or value.get("secretName", "")
+        for key, each in value.items():
+            yield from _named(each, key)
