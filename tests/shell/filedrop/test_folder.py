@@ -13,7 +13,6 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.filedrop import watching
-from edgek.store.api import Create
 from tests.shell.filedrop.test_task import (  # noqa: F401
     World,
     directory,
@@ -279,8 +278,6 @@ async def test_an_empty_file_keeps_only_namespaces_of_other_files(world):
     world.write("a.yaml", BOTH)
     async with world.agent():
         uids = await applied(world)
-        by_hand = {"apiVersion": "v1", "kind": "ConfigMap", "data": {"value": "mine"}}
-        await world.store.commit([Create(key("mine", "shop"), by_hand)])
         world.write("b.yaml", "")
         (world.directory / "a.yaml").unlink()
         await world.rest()
