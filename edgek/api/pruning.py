@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import cache
 from typing import Any, NamedTuple
 
-Doc = Mapping[str, Any]
+from edgek.document import Document
 
 CLAIM, VOLUME = "PersistentVolumeClaim", "PersistentVolume"
 # These repeat constants of modules that need attrs. A test compares them.
@@ -51,7 +51,7 @@ class Cluster:
 
     def __init__(
         self,
-        docs: Callable[[str, str], Sequence[Doc]],  # by kind and namespace, where "" means all
+        docs: Callable[[str, str], Sequence[Document]],  # by kind and namespace, where "" means all
         *,
         is_empty: Callable[[str], bool] | None = None,  # of a Namespace; a command gives none
         behind: Collection[str] = (),  # the nodes whose writes may be missing here
@@ -62,7 +62,7 @@ class Cluster:
         self.users = cache(lambda namespace: _users(docs, namespace, set(going)))
 
 
-def why_kept(doc: Doc, cluster: Cluster) -> Kept | None:
+def why_kept(doc: Document, cluster: Cluster) -> Kept | None:
     """Return why the object must stay, or None if it may be deleted now."""
     kind, meta = doc["kind"], doc["metadata"]
     if meta.get("deletionTimestamp"):
@@ -85,13 +85,13 @@ def why_kept(doc: Doc, cluster: Cluster) -> Kept | None:
     return None
 
 
-def is_project_data(doc: Doc) -> bool:
+def is_project_data(doc: Document) -> bool:
     labels = doc["metadata"].get("labels")
     is_data = doc["kind"] in ("Namespace", CLAIM, *_OF_PROJECT)
     return is_data and isinstance(labels, dict) and PROJECT in labels
 
 
-def _by_command(doc: Doc, cluster: Cluster) -> str:
+def _by_command(doc: Document, cluster: Cluster) -> str:
     """A command cannot wait for other nodes or release claims, so it keeps more than the agent."""
     kind, meta = doc["kind"], doc["metadata"]
     if kind in _NEVER_BY_COMMAND:
@@ -108,7 +108,7 @@ def _by_command(doc: Doc, cluster: Cluster) -> str:
     return "its claims would go with it" if owns or _deletes_claims(doc) else ""
 
 
-def _by_agent(doc: Doc, cluster: Cluster) -> str:
+def _by_agent(doc: Document, cluster: Cluster) -> str:
     """The agent keeps only what data needs, or may need on a node that it has not heard from."""
     kind, meta, docs = doc["kind"], doc["metadata"], cluster.docs
     if kind in (CLAIM, VOLUME):
@@ -131,7 +131,7 @@ def _by_agent(doc: Doc, cluster: Cluster) -> str:
     return _unseen_claims(cluster) if _deletes_claims(doc) else ""
 
 
-def _data(doc: Doc, cluster: Cluster) -> str:
+def _data(doc: Document, cluster: Cluster) -> str:
     """What the deletion of a claim or a volume waits for."""
     meta, ref = doc["metadata"], doc["spec"].get("claimRef") or {}
     name, notes, is_claim = meta["name"], meta.get("annotations") or {}, doc["kind"] == CLAIM
@@ -157,18 +157,18 @@ def _unseen_claims(cluster: Cluster) -> str:
     return "the other members are reachable" if cluster.unheard else ""
 
 
-def _deletes_claims(doc: Doc) -> bool:
+def _deletes_claims(doc: Document) -> bool:
     spec = doc.get("spec") or {}
     policy = spec.get("persistentVolumeClaimRetentionPolicy") or {}
     return bool(spec.get("volumeClaimTemplates")) and policy.get("whenDeleted") == "Delete"
 
 
-def _owners(doc: Doc) -> Sequence[Doc]:
+def _owners(doc: Document) -> Sequence[Document]:
     return doc["metadata"].get("ownerReferences") or ()
 
 
 def _users(
-    docs: Callable[[str, str], Sequence[Doc]], namespace: str, going: set[str]
+    docs: Callable[[str, str], Sequence[Document]], namespace: str, going: set[str]
 ) -> dict[tuple[str, str], str]:
     """Map the kind and name of each ConfigMap and Secret that is in use to its first user."""
     found: list[tuple[str, Any]] = []
@@ -181,7 +181,7 @@ def _users(
     return {used: user for user, spec in reversed(found) for used in _named(spec)}
 
 
-def _has_ended(doc: Doc) -> bool:
+def _has_ended(doc: Document) -> bool:
     """Whether it is a finished pod or Job, or a ReplicaSet that is only a Deployment's history."""
     status = doc.get("status") or {}
     true = {c["type"] for c in status.get("conditions") or () if c["status"] == "True"}
@@ -189,7 +189,7 @@ def _has_ended(doc: Doc) -> bool:
     return bool(is_history or {status.get("phase"), *true} & {"Succeeded", "Failed", "Complete"})
 
 
-def _good(meta: Doc) -> list[Any]:
+def _good(meta: Document) -> list[Any]:
     """The templates that a rollback may return to. Until the latest update has passed, that of any
     node's record may be chosen (`updates.merged`)."""
     notes = meta.get("annotations") or {}

@@ -13,9 +13,10 @@ from edgek.cli.client.targets import Target
 from edgek.cli.failure import Failure
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.manifests.files import Loaded
-from edgek.cli.objects.pruning import Doc, Leftover, key_of, listed
+from edgek.cli.objects.pruning import Leftover, key_of, listed
 from edgek.compose.draft import PROJECT, SERVICE
 from edgek.compose.storage import ON_EVERY_HOST
+from edgek.document import Doc
 
 # In the order of deletion: nothing is left reachable without its login or its policy.
 REMOVABLE = (

@@ -24,9 +24,9 @@ from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.cli.manifests.files import Loaded
+from edgek.document import Doc
 
 PREFIX = "app.edgek.dev/"
-Doc = dict[str, Any]
 Key = tuple[str, str, str]  # kind, namespace and name
 
 
