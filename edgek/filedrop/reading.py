@@ -19,6 +19,7 @@ from attrs import evolve, frozen
 from edgek.api.manifest import Manifest, load
 from edgek.errors import FieldError, Invalid
 from edgek.filedrop.core import ManifestFile
+from edgek.util.safe_text import shown as shown
 
 log = logging.getLogger(__name__)
 
@@ -185,12 +186,6 @@ def _bytes(path: Path, bytes_max: int) -> tuple[bytes, float]:
             raise OSError(errno.EINVAL, "not a regular file")
         data = file.read(bytes_max + 1)  # one more: `load` then names the limit
         return data, status.st_mtime
-
-
-def shown(name: str) -> str:
-    """A file name with the bytes escaped that could break a log line, a terminal or JSON."""
-    text = os.fsencode(name).decode(errors="backslashreplace")
-    return "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
 
 
 def _advice(error: OSError) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+import os
 import re
 from typing import Any
 
@@ -24,6 +25,12 @@ def decoded(data: bytes) -> str:
         encoding = "utf-16-le" if data[0] else "utf-16-be"
     text = re.sub(r"\r\n?", "\n", data.decode(encoding))
     return re.sub("(?m)^\ufeff+", "", text)  # joined files have several marks
+
+
+def shown(name: str) -> str:
+    """A file name with the bytes escaped that could break a log line, a terminal or JSON."""
+    text = os.fsencode(name).decode(errors="backslashreplace")
+    return "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
 
 
 def escape_unsafe(text: str) -> str:
