@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 from urllib.parse import parse_qsl
 
 import orjson
@@ -101,6 +101,14 @@ class Request:
 
     def header(self, name: str) -> str:
         return self.headers.get(name, "")
+
+
+class Call(NamedTuple):
+    """What this node asks of another member, if it does not forward a client's Request."""
+
+    method: str
+    path: str
+    query: Query = _NO_QUERY
 
 
 @frozen

@@ -21,7 +21,7 @@ from edgek.errors import EdgekError, Forbidden, NotFound
 from edgek.explain.findings import evidence, findings_of
 from edgek.printers import autoscalers
 from edgek.server.context import Context
-from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
+from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
 from edgek.server.rest.events.cluster_events import others
 from edgek.server.routes import Route
 from edgek.server.streams import forward
@@ -76,7 +76,7 @@ async def reports(context: Context, request: Request, wanted: ObjectKey) -> list
     keys = (key for key in keys if context.may("get", key))
     missing = {k for k in keys if all(w in ("", part) for w, part in zip(wanted, k, strict=True))}
     found: dict[ObjectKey, Document] = {}
-    onward = Request("GET", LOOPS, Query(tuple(zip(ObjectKey._fields, wanted, strict=True))))
+    onward = Call("GET", LOOPS, Query(tuple(zip(ObjectKey._fields, wanted, strict=True))))
 
     def take(items: Iterable[Document]) -> None:
         for item in items:

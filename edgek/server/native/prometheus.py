@@ -32,7 +32,7 @@ from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, WARNING, Summary
 from edgek.node.counters import Reading
 from edgek.node.usage import Sample
 from edgek.server.context import Context, fetch
-from edgek.server.http.messages import Reply, Request
+from edgek.server.http.messages import Call, Reply, Request
 from edgek.server.native import cadvisor
 from edgek.server.routes import Route
 from edgek.server.streams import forward
@@ -78,7 +78,7 @@ async def proxy(context: Context, route: Route, request: Request) -> Reply:
     if context.remote is None or request.peer.node:
         raise PeerUnavailable(f"ask node {name}: this node cannot forward the request")
     # The client needs only nodes/proxy, so this node asks in its own name.
-    asked = Request("GET", "/" + "/".join(route.rest))
+    asked = Call("GET", "/" + "/".join(route.rest))
     try:
         body = await forward.fetch(evolve(context, rights=None), asked, name, PAGE_BYTES_MAX)
     except NotFound as error:

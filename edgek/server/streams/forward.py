@@ -32,7 +32,7 @@ from edgek.errors import (
 )
 from edgek.server import statuses
 from edgek.server.context import Context, Remote
-from edgek.server.http.messages import TEXT, Request, Send, Socket, Stream, Upgrade
+from edgek.server.http.messages import TEXT, Call, Request, Send, Socket, Stream, Upgrade
 from edgek.util.http_client import Connection, HTTPError, close
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def stream(context: Context, request: Request, node: str) -> Stream:
     return Stream(produce, TEXT, paged=True)
 
 
-async def fetch(context: Context, request: Request, node: str, bytes_max: int) -> bytes:
+async def fetch(context: Context, request: Request | Call, node: str, bytes_max: int) -> bytes:
     """The body of the other node's answer, read whole. Raises PeerUnavailable, also for more than
     `bytes_max`, or what the other node's Status says."""
     async with _connected(context, request, node) as http:
@@ -96,7 +96,7 @@ class KeptConnection:
         node = self._node
         http = self._open = self._open or Connection(await self._remote(node))
         try:
-            await _ask(http, Request("GET", path), node, [("connection", "keep-alive")])
+            await _ask(http, Call("GET", path), node, [("connection", "keep-alive")])
             return await _whole(http, node, bytes_max)
         except HTTPError as error:
             raise _gone(node) from error
@@ -118,7 +118,7 @@ async def _whole(http: Connection, node: str, bytes_max: int) -> bytes:
 
 async def follow(
     context: Context,
-    request: Request,
+    request: Request | Call,
     node: str,
     take: Callable[[bytes], Awaitable[None]],
     line_bytes_max: int,
@@ -207,7 +207,7 @@ async def _pump(client: Socket, far: Any) -> bool:
 
 @asynccontextmanager
 async def _connected(
-    context: Context, request: Request, node: str, headers: Sequence[tuple[str, str]] = ()
+    context: Context, request: Request | Call, node: str, headers: Sequence[tuple[str, str]] = ()
 ) -> AsyncIterator[Connection]:
     """Sends the request, and yields the connection after the answer's head. Raises the other node's
     error, PeerRefused, and PeerUnavailable, also when the node dies meanwhile: TCP alone may wait a
@@ -233,7 +233,7 @@ async def _connected(
 
 async def _ask(
     http: Connection,
-    request: Request,
+    request: Request | Call,
     node: str,
     headers: Sequence[tuple[str, str]],
     rights: Rights | None = None,

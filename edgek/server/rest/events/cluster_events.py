@@ -20,7 +20,7 @@ from attrs import define, field
 from edgek.api.meta import ObjectKey
 from edgek.errors import EdgekError
 from edgek.server.context import Context
-from edgek.server.http.messages import Query, Request
+from edgek.server.http.messages import Call, Query, Request
 from edgek.server.rest.events.merge_events import (
     EVENTS_MAX,
     Gathered,
@@ -126,11 +126,11 @@ async def one(context: Context, request: Request, key: ObjectKey) -> Document | 
 
 def _peer_request(
     selection: Selection, query: Query, more: tuple[tuple[str, str], ...] = ()
-) -> Request:
+) -> Call:
     where = f"namespaces/{quote(selection.namespace, safe='')}/" if selection.namespace else ""
     kept = ("fieldSelector", "labelSelector")
     pairs = tuple((name, value) for name, value in query.pairs if name in kept)
-    return Request("GET", f"/api/v1/{where}events", Query(pairs + more))
+    return Call("GET", f"/api/v1/{where}events", Query(pairs + more))
 
 
 def _is_of(selection: Selection, doc: Document) -> bool:
@@ -143,7 +143,7 @@ def _is_of(selection: Selection, doc: Document) -> bool:
 class _Gathering:
     context: Context
     selection: Selection
-    peer_request: Request
+    peer_request: Call
     missing: dict[str, str]  # who has not answered, and why if that is known
     docs: list[Document] = field(factory=list)
 
