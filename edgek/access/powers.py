@@ -35,9 +35,20 @@ from edgek.api.updates import update_of
 from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
+from edgek.errors import Forbidden
 
 Powers = Iterator[tuple[str, str]]
 _PLAIN_RESOURCES = ("cpu", "memory", "ephemeral-storage")
+
+
+def refuse(key: ObjectKey, rights: Rights, new: Object | None = None) -> None:
+    """Raise Forbidden if the object has powers. `new` stands in for one that does not exist yet."""
+    obj = rights.snapshot.find(key) or new
+    for path, reason in of_object(obj, rights) if obj is not None else ():
+        raise Forbidden(
+            f'{KINDS.by_name[key.kind].plural} "{key.name}" is forbidden: only a cluster '
+            f"administrator may reach into it, because of {path}: {reason}"
+        )
 
 
 def of_object(obj: Object, rights: Rights) -> Powers:

@@ -393,10 +393,11 @@ class _Agent:
     async def run_backup_schedules(self, store: LmdbStore) -> None:
         await self.cache.wait_for_any((KINDS.by_name["BackupSchedule"].cls,))
         from edgek.agent import offsite
+        from edgek.server.backup.serve import Members
 
         assert self.report.pods is not None
         await self.report.pods.adopted.wait()  # Podman's namespaces exist by then.
-        hosts = offsite.Hosts(self.context)
+        hosts = offsite.Hosts(self.context, Members(self.context))
         await offsite.run(self.config.node_name, store, self.cache, hosts, time.time)
 
     async def run_autoscaling(self) -> None:

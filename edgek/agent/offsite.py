@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import math
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
 
@@ -28,14 +28,14 @@ from edgek.api.machinery import times
 from edgek.cache.cache import Cache
 from edgek.controllers.partition.home import may_act
 from edgek.errors import EdgekError, Unavailable
-from edgek.filedrop.reading import shown
-from edgek.server.backup import offsite, serve
-from edgek.server.context import Context
-from edgek.server.http.messages import Request
+from edgek.server.backup import offsite
+from edgek.server.backup.contents import contents
+from edgek.server.backup.context import Context, Job, Members
 from edgek.storage.offsite import layout, restic, sender
 from edgek.storage.offsite.layout import Saved
 from edgek.store.api import Document, PutStatus, Store
 from edgek.util.backoff import next_backoff_s
+from edgek.util.safe_text import shown
 
 log = logging.getLogger(__name__)
 
@@ -48,14 +48,16 @@ LISTED_MAX = 20  # problems and warnings in the status
 class Hosts:
     """All that a run does outside the store. The simulation replaces it."""
 
-    def __init__(self, context: Context) -> None:
-        self._context, self._start = context, context.pod_io.start_as_root
+    def __init__(self, context: Context, members: Members) -> None:
+        self._context, self._members, self._start = context, members, context.pod_io.start_as_root
 
     async def contents(self) -> list[Document]:
-        return await serve.contents(self._context, Request("GET", offsite.PATH))
+        return await contents(self._context, self._members)
 
-    async def send(self, node: str, job: Mapping[str, str]) -> str:
-        return await offsite.send(self._context, node, job)
+    async def send(self, node: str, job: Job) -> str:
+        if node == self._context.config.node_name:
+            return await offsite.send(self._context, job)
+        return await self._members.send(node, job)
 
     async def put(self, schedule: BackupSchedule, tags: str, docs: Sequence[Document]) -> str:
         text = "".join(orjson.dumps(doc).decode() + "\n" for doc in docs)
@@ -100,7 +102,7 @@ class _Source(NamedTuple):
     item: Document
     title: str
     tags: tuple[str, ...]  # The first is its own. A volume's successor shares the second.
-    job: Mapping[str, str]
+    job: Job
 
 
 class _Leader:
@@ -200,11 +202,12 @@ class _Leader:
         return saved
 
     async def _send(self, source: _Source, tags: Sequence[str], earlier: Sequence[Saved]) -> str:
-        job = {"schedule": self._schedule.key.name, "tags": ",".join((*tags, *source.tags))}
+        job = evolve(source.job, schedule=self._schedule.key.name)
+        job = evolve(job, tags=",".join((*tags, *source.tags)))
         parents = (each for tag in source.tags for each in reversed(earlier) if tag in each.tags)
         if parent := next(parents, None):
-            job |= {"parent": parent.id, "filled": "" if layout.EMPTY in parent.tags else "true"}
-        id_ = await self._hosts.send(source.item["node"], {**job, **source.job})
+            job = evolve(job, parent=parent.id, filled=layout.EMPTY not in parent.tags)
+        id_ = await self._hosts.send(source.item["node"], job)
         await self._report(sent=(*self._schedule.status.sent, id_))
         return id_
 
@@ -294,13 +297,13 @@ def _sources(
         name, claim = item["name"], f"{item['namespace']}/{item['claim']}"
         if name in claims or (name not in used and _selects(schedule, item)):  # or it is retained
             tags = f"volume={name}", f"claim={claim}"
-            yield _Source("volumes", item, f"claim {claim}", tags, {"volume": name})
+            yield _Source("volumes", item, f"claim {claim}", tags, Job(volume=name))
     for each in schedule.spec.paths:
         tag = f"path={each.node}:{quote(each.path, errors='replace')}"
-        yield _Source("paths", asdict(each), f"path {each.path}", (tag,), {"path": each.path})
+        yield _Source("paths", asdict(each), f"path {each.path}", (tag,), Job(path=each.path))
     for item in about["images"]:
         tag, title = f"image={item['id']}", f"image {item['name']}"
-        yield _Source("images", item, title, (tag,), {"image": item["id"]})
+        yield _Source("images", item, title, (tag,), Job(image=item["id"]))
 
 
 def _listed(lines: Sequence[str]) -> tuple[str, ...]:

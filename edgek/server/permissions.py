@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from edgek.access import powers
 from edgek.access.authorizer import ADMINISTER, Access, Rights
-from edgek.api.meta import Object, ObjectKey
+from edgek.api.meta import ObjectKey
 from edgek.errors import Forbidden
 from edgek.server.context import find_kind, key_of
 from edgek.server.http.messages import Request
@@ -59,7 +59,7 @@ def _list(route: Route, request: Request, _rights: Rights) -> Iterator[Access]:
 def _enter_pod(route: Route, _request: Request, rights: Rights) -> Iterator[Access]:
     """A WebSocket is opened with GET, but reading a pod must not be enough to control it."""
     yield Access.to("create", key_of(route), route.subresource)
-    refuse_powers(key_of(route), rights)
+    powers.refuse(key_of(route), rights)
 
 
 def _proxy(route: Route, request: Request, rights: Rights) -> Iterator[Access]:
@@ -67,7 +67,7 @@ def _proxy(route: Route, request: Request, rights: Rights) -> Iterator[Access]:
     parts = route.name.split(":")
     key = key_of(route)._replace(name=parts[1] if len(parts) == 3 else parts[0])
     yield Access.to(_verb(request), key, "proxy")
-    refuse_powers(key, rights)
+    powers.refuse(key, rights)
 
 
 def _token(route: Route, _request: Request, rights: Rights) -> Iterator[Access]:
@@ -140,17 +140,7 @@ def _volumes(route: Route, request: Request, rights: Rights) -> Iterator[Access]
     else:
         yield Access.to(verb.get(action, "get"), key, "files")
         if action != "status":
-            refuse_powers(key, rights)
-
-
-def refuse_powers(key: ObjectKey, rights: Rights, new: Object | None = None) -> None:
-    """`new` stands in for an object that does not exist yet."""
-    obj = rights.snapshot.find(key) or new
-    for path, reason in powers.of_object(obj, rights) if obj is not None else ():
-        raise Forbidden(
-            f'{find_kind(key.kind).plural} "{key.name}" is forbidden: only a cluster administrator '
-            f"may reach into it, because of {path}: {reason}"
-        )
+            powers.refuse(key, rights)
 
 
 # The key is the route's `native` if it has one, and otherwise its `verb`.

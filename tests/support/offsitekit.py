@@ -57,12 +57,12 @@ class FakeHosts:
 
     async def send(self, node, job):
         self.repository.jobs.append(job)
-        self._add(job["tags"], "a pass ahead")
-        await self._call(job.get("volume") or job.get("path") or "image")
+        self._add(job.tags, "a pass ahead")
+        await self._call(job.volume or job.path or "image")
         if not self.reaches(node):
             raise Unavailable("it is unreachable")
-        empty = f",{layout.EMPTY}" * (job.get("path") in self.repository.empty)
-        return self._add(job["tags"] + empty, "consistent")
+        empty = f",{layout.EMPTY}" * (job.path in self.repository.empty)
+        return self._add(job.tags + empty, "consistent")
 
     async def put(self, schedule, tags, docs):
         await self._call("point")

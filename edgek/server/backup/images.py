@@ -2,43 +2,24 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
-from functools import partial
 from typing import Any
 
-import orjson
 import trio
-from attrs import evolve
 
-from edgek.errors import BadRequest, EdgekError, RuntimeUnavailable
+from edgek.errors import EdgekError, RuntimeUnavailable
 from edgek.images import architectures
 from edgek.runtime import image_names
-from edgek.server.backup import streams
+from edgek.server.backup.context import Context, Members
 from edgek.server.backup.plan import Plan, strings
-from edgek.server.context import Context
-from edgek.server.http.messages import Answer, Query, Reply, Request, Send
-from edgek.server.streams import forward
-from edgek.server.volumes.lookup import is_elsewhere
+from edgek.storage.programs import Send
 from edgek.store.api import Document
 
-LISTING_BYTES_MAX = 8 << 20
 LISTING_S = 15.0
 
 
-async def save(context: Context, request: Request) -> Answer:
-    """Answer with the archive of the image `id` on `node`, or without an id list this node's."""
-    image_id = request.query.get("id")
-    if not image_id:
-        return Reply.json({"items": await _local(context)})
-    if not re.fullmatch("[0-9a-f]{64}", image_id):
-        raise BadRequest("export image: expected an id of 64 hexadecimal digits")
-    node = request.query.get("node", context.config.node_name)
-    return streams.from_node(context, request, node, partial(export, context, image_id))
-
-
 async def listing(
-    context: Context, request: Request
+    context: Context, members: Members
 ) -> tuple[list[Document], list[str], list[str]]:
     """Return each imported image with a node that has it, those that no node in reach has, and
     warnings. An imported name without an Image object is known only to its own node."""
@@ -47,13 +28,7 @@ async def listing(
     async def ask(node: str) -> None:
         try:
             with trio.fail_after(LISTING_S):
-                if is_elsewhere(context, request, node, "it"):
-                    path = f"{request.path.rpartition('/')[0]}/images"
-                    asked = evolve(request, path=path, query=Query())
-                    answer = await forward.fetch(context, asked, node, LISTING_BYTES_MAX)
-                    held[node] = orjson.loads(answer)["items"]
-                else:
-                    held[node] = await _local(context)
+                held[node] = await (local(context) if node == me else members.images(node))
         except (EdgekError, trio.TooSlowError) as error:
             cause = error.message if isinstance(error, EdgekError) else "it did not answer"
             warnings.append(f"images that only node {node} knows of are left out: {cause}")
@@ -93,7 +68,7 @@ async def wanted(
         return [item["path"] for item in saved], []
     references = {text for write in plan.writes for text in strings(write.doc, "image")}
     used = {name for reference in references for name in image_names.meanings(reference)}
-    known = [*_shared(context), *(item for item in await _local(context) if item["imported"])]
+    known = [*_shared(context), *(item for item in await local(context) if item["imported"])]
     paths, kept = [], []
     for item in (item for item in saved if item["name"] in used):
         ids = {each["id"].removeprefix("sha256:") for each in known if _key(each) == _key(item)}
@@ -114,7 +89,7 @@ def _shared(context: Context) -> list[Document]:
     return sorted(specs, key=lambda spec: spec.get("precedence", 0))
 
 
-async def _local(context: Context) -> Sequence[Document]:
+async def local(context: Context) -> Sequence[Document]:
     if context.images is None:
         return ()
     items: Sequence[dict[str, Any]] = await (await context.images()).list()

@@ -1,14 +1,10 @@
-"""What a run of a BackupSchedule needs of the hosts: the cluster's contents, and each node's data.
-
-A job names one source, as `volume`, `image` or `path`. It also has the `schedule`, the snapshot's
-`tags`, its `parent`, and `filled` if that had files.
-"""
+"""Sends one source of a BackupSchedule from this node to its repository."""
 
 from __future__ import annotations
 
 import os
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -19,47 +15,22 @@ from attrs import evolve
 
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.errors import EdgekError, Unavailable
+from edgek.errors import Unavailable
 from edgek.mounts.protected import Protected
 from edgek.server.backup import images
-from edgek.server.context import Context
-from edgek.server.http.messages import Answer, Query, Request, Send, Stream
-from edgek.server.streams import forward
+from edgek.server.backup.context import Context, Job
 from edgek.server.volumes import lookup
+from edgek.server.volumes.context import node_volumes
 from edgek.storage.layout import checks
 from edgek.storage.layout.on_disk import MARKER
 from edgek.storage.offsite import layout, sender
-from edgek.storage.offsite.sender import Access, Source
+from edgek.storage.offsite.sender import Access
+from edgek.storage.programs import Source
 
-PATH = "/apis/edgek.dev/v1/backup/offsite"
 CACHE = "restic-cache"  # in the state directory
-ANSWER_BYTES_MAX = 1 << 16
 _OF_THE_KERNEL = ("/dev", "/sys")
 
 _turns = defaultdict[str, trio.Lock](trio.Lock)
-
-
-async def send(context: Context, node: str, job: Mapping[str, str]) -> str:
-    """Have a node send one source, and return the snapshot's id."""
-    request = Request("POST", PATH, Query(tuple(job.items())))
-    if not lookup.is_elsewhere(context, request, node, "it"):
-        return await _send(context, request.query)
-    answer = orjson.loads(await forward.fetch(context, request, node, ANSWER_BYTES_MAX))
-    if "error" in answer:
-        raise Unavailable(answer["error"])
-    return str(answer["snapshot"])
-
-
-async def serve(context: Context, request: Request) -> Answer:
-    async def produce(send: Send) -> None:
-        await send(b"")  # The rest may take hours.
-        try:
-            answer = {"snapshot": await _send(context, request.query)}
-        except EdgekError as error:
-            answer = {"error": str(error)}
-        await send(orjson.dumps(answer))
-
-    return Stream(produce)
 
 
 def access(context: Context, schedule: BackupSchedule) -> Access:
@@ -81,34 +52,35 @@ def _args(context: Context, tags: str, parent: str) -> Sequence[str]:
     return f"--host={host}", f"--tag={tags}", f"--parent={parent}" if parent else "--force"
 
 
-async def _send(context: Context, job: Query) -> str:
-    snapshot, tags = context.cache.snapshot, job.get("tags")
-    schedule = lookup.named(snapshot, BackupSchedule, job, "schedule")
-    if image := job.get("image"):
+async def send(context: Context, job: Job) -> str:
+    """Return the id of the new snapshot."""
+    snapshot, tags = context.cache.snapshot, job.tags
+    schedule = lookup.named(snapshot, BackupSchedule, job.schedule)
+    if image := job.image:
         export = partial(images.export, context, image)
         return await put(context, schedule, layout.IMAGE, tags, export)
 
     async def save(do: str, source: Path, parent: str, **more: Any) -> Any:
-        more |= {"do": do, "source": str(source), "had_files": bool(job.get("filled"))}
+        more |= {"do": do, "source": str(source), "had_files": job.filled}
         more["args"] = _args(context, tags, parent)
         start = context.pod_io.start_as_root
         return orjson.loads(await sender.work(start, access(context, schedule), more))
 
-    if path := job.get("path"):
+    if path := job.path:
         source, excluded = await _listed(context, path, schedule.spec.repository)
-        return str((await save("path", source, job.get("parent"), excluded=excluded))["snapshot"])
-    local, limit = await lookup.node_volumes(context), schedule.spec.freeze_limit
-    volume = lookup.named(snapshot, PersistentVolume, job, "volume")
+        return str((await save("path", source, job.parent, excluded=excluded))["snapshot"])
+    local, limit = await node_volumes(context), schedule.spec.freeze_limit
+    volume = lookup.named(snapshot, PersistentVolume, job.volume)
     assert limit is not None, "it has a default"
     tags += f",origin={volume.claim_uid()}:{volume.epoch()}"
     one_pass = partial(save, "volume")
     async with _turns[volume.key.name]:  # Each schedule would take the other's pass for a change.
-        return await sender.send_volume(one_pass, local, volume, job.get("parent"), limit.seconds)
+        return await sender.send_volume(one_pass, local, volume, job.parent, limit.seconds)
 
 
 async def _listed(context: Context, path: str, repository: str) -> tuple[Path, list[str]]:
     """Return where a listed path is read, and the places below it that are left out."""
-    local = await lookup.node_volumes(context)
+    local = await node_volumes(context)
     found = await local.disks.inspect(local.reach(path))  # It fails if a file server is down.
     if problem := checks.disk(found):
         raise Unavailable(problem)

@@ -23,11 +23,11 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.controllers.storage import losses
+from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.errors import BadRequest, NotFound
 from edgek.store.api import Create, Document, Replace
 
 VOLUME, CLAIM = "PersistentVolume", "PersistentVolumeClaim"
-NAME_CHARS_MAX = 253
 _OF_HOSTS = ("Node", "Member", "Event")
 _MADE_AGAIN = ("Pod", "EndpointSlice", "Endpoints")  # if they have a controller
 _SUSPENDED = ("BackupSchedule", "GitSource")  # They would save or change what is not checked yet.

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import logging
 import uuid
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from os.path import dirname
-
-import orjson
 
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
@@ -16,65 +15,61 @@ from edgek.api.kinds.user import User
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.controllers.nodes import restored
-from edgek.errors import BadRequest, Conflict, NotFound, Unavailable
+from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.security.authority import Authority
 from edgek.server.backup import admit, images, volumes
 from edgek.server.backup import plan as planning
+from edgek.server.backup.context import Context, cluster_of
 from edgek.server.backup.plan import Plan
-from edgek.server.context import Cluster, Context, admission, dry_run
-from edgek.server.http.messages import Answer, Reply, Request
-from edgek.server.rest.bodies import read_fields, read_text
-from edgek.server.volumes.lookup import node_volumes
+from edgek.server.volumes.context import admission, node_volumes
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Document, Write
 
 log = logging.getLogger(__name__)
 
-OBJECTS_BYTES_MAX = 256 << 20
 NAMED_MAX = 5  # objects in an error message
 
 
-def cluster_of(context: Context) -> Cluster:
-    if context.cluster is None:
-        raise Unavailable("serve backup: clustering is not enabled on this agent")
-    return context.cluster
+def authority(context: Context, saved: Authority) -> bool:
+    """Make a backup's CA that of this empty host. Return whether the agent restarts for it."""
+    require_empty(context)
+    return cluster_of(context).replace_authority(saved)
 
 
-async def authority(context: Context, request: Request) -> Answer:
-    body = await read_fields(request)
-    _require_empty(context)
-    saved = Authority(read_text(body, "certificate").encode(), read_text(body, "key").encode())
-    return Reply.json({"restarting": cluster_of(context).replace_authority(saved)})
-
-
-async def objects(context: Context, request: Request) -> Answer:
-    """The request has the `namespace` (or ""), the `volumes` that have data with the names of their
-    unpacked copies, the backup's `images`, and the certificate of its `authority`."""
-    local = await node_volumes(context)
+@contextmanager
+def reading() -> Iterator[None]:
+    """Raises BadRequest if what the block reads does not have the form of a backup."""
     try:
-        asked, *docs = [orjson.loads(line) async for line in _lines(request)]
-        namespace, staged = str(asked["namespace"]), dict(asked["volumes"])
+        yield
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        message = f"restore: these are not the objects of a backup ({error!r:.80})"
+        raise BadRequest(message) from None
+
+
+async def objects(
+    context: Context, docs: list[Document], *, namespace: str, staged: Mapping[str, str],
+    saved_images: Sequence[Document], certificate: bytes, dry_run: bool = False,
+) -> Document:  # fmt: skip
+    """Restore a namespace, or with "" everything. `staged` has the names of the unpacked copies of
+    the volumes that have data, and `certificate` is that of the backup's CA."""
+    local = await node_volumes(context)
+    with reading():
         if not namespace:
-            _require_empty(context)
+            require_empty(context)
         plan = _plan(context, docs, namespace, staged, local)
-        view = admission(context, plan.documents())
+        view = admission(context, context.rights, plan.documents())
         await admit.check(plan, view, context.config)
         edits = () if namespace else _nodes(context, docs, plan)
-        wanted, conflicts = await images.wanted(context, asked["images"], plan, namespace)
-        is_ours = asked["authority"].encode() == cluster_of(context).authority().certificate
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise BadRequest(
-            f"restore: these are not the objects of a backup ({error!r:.80})"
-        ) from None
-    if not dry_run(request):
-        if not namespace and not is_ours:
+        wanted, conflicts = await images.wanted(context, saved_images, plan, namespace)
+    if not dry_run:
+        if not namespace and certificate != cluster_of(context).authority().certificate:
             raise Conflict("restore: this host does not have the backup's CA", hint="try again")
         for name, doc in plan.filled.items():
             await volumes.activate(local, staged[name], doc)
         if writes := [*edits, *plan.edits, *plan.writes]:
             await context.store.commit(writes)
         log.info("backup.restored namespace=%s objects=%d", namespace, len(plan.writes))
-    answer = {
+    return {
         "node": context.config.node_name,
         "created": len(plan.writes),
         "kept": [*map(str, plan.kept), *conflicts],
@@ -84,7 +79,6 @@ async def objects(context: Context, request: Request) -> Answer:
         "volumes": {n: dirname(doc["spec"]["hostPath"]["path"]) for n, doc in plan.filled.items()},
         "images": wanted,
     }
-    return Reply.json(answer)
 
 
 def _plan(
@@ -145,7 +139,7 @@ def _access(context: Context, plan: Plan, namespace: str) -> Document:
     return {"users": users, "bindings": bindings}
 
 
-def _require_empty(context: Context) -> None:
+def require_empty(context: Context) -> None:
     hint = "restore on a freshly installed host, or add --namespace to restore into this cluster"
     if context.config.joined or len(context.store.list("Member").docs) > 1:
         raise Conflict("restore: this host is a member of a cluster", hint=hint)
@@ -159,15 +153,3 @@ def _require_empty(context: Context) -> None:
             f"restore: this host already has objects: {', '.join(held[:NAMED_MAX])}{more}",
             hint=hint,
         )
-
-
-async def _lines(request: Request) -> AsyncIterator[bytes]:
-    if request.upload is None:
-        raise NotFound("find path: no such path")
-    rest, size = b"", 0
-    while data := await request.upload():
-        if (size := size + len(data)) > OBJECTS_BYTES_MAX:
-            raise BadRequest(f"restore: the objects exceed {OBJECTS_BYTES_MAX >> 20} MiB")
-        *lines, rest = (rest + data).split(b"\n")
-        for line in lines:
-            yield line

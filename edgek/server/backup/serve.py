@@ -8,28 +8,46 @@ POST offsite?schedule=...         sends one source of a BackupSchedule to its re
 POST authority                    makes the CA of a backup that of this empty host
 POST volumes?volume=&directory=   unpacks a tar archive, which no pod sees yet
 POST objects[?dryRun=All]         JSON lines: a request, and then every object of a backup
-POST repository                   reads a restic repository; see `repository.py`
+POST repository                   the points in time of a restic repository, oldest first
+POST repository?snapshot=&file=   that file of a snapshot, as "data" records
+POST repository?snapshot=&volume=&directory=    fetches a volume, as POST volumes unpacks one
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
 
 import orjson
 import trio
+from attrs import evolve, frozen
 
-from edgek import __version__
-from edgek.api.machinery import times
-from edgek.api.meta import ObjectKey
-from edgek.api.registry import KINDS
-from edgek.errors import NotFound, Unavailable
-from edgek.server.backup import images, offsite, replicas, repository, restore, volumes
-from edgek.server.context import Context
-from edgek.server.http.messages import Answer, Request, Send, Stream
-from edgek.server.native.insight import caught_up
+from edgek.api.kinds.backupschedule import REPOSITORY, BackupSchedule
+from edgek.errors import BadRequest, EdgekError, NotFound, Unavailable
+from edgek.security.authority import Authority
+from edgek.server.backup import images, offsite, repository, restore, volumes
+from edgek.server.backup.contents import contents
+from edgek.server.backup.context import Job, cluster_of
+from edgek.server.context import Context, dry_run
+from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
+from edgek.server.rest.bodies import read_fields, read_number, read_text
 from edgek.server.routes import Route
+from edgek.server.streams import forward
+from edgek.server.volumes import answers, lookup
+from edgek.server.volumes.answers import Records, is_elsewhere, pacer_of, recorded, subject_of
+from edgek.server.volumes.context import node_volumes
+from edgek.storage.offsite.sender import Access
+from edgek.storage.programs import Source
 from edgek.store.api import Document
+from edgek.util.nursery import tasks
 
+PATH = "/apis/edgek.dev/v1/backup"
+LISTING_BYTES_MAX, ANSWER_BYTES_MAX, OBJECTS_BYTES_MAX = 8 << 20, 1 << 16, 256 << 20
+# An error before the head reaches the client as a Status, but no client waits for the head forever.
+HEAD_S = forward.ANSWER_TIMEOUT_S - 10
 _CHUNK_BYTES = 64 << 10
 
 
@@ -37,38 +55,38 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     handler = _HANDLERS.get((request.method, route.rest[0]))
     if handler is None:
         raise NotFound("find path: no such path")
-    restore.cluster_of(context)  # Without a cluster, it refuses every route.
+    cluster_of(context)  # Without a cluster, it refuses every route.
     return await handler(context, request)
 
 
-async def contents(context: Context, request: Request) -> list[Document]:
-    """Return what else to fetch, the CA, and then every object."""
-    await caught_up(context)
-    if context.store.get(ObjectKey("Member", "", context.config.node_name)) is None:
-        hint = "try again when `edgek get members` lists this host"
-        raise Unavailable("back up: this host has not received the cluster's objects", hint=hint)
-    found_images, missing, warnings = await images.listing(context, request)
-    # There is no await between these reads, so they show one revision.
-    kinds = (kind for kind in KINDS.kinds if not kind.volatile)
-    docs = [doc for kind in kinds for doc in context.store.list(kind.name).docs]
-    found_volumes, not_saved = volumes.listing(docs)
-    header = {
-        "cluster": restore.cluster_of(context).describe()["cluster"],
-        "node": context.config.node_name,
-        "version": __version__,
-        "created": times.epoch_to_wire(context.now()),
-    }
-    about = {
-        "header": header, "images": found_images, "volumes": found_volumes, "missing": missing,
-        "warnings": warnings, "volumeWarnings": not_saved,
-    }  # fmt: skip
-    ca = restore.cluster_of(context).authority()
-    keys = {"authority": {"certificate": ca.certificate.decode(), "key": ca.key.decode()}}
-    return [about, keys, *docs]
+@frozen
+class Members:
+    """Implements `edgek.server.backup.context.Members` with the routes `images` and `offsite`."""
+
+    _context: Context
+    _asked_by: str = ""  # a member, whose request is not passed on
+
+    async def images(self, node: str) -> Sequence[Document]:
+        answer = await self._ask(node, Call("GET", f"{PATH}/images"), LISTING_BYTES_MAX)
+        return list(answer["items"])
+
+    async def send(self, node: str, job: Job) -> str:
+        pairs = [("schedule", job.schedule), ("tags", job.tags)]
+        pairs += [("parent", job.parent), ("filled", "true" * job.filled)] if job.parent else []
+        sources = ("volume", job.volume), ("path", job.path), ("image", job.image)
+        query = Query((*pairs, *(pair for pair in sources if pair[1])))
+        answer = await self._ask(node, Call("POST", f"{PATH}/offsite", query), ANSWER_BYTES_MAX)
+        if "error" in answer:
+            raise Unavailable(answer["error"])
+        return str(answer["snapshot"])
+
+    async def _ask(self, node: str, call: Call, bytes_max: int) -> Any:
+        answers.require_reachable(self._context, node, "it", self._asked_by)
+        return orjson.loads(await forward.fetch(self._context, call, node, bytes_max))
 
 
 async def _cluster(context: Context, request: Request) -> Answer:
-    docs = await contents(context, request)
+    docs = await contents(context, Members(context, request.peer.node))
 
     async def produce(send: Send) -> None:
         chunk = bytearray()
@@ -83,14 +101,157 @@ async def _cluster(context: Context, request: Request) -> Answer:
     return Stream(produce, "application/jsonl", paged=True)  # It waits for scrypt on a slow board.
 
 
+async def _image(context: Context, request: Request) -> Answer:
+    if not (image_id := request.query.get("id")):
+        return Reply.json({"items": await images.local(context)})
+    if not re.fullmatch("[0-9a-f]{64}", image_id):
+        raise BadRequest("export image: expected an id of 64 hexadecimal digits")
+    node = request.query.get("node", context.config.node_name)
+    return _from_node(context, request, node, partial(images.export, context, image_id))
+
+
+async def _volume(context: Context, request: Request) -> Answer:
+    volume = lookup.volume(context.cache.snapshot, subject_of(request.query))
+    return _from_node(context, request, volume.node(), partial(volumes.pack, context, volume))
+
+
+async def _replica(context: Context, request: Request) -> Answer:
+    volume = lookup.volume(context.cache.snapshot, subject_of(request.query))
+    replica, node = await volumes.choose_replica(context, volume, decided=bool(request.peer.node))
+    pack = partial(volumes.pack_replica, context, volume, replica)
+    return _from_node(context, request, node, pack)
+
+
+def _from_node(context: Context, request: Request, node: str, produce: Source) -> Answer:
+    """Answer with an archive that may take long to prepare. `produce` runs only on `node`."""
+    if elsewhere := is_elsewhere(context, request, node, "it"):
+        produce = forward.stream(context, request, node).produce
+    pacer = pacer_of(context, request, forwarded=elsewhere)
+
+    async def paced(send: Send) -> None:
+        sending = trio.Lock()
+
+        async def send_paced(data: bytes) -> None:
+            await pacer.pace(len(data))
+            async with sending:
+                await send(data)
+
+        async def send_head() -> None:
+            await trio.sleep(HEAD_S)
+            with suppress(trio.BrokenResourceError):
+                await send_paced(b"")
+
+        async with tasks() as nursery:
+            nursery.start_soon(send_head)
+            with suppress(trio.BrokenResourceError):  # The client has left.
+                await produce(send_paced)
+                return
+        raise trio.BrokenResourceError
+
+    return Stream(paced, "application/x-tar", paged=True)
+
+
+async def _offsite(context: Context, request: Request) -> Answer:
+    names, get = ("schedule", "tags", "parent", "volume", "path", "image"), request.query.get
+    job = Job(filled=bool(get("filled")), **{name: get(name) for name in names})
+
+    async def produce(send: Send) -> None:
+        await send(b"")  # The rest may take hours.
+        try:
+            answer = {"snapshot": await offsite.send(context, job)}
+        except EdgekError as error:
+            answer = {"error": str(error)}
+        await send(orjson.dumps(answer))
+
+    return Stream(produce)
+
+
+async def _authority(context: Context, request: Request) -> Answer:
+    body = await read_fields(request)
+    restore.require_empty(context)  # This refusal comes before that of a malformed body.
+    saved = Authority(read_text(body, "certificate").encode(), read_text(body, "key").encode())
+    return Reply.json({"restarting": restore.authority(context, saved)})
+
+
+async def _unpack(context: Context, request: Request) -> Answer:
+    async def archive(send: Send) -> None:
+        while request.upload is not None and (data := await request.upload()):
+            await send(data)
+
+    volume, directory = request.query.get("volume"), request.query.get("directory")
+    return Reply.json({"copy": await volumes.unpack(context, volume, directory, archive)})
+
+
+async def _objects(context: Context, request: Request) -> Answer:
+    await node_volumes(context)  # A witness refuses before it reads the objects.
+    with restore.reading():
+        asked, *docs = [orjson.loads(line) async for line in _lines(request)]
+        run = partial(
+            restore.objects, namespace=str(asked["namespace"]), staged=dict(asked["volumes"]),
+            saved_images=asked["images"], certificate=asked["authority"].encode(),
+        )  # fmt: skip
+    return Reply.json(await run(context, docs, dry_run=dry_run(request)))
+
+
+async def _lines(request: Request) -> AsyncIterator[bytes]:
+    if request.upload is None:
+        raise NotFound("find path: no such path")
+    rest, size = b"", 0
+    while data := await request.upload():
+        if (size := size + len(data)) > OBJECTS_BYTES_MAX:
+            raise BadRequest(f"restore: the objects exceed {OBJECTS_BYTES_MAX >> 20} MiB")
+        *lines, rest = (rest + data).split(b"\n")
+        for line in lines:
+            yield line
+
+
+async def _repository(context: Context, request: Request) -> Answer:
+    body, query = await read_fields(request), request.query
+    access, snapshot = _access(context, body), query.get("snapshot")
+    if query.pairs and not re.fullmatch("[0-9a-f]{8,64}", snapshot):
+        raise BadRequest("read a repository: expected the id of a snapshot")
+
+    async def work(records: Records) -> Document:
+        async def output(data: bytes) -> None:
+            with suppress(trio.BrokenResourceError):  # The client has left, which cancels this.
+                await records.data(data)
+
+        await node_volumes(context)  # It also waits for Podman.
+        if volume := query.get("volume"):
+            directory = query.get("directory")
+            return {"copy": await repository.fetch(context, access, snapshot, volume, directory)}
+        if snapshot:
+            await repository.dump(context, access, snapshot, query.get("file"), output)
+            return {}
+        return {"items": await repository.points(context, access, body.get("schedule"))}
+
+    return recorded(lambda records: records.working("Reading", partial(work, records)))
+
+
+def _access(context: Context, body: dict[str, Any]) -> Access:
+    """The body has a `schedule`, or a `repository` and its `secret`, and maybe a `bandwidth`."""
+    snapshot, bytes_per_s = context.cache.snapshot, read_number(body, "bandwidth", 0)
+    if name := read_text(body, "schedule", ""):
+        schedule = lookup.named(snapshot, BackupSchedule, name)
+        access = Access.of(schedule, snapshot)
+        return evolve(access, bytes_per_s=bytes_per_s or access.bytes_per_s)
+    repository, secret = read_text(body, "repository"), body.get("secret")
+    if not re.fullmatch(REPOSITORY, repository, re.ASCII):  # It may hold a password.
+        forms = "/PATH, sftp:USER@HOST:PATH or s3:https://HOST/BUCKET, without a password"
+        raise BadRequest(f"read a repository: expected {forms}")
+    if not isinstance(secret, dict):
+        raise BadRequest("read body: secret must be an object")
+    return Access(repository, {key: read_text(secret, key) for key in secret}, bytes_per_s)
+
+
 _HANDLERS: dict[tuple[str, str], Callable[[Context, Request], Awaitable[Answer]]] = {
     ("GET", "cluster"): _cluster,
-    ("GET", "images"): images.save,
-    ("GET", "volumes"): volumes.save,
-    ("GET", "replicas"): replicas.save,
-    ("POST", "offsite"): offsite.serve,
-    ("POST", "authority"): restore.authority,
-    ("POST", "volumes"): volumes.load,
-    ("POST", "objects"): restore.objects,
-    ("POST", "repository"): repository.serve,
+    ("GET", "images"): _image,
+    ("GET", "volumes"): _volume,
+    ("GET", "replicas"): _replica,
+    ("POST", "offsite"): _offsite,
+    ("POST", "authority"): _authority,
+    ("POST", "volumes"): _unpack,
+    ("POST", "objects"): _objects,
+    ("POST", "repository"): _repository,
 }

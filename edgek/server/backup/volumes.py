@@ -1,37 +1,42 @@
-"""Packs a consistent copy of a volume, and unpacks one that a restore then makes a volume."""
+"""Packs a consistent copy of a volume, or a lost one's replica, and unpacks one for a restore."""
 
 from __future__ import annotations
 
 import hashlib
 import os
 import re
-import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
+import orjson
 import trio
 
 from edgek.api.codec import structure_lenient
+from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.errors import BadRequest, Conflict, EdgekError, Unavailable
-from edgek.server.backup import streams
-from edgek.server.context import Context
-from edgek.server.http.messages import Answer, Query, Reply, Request, Send
-from edgek.server.volumes import lookup
-from edgek.storage import archive
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.machinery import times
+from edgek.cache import claims
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.storage import known_copies, replicas
+from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable, first_of
+from edgek.server.backup.context import Context
+from edgek.server.volumes.context import node_volumes
+from edgek.server.volumes.snapshots import ARCHIVE
+from edgek.storage import programs
 from edgek.storage.layout import records
 from edgek.storage.layout.on_disk import MARKER
+from edgek.storage.programs import Send, Source
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Document
-from edgek.util.nursery import tasks
 
+REPORT_S = 3.0  # for the volume's node to report what the backup has just run into
 FREEZE_S = 60.0  # the longest that a pod is frozen for the last pass of a copy
 CLEANUP_S = 600.0
-ARCHIVE = (sys.executable, "-I", "-S", "-X", "utf8", archive.__file__)
 _UNPACKED = re.compile(r"\.restoring-[0-9a-f]{16}-[0-9a-f]{16}")
-_STDOUT = 1
 
 _saving = set[str]()  # the names of the copies that are in use
 
@@ -58,14 +63,9 @@ def listing(docs: Sequence[Document]) -> tuple[list[Document], list[str]]:
     return found, notes
 
 
-async def save(context: Context, request: Request) -> Answer:
-    volume = lookup.volume(context.cache.snapshot, request.query)
-    return streams.from_node(context, request, volume.node(), partial(_pack, context, volume))
-
-
-async def _pack(context: Context, volume: PersistentVolume, send: Send) -> None:
+async def pack(context: Context, volume: PersistentVolume, send: Send) -> None:
     """The pods are frozen only for the last pass of a local copy, which is then packed."""
-    local = await lookup.node_volumes(context)
+    local = await node_volumes(context)
     copies, name = local.copies, f"backup-{volume.metadata.uid}"
     if name in _saving:
         raise Conflict("another backup is reading it", hint="wait until that ends")
@@ -79,21 +79,23 @@ async def _pack(context: Context, volume: PersistentVolume, send: Send) -> None:
         _saving.remove(name)
 
 
-async def load(context: Context, request: Request) -> Answer:
-    async def unpack(target: str) -> None:
-        await run(context, [*ARCHIVE, "unpack", target], source=request.upload)
+async def unpack(context: Context, volume: str, directory: str, archive: Source) -> str:
+    """`stage` the files of a tar archive."""
+    return await stage(
+        context, volume, directory, lambda at: run(context, [*ARCHIVE, "unpack", at], archive)
+    )
 
-    return Reply.json({"copy": await stage(context, request.query, unpack)})
 
-
-async def stage(context: Context, query: Query, fill: Callable[[str], Awaitable[None]]) -> str:
+async def stage(
+    context: Context, volume: str, directory: str, fill: Callable[[str], Awaitable[None]]
+) -> str:
     """Have `fill` create a hidden folder in a class directory, and return its name. What an
     interrupted restore has left of the same volume is removed first."""
-    local, directory = await lookup.node_volumes(context), query.get("directory")
+    local = await node_volumes(context)
     if not os.path.isabs(directory):
         raise BadRequest("restore volume: the query needs an absolute directory")
     await local.copies.prepare(directory, shared=False)
-    stem = f".restoring-{hashlib.sha256(query.get('volume').encode()).hexdigest()[:16]}"
+    stem = f".restoring-{hashlib.sha256(volume.encode()).hexdigest()[:16]}"
     name, folder = f"{stem}-{os.urandom(8).hex()}", f"{directory}/{MARKER}"
     rm = ["rm", "-rf", "--one-file-system", "--"]
     find = ["find", folder, "-maxdepth", "1", "-name", f"{stem}-*"]
@@ -123,34 +125,88 @@ async def activate(local: NodeVolumes, unpacked: str, doc: Document) -> None:
 
 
 async def run(
-    context: Context,
-    argv: Sequence[str],
-    *,
-    source: Callable[[], Awaitable[bytes]] | None = None,
-    output: Send | None = None,
+    context: Context, argv: Sequence[str], source: Source | None = None, output: Send | None = None
 ) -> None:
     """Run a program as root in Podman's namespaces. Raises Unavailable with its complaint."""
-    errors, left = b"", False
-
-    async def feed() -> None:
-        with suppress(trio.BrokenResourceError):  # The program has failed, and says why.
-            while source is not None and (data := await source()):
-                await session.send_stdin(data)
-            await session.close_stdin()
-
-    async with await context.pod_io.start_as_root(argv) as session, tasks() as nursery:
-        nursery.start_soon(feed)
-        while not left and (message := await session.receive()) is not None:
-            if message[0] != _STDOUT:
-                errors = (errors + message[1])[-600:]
-            elif output is not None:
-                try:
-                    await output(message[1])
-                except trio.BrokenResourceError:
-                    left = True
-        code = 0 if left else await session.wait()
-    if left:
-        raise trio.BrokenResourceError("the client left")
+    start = context.pod_io.start_as_root
+    code, _, said = await programs.run(start, argv, source, output, errors_max=600)
     if code:
-        said = errors.decode(errors="replace").strip() or f"exit code {code}"
+        said = said or f"exit code {code}"
         raise Unavailable(f"copy the volume's files on node {context.config.node_name}: {said}")
+
+
+async def choose_replica(
+    context: Context, volume: PersistentVolume, *, decided: bool = False
+) -> tuple[VolumeReplica, str]:
+    """Return the replica to pack, and its node. If another member has `decided` that this node's is
+    to be read, the volume may still look intact here. Raises NotFound."""
+    snapshot, me = context.cache.snapshot, context.config.node_name
+    claim = claims.claim_of(volume, snapshot)
+    usable = [
+        copy
+        for copy in (known_copies.of(claim, snapshot) if claim is not None else ())
+        if copy.kind == known_copies.REPLICA and copy.is_usable()
+        if copy.node == me or not decided
+    ]
+    if claim is None or not usable:
+        raise NotFound(f"volume {volume.key.name} has no replica within reach")
+    replica = snapshot.get(VolumeReplica, claim.key.namespace, usable[0].name)
+    assert replica is not None
+    if not decided:
+        with trio.move_on_after(REPORT_S):
+            await _until(context, partial(_is_unreadable, volume))
+        if not _is_unreadable(volume, context.cache.snapshot):
+            raise NotFound(f"volume {volume.key.name} is intact, so its replica is not read")
+    return replica, usable[0].node
+
+
+def _is_unreadable(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    lost = replicas.is_lost(volume.node(), snapshot)
+    return lost or bool(known_copies.problem_of(volume, snapshot))
+
+
+async def pack_replica(
+    context: Context, volume: PersistentVolume, replica: VolumeReplica, send: Send
+) -> None:
+    """Write a line of JSON that describes the replica, and then its tar archive. The copy's lock
+    keeps passes from replacing the generation. It would also keep a promotion waiting,
+    so the backup gives way to that."""
+    copies = (await node_volumes(context)).copies
+    name = replicas.copy_name(replica, context.cache.snapshot)
+    # The record is read first, so the files are never older than it says.
+    copy = next((copy for copy in await copies.list() if copy.name == name), None)
+    if copy is None:
+        raise NotFound(f"node {context.config.node_name} has no complete copy of the claim")
+    data = await copies.path(name)
+    about = {"name": replica.key.name, "node": copy.node}
+    head = orjson.dumps({**about, "time": times.epoch_to_wire(copy.taken_at)}) + b"\n"
+
+    async def output(chunk: bytes) -> None:
+        nonlocal head
+        chunk, head = head + chunk, b""
+        await send(chunk)
+
+    def is_needed_otherwise(snapshot: Snapshot) -> bool:
+        current = replicas.volume_of(replica, snapshot)
+        return current is None or current.key != volume.key or snapshot.find(replica.key) is None
+
+    async def give_way() -> None:
+        await _until(context, is_needed_otherwise)
+        raise Conflict("its replica was promoted or deleted meanwhile", hint="try again")
+
+    # With the final dot, flock creates no file in the place of a copy that has just been removed.
+    locked = ("flock", "--shared", "--no-fork", f"{data.parents[1]}/.")
+    try:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(give_way)
+            await run(context, [*locked, *ARCHIVE, "pack", str(data)], output=output)
+            nursery.cancel_scope.cancel()
+    except ExceptionGroup as errors:
+        raise first_of(errors) from None
+
+
+async def _until(context: Context, holds: Callable[[Snapshot], bool]) -> None:
+    kinds = (Node, PersistentVolume, PersistentVolumeClaim, VolumeReplica)
+    with context.cache.changes(kinds) as changes:
+        while not holds(context.cache.snapshot):
+            await changes.wait()

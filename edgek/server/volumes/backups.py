@@ -12,7 +12,10 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.controllers.storage import known_copies, replicas
 from edgek.controllers.storage.known_copies import BACKUP, BOUND, KnownCopy
 from edgek.errors import EdgekError
-from edgek.server.context import Context
+from edgek.server.volumes.context import (
+    Context,
+    is_administrator,
+)
 from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.sender import Access
 
@@ -34,7 +37,7 @@ async def of(
     """Return the claim's backups, and a sentence for each repository that cannot be read."""
     snapshot, key, found = context.cache.snapshot, claim.key, dict[str, Backup]()
     schedules = {each.spec.repository: each for each in snapshot.list(BackupSchedule)}.values()
-    if not (context.rights is None or context.rights.is_administrator):
+    if not is_administrator(context):
         return [], [HIDDEN] * bool(schedules)
     unread = {each.key.name: "its repository did not answer" for each in schedules}
     bound = (c.node for c in known_copies.of(claim, snapshot) if c.kind == BOUND and c.is_usable())

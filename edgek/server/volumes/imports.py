@@ -1,159 +1,115 @@
-"""GET /apis/edgek.dev/v1/volumes/import: a WebSocket that takes a tar archive as exec takes stdin.
-
-The archive is unpacked beside the volumes, and becomes the claim's only when it has proved complete
-and safe. The answer is one record, "done" or "error". The query names a claim, and may have `node`,
-`size` and `storageClass` for a new one, `replace`, `uid` and `gid`, and `bandwidth`. With
-`archiveBytes`, an archive that has no room is refused before it is sent.
-"""
+"""Unpacks a tar archive beside the volumes. It becomes a claim's only when it has proved complete
+and safe."""
 
 from __future__ import annotations
 
 import errno
 import os
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
 
-import trio
+from attrs import frozen
 
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE, PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec import state as podstate
 from edgek.api.quantity import Quantity
 from edgek.cache import claims
-from edgek.errors import BadRequest, Conflict, EdgekError, Unavailable
-from edgek.server.context import Context
-from edgek.server.http.messages import Answer, Request, Socket, Upgrade
-from edgek.server.streams import forward
-from edgek.server.streams.pods import subprotocol_of
+from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.server.volumes import lookup, new_claims
-from edgek.server.volumes.snapshots import archive_command, pacer_of, record, replaced
+from edgek.server.volumes.context import (
+    Context,
+)
+from edgek.server.volumes.snapshots import ARCHIVE, replaced
+from edgek.storage import programs
 from edgek.storage.layout.on_disk import FREE_SPACE
+from edgek.storage.programs import Source
 from edgek.storage.volumes import room
+from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Document
 from edgek.util.humanize import binary_size
 
-_STDIN, _STDOUT, _CLOSE = b"\x00", b"\x01", b"\xff"
 
-
-async def open_session(context: Context, request: Request) -> Answer:
-    subprotocol, query, snapshot = subprotocol_of(request), request.query, context.cache.snapshot
-    if not query.get("claim") or query.get("volume"):
-        raise BadRequest("import volume: expected a claim")
-    key = ObjectKey(
-        PersistentVolumeClaim.KIND, query.get("namespace", "default"), query.get("claim")
-    )
+def locate(
+    context: Context, key: ObjectKey, wanted: str | None = None
+) -> tuple[PersistentVolume | None, str]:
+    """Return the claim's volume if it has one, and the node that is to take the archive."""
     claim, me = lookup.claim_at(context, key), context.config.node_name
-    if claim is not None and (query.get("size") or query.get("storageClass")):
-        raise Conflict(f"the claim {key.name} exists, and has its own size and storage class")
-    volume, node = None, query.get("node")
+    snapshot = context.cache.snapshot
     if claim is not None and (claim.spec.volume_name or claims.volumes_of(claim, snapshot)):
-        volume = lookup.volume(snapshot, query)
-        node = lookup.node_of(volume, snapshot, me)
-        if query.get("node", node) != node:
+        node = lookup.node_of(volume := lookup.volume(snapshot, key), snapshot, me)
+        if wanted not in (None, node):
             raise Conflict(f"the claim {key.name} is on node {node}", hint="leave out --node")
-    elif node:
-        lookup.named(snapshot, Node, query, "node")
-    else:
-        node = claim.metadata.annotations.get(SELECTED_NODE, me) if claim is not None else me
-    if lookup.is_elsewhere(context, request, node, f"claim {key.name}"):
-        return forward.socket(context, request, node, subprotocol)
-    job = _Import(context, request, key, volume, await lookup.node_volumes(context))
-    await job.check()
-    return Upgrade(job.serve, subprotocol)
+        return volume, node
+    if wanted:
+        return None, lookup.named(snapshot, Node, wanted).key.name
+    return None, claim.metadata.annotations.get(SELECTED_NODE, me) if claim is not None else me
 
 
-class _Import:
-    def __init__(
-        self, context: Context, request: Request, key: ObjectKey, volume: PersistentVolume | None,
-        volumes: Any,
-    ) -> None:  # fmt: skip
-        self._context, self._query = context, request.query
-        self._volume, self._volumes = volume, volumes
-        self._key, self._pacer = key, pacer_of(context, request)
-        self._target = new_claims.Target(context, volumes, key, self._query.get("storageClass"))
-        uid, gid = self._query.integer("uid"), self._query.integer("gid")
-        self._owner = () if uid is None else (uid, -1 if gid is None else gid)
-        self._session: Any = None  # the program that unpacks
-        self._started = trio.Event()
+@frozen
+class Import:
+    """`size` and `class_name` are for a new claim. `owner` is the uid and gid of all files."""
+
+    context: Context
+    volumes: NodeVolumes
+    key: ObjectKey
+    volume: PersistentVolume | None
+    size: str | None = None
+    class_name: str = ""
+    replace: bool = False
+    owner: tuple[int, int] | None = None
 
     async def check(self) -> None:
         """Raise if the claim cannot take an archive."""
-        volume, snapshot = self._volume, self._context.cache.snapshot
+        volume, snapshot = self.volume, self.context.cache.snapshot
         if volume is None:
             try:
-                Quantity.parse(size := self._query.get("size", "1Gi"))
+                Quantity.parse(size := "1Gi" if self.size is None else self.size)
             except ValueError:
                 raise BadRequest(f"expected a size such as 10Gi, got {size!r}") from None
-            await self._target.admitted(size)
+            await self._target().admitted(size)
             return
-        self._volumes.snapshots.check_replaceable(volume)
-        if self._query.flag("replace"):
+        self.volumes.snapshots.check_replaceable(volume)
+        if self.replace:
             return
         hint = "--replace restarts its pods and moves the present data to the trash"
         claim = claims.claim_of(volume, snapshot)
         for pod in filter(podstate.is_active, claims.users_of(claim, snapshot) if claim else ()):
-            raise Conflict(f"pod {pod.key.name} uses the claim {self._key.name}", hint=hint)
-        path = await self._volumes.ensure(volume)
-        if not await self._volumes.disks.change("is_empty", str(path)):
-            raise Conflict(f"the claim {self._key.name} is not empty", hint=hint)
+            raise Conflict(f"pod {pod.key.name} uses the claim {self.key.name}", hint=hint)
+        path = await self.volumes.ensure(volume)
+        if not await self.volumes.disks.change("is_empty", str(path)):
+            raise Conflict(f"the claim {self.key.name} is not empty", hint=hint)
 
-    async def serve(self, socket: Socket) -> None:
-        """The client closes the socket, because closing it here could lose the answer."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._answer, socket)
-            await self._started.wait()
-            while (message := await socket.receive()) is not None:
-                await self._pacer.pace(len(message))
-                with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-                    if self._session is not None and message[:1] == _STDIN:
-                        await self._session.send_stdin(message[1:])
-                    elif self._session is not None and message[:1] == _CLOSE:
-                        await self._session.close_stdin()
-            nursery.cancel_scope.cancel()
-
-    async def _answer(self, socket: Socket) -> None:
-        try:
-            answer = record("done", **await self._import())
-        except EdgekError as error:
-            answer = record("error", message=error.message, hint=error.hint)
-        self._started.set()
-        with suppress(trio.BrokenResourceError):
-            await socket.send(_STDOUT + answer)
-
-    async def _import(self) -> Document:
-        volume, snapshots = self._volume, self._volumes.snapshots
-        directory = (
-            Path(self._volumes.locate(volume)).parent if volume else self._target.directory()
-        )
-        async with snapshots.staging(str(directory)) as staged:
+    async def run(self, archive: Source, archive_bytes: int = 0) -> Document:
+        """Call `check` first. If `archive_bytes` have no room, the archive is not read."""
+        volume, snapshots, target = self.volume, self.volumes.snapshots, self._target()
+        directory = str(Path(self.volumes.locate(volume)).parent if volume else target.directory())
+        async with snapshots.staging(directory) as staged:
             usable = await room.require(
-                self._volumes, str(directory), self._query.integer("archiveBytes") or 0,
-                "import the archive", trashes=volume is not None and self._query.flag("replace"),
+                self.volumes, directory, archive_bytes, "import the archive",
+                trashes=volume is not None and self.replace,
             )  # fmt: skip
-            size_bytes, fill = await self._unpack(staged, usable), partial(snapshots.place, staged)
+            size_bytes = await self._unpack(archive, staged, usable)
+            fill = partial(snapshots.place, staged)
             if volume is None:
-                size = self._query.get("size", f"{size_bytes // 2**30 + 1}Gi")
-                await self._target.create(size, fill)
+                await target.create(self.size or f"{size_bytes // 2**30 + 1}Gi", fill)
             else:
                 await self.check()  # A pod may have begun to use it.
                 await snapshots.replace(volume, fill)
-        old = replaced(self._context, volume) if volume else {"oldVolume": ""}
-        return {"node": self._context.config.node_name, "sizeBytes": size_bytes, **old}
+        old = replaced(self.context, volume) if volume else {"oldVolume": ""}
+        return {"node": self.context.config.node_name, "sizeBytes": size_bytes, **old}
 
-    async def _unpack(self, staged: Path, usable: int) -> int:
-        argv, output = archive_command("unpack", staged, usable, *self._owner), b""
-        async with await self._context.pod_io.start_as_root(argv) as self._session:
-            self._started.set()
-            while received := await self._session.receive():
-                output = (output + received[1])[-2048:]
-            if code := await self._session.wait():
-                problem = output.decode(errors="replace").strip() or f"exit code {code}"
-                if problem.endswith(os.strerror(errno.ENOSPC)):
-                    problem = f"it needs more than the {binary_size(usable)} that are available"
-                    raise Unavailable(f"nothing was imported: {problem}", hint=FREE_SPACE)
-                raise BadRequest(f"nothing was imported: {problem}")
+    def _target(self) -> new_claims.Target:
+        return new_claims.Target(self.context, self.volumes, self.key, self.class_name)
+
+    async def _unpack(self, archive: Source, staged: Path, usable: int) -> int:
+        argv = [*ARCHIVE, "unpack", *map(str, (staged, usable, *(self.owner or ())))]
+        code, output, said = await programs.run(self.context.pod_io.start_as_root, argv, archive)
+        if code and said.endswith(os.strerror(errno.ENOSPC)):
+            problem = f"it needs more than the {binary_size(usable)} that are available"
+            raise Unavailable(f"nothing was imported: {problem}", hint=FREE_SPACE)
+        if code:
+            raise BadRequest(f"nothing was imported: {said or f'exit code {code}'}")
         return int(output)

@@ -1,53 +1,59 @@
-"""Finds the volume that a request names, and the node that can reach its files."""
+"""Finds the volume of a claim, the node that can reach its files, and their directory."""
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TypeVar
+
+import trio
 
 from edgek.api.core import Node
 from edgek.api.kinds.node import NodeVolume
-from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolume import CREATED, HOLD, MOVE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import Object, ObjectKey
+from edgek.api.registry import KINDS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
-from edgek.errors import BadRequest, Conflict, PeerUnavailable
-from edgek.server.context import Context, find_kind, not_found
-from edgek.server.http.messages import Query, Request
-from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.errors import BadRequest, Conflict, NotFound
+from edgek.mounts.model import Mount
+from edgek.server.volumes.context import Context, node_volumes
 
+WRITING = ("upload", "rm", "chown")
 T = TypeVar("T", bound=Object)
 
 
-def named(snapshot: Snapshot, cls: type[T], query: Query, key: str) -> T:
-    """Return the object whose name is in the query under `key`. Raises NotFound."""
-    kind = find_kind(cls.KIND)
-    namespace = query.get("namespace", "default") if kind.namespaced else ""
-    found = snapshot.get(cls, namespace, query.get(key))
-    if found is None:
-        raise not_found(kind, query.get(key))
+def named(snapshot: Snapshot, cls: type[T], name: str, namespace: str = "") -> T:
+    """Raises NotFound."""
+    if (found := snapshot.get(cls, namespace, name)) is None:
+        kind = KINDS.of(cls)
+        raise NotFound(f'{".".join(filter(None, (kind.plural, kind.group)))} "{name}" not found')
     return found
+
+
+def claim(snapshot: Snapshot, key: ObjectKey) -> PersistentVolumeClaim:
+    return named(snapshot, PersistentVolumeClaim, key.name, key.namespace)
 
 
 def claim_at(context: Context, key: ObjectKey) -> PersistentVolumeClaim | None:
     return context.cache.snapshot.get(PersistentVolumeClaim, key.namespace, key.name)
 
 
-def volume(snapshot: Snapshot, query: Query) -> PersistentVolume:
-    """Raises NotFound, BadRequest, or Conflict unless the claim has exactly one volume."""
-    if query.get("volume"):
-        return named(snapshot, PersistentVolume, query, "volume")
-    if not query.get("claim"):
+def volume(snapshot: Snapshot, key: ObjectKey) -> PersistentVolume:
+    """`key` is that of a volume or of a claim. Raises NotFound, BadRequest, or Conflict unless the
+    claim has exactly one volume."""
+    if key.kind == PersistentVolume.KIND:
+        return named(snapshot, PersistentVolume, key.name)
+    if not key.name:
         raise BadRequest("expected a claim or pv/NAME")
-    claim = named(snapshot, PersistentVolumeClaim, query, "claim")
-    name, found = claim.metadata.name, claims.volumes_of(claim, snapshot)
-    why = f"edgek why pvc/{name} -n {claim.metadata.namespace}"
+    owner, name = claim(snapshot, key), key.name
+    found, why = claims.volumes_of(owner, snapshot), f"edgek why pvc/{name} -n {key.namespace}"
     if len(found) > 1:
         choices = " or ".join(f"pv/{v.metadata.name} on node {v.node()}" for v in found)
         raise Conflict(f"claim {name} has {len(found)} volumes", hint=f"name one: {choices}")
-    if not found and claim.spec.volume_name:
+    if not found and owner.spec.volume_name:
         raise Conflict(
-            f"claim {name} is not bound to its volume {claim.spec.volume_name}", hint=why
+            f"claim {name} is not bound to its volume {owner.spec.volume_name}", hint=why
         )
     if not found:
         hint = f"a claim usually gets its volume with its first pod; see {why}"
@@ -77,22 +83,22 @@ def node_of(volume: PersistentVolume, snapshot: Snapshot, me: str) -> str:
     return node
 
 
-def is_elsewhere(context: Context, request: Request, node: str, what: str) -> bool:
-    """Return whether the request must be forwarded. Raises if that is impossible."""
-    if node == context.config.node_name:
-        return False
-    if request.peer.node:
-        raise Conflict(f"the nodes do not agree yet where {what} is", hint="try again")
-    if context.remote is None or node in context.cache.snapshot.presence.away:
-        raise PeerUnavailable(
-            f"{what} is on node {node}, which is unreachable",
-            hint="try again when `edgek members` shows that the node is back",
+async def root_of(context: Context, volume: PersistentVolume, verb: str) -> Path:
+    """Prepare the directory in which `storage/file_access.py` does the verb."""
+    writes = verb in WRITING
+    # On a full disk `ensure` may fail and a move cannot be cancelled, so rm depends on neither.
+    prepares = writes and verb != "rm"
+    marks = volume.metadata.annotations
+    if writes and volume.spec.nfs is not None and volume.spec.nfs.read_only:
+        raise BadRequest(f"volume {volume.metadata.name} is read-only")
+    if (writes and HOLD in marks) or (prepares and MOVE in marks):
+        raise Conflict(
+            f"volume {volume.metadata.name} is being moved or replaced", hint="try again afterwards"
         )
-    return True
-
-
-async def node_volumes(context: Context) -> NodeVolumes:
-    """Raises BadRequest."""
-    if context.volumes is None:
-        raise BadRequest("this host is a witness: it runs no pods and has no volumes")
-    return await context.volumes()
+    volumes = await node_volumes(context)
+    is_new = volume.is_provisioned() and CREATED not in marks
+    root = await volumes.ensure(volume) if prepares or is_new else volumes.path_of(volume)
+    if not volume.is_provisioned() and (folders := volumes.folders()).holding(root):
+        mount = Mount("", root, False, host_path=True)  # The owners are then as pods see them.
+        root = (await trio.to_thread.run_sync(folders.share, mount, "", None)).source
+    return root

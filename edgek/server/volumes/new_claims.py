@@ -8,21 +8,21 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-import trio
-from attrs import evolve, frozen
+from attrs import frozen
 
+from edgek.access import powers
 from edgek.access.authorizer import Access
-from edgek.admission import gate
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeSpec
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
-from edgek.errors import BadRequest, Conflict, EdgekError
-from edgek.server.context import Context
-from edgek.server.permissions import refuse_powers
+from edgek.errors import BadRequest, Conflict
 from edgek.server.volumes import lookup, trash
+from edgek.server.volumes.context import (
+    Context,
+)
 from edgek.storage.layout.records import Entry
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
@@ -59,9 +59,9 @@ class Target:
         )
         assert isinstance(claim, PersistentVolumeClaim)
         if context.rights is not None:
-            context.require("update" if old else "create", key)
+            context.rights.require_to("update" if old else "create", key)
             context.rights.require(Access.to("update", key, "files"))
-            refuse_powers(key, context.rights, claim)
+            powers.refuse(key, context.rights, claim)
         template = PersistentVolumeSpec(
             persistent_volume_reclaim_policy=storage_class.reclaim_policy or "Delete",
             storage_class_name=storage_class.key.name,
@@ -72,21 +72,11 @@ class Target:
             claim=claim,
         )  # fmt: skip
         # The volume is edgek's own, as a provisioned one is, so the client needs no right to it.
-        return await trash.admitted(evolve(context, rights=None), key, entry, self._volumes)
+        return await trash.admitted(context, None, key, entry, self._volumes)
 
     async def create(self, size: str, fill: Callable[[PersistentVolume], Awaitable[None]]) -> None:
-        context = self._context
         volume, writes = await self.admitted(size)
-        with trio.CancelScope(shield=True):
-            await fill(volume)
-            try:
-                await gate.commit(context.store, context.cache, writes)
-            except EdgekError as error:
-                raise Conflict(
-                    f"the claim {self._key.name} was not created: {error.message}",
-                    hint=f"its files are in place; run edgek volume adopt {volume.metadata.name}",
-                ) from error
-        await trash.wait_until_bound(context, self._key)
+        await trash.bind(self._context, self._key, volume, writes, fill, "created", "in place")
 
     def _class(self) -> StorageClass:
         snapshot = self._context.cache.snapshot

@@ -1,8 +1,5 @@
 """`edgek volume recover`: lists the copies of a claim on all nodes, and goes on from one of them.
 
-GET  recover[?backups=false]       the copies, best first, and the nodes that did not answer
-POST recover?from=&node=&force=    answered with "progress" records, and then "done" or "error"
-
 Each node speaks for its own copies. A crash before the switch leaves at most an orphaned directory,
 which is listed as a copy again, and a hold that ends by itself. `controllers/storage/recovery.py`
 has the decisions. Only an administrator sees what a deleted claim of the same name has left, as its
@@ -20,7 +17,6 @@ import trio
 from attrs import evolve, frozen
 
 from edgek.admission import gate
-from edgek.api.cluster import Member
 from edgek.api.codec import unstructure
 from edgek.api.core import Namespace, Node
 from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, PersistentVolume
@@ -41,12 +37,17 @@ from edgek.controllers.storage.known_copies import (
     TRASH,
     KnownCopy,
 )
-from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, PeerUnavailable, Unavailable
-from edgek.server.context import Context, admission
-from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
-from edgek.server.streams import forward
+from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.server.volumes import backups, lookup, trash
-from edgek.server.volumes.snapshots import record, reported
+from edgek.server.volumes.context import (
+    Context,
+    Items,
+    Others,
+    admission,
+    gather,
+    is_administrator,
+    node_volumes,
+)
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
 from edgek.storage.offsite import reader
@@ -55,7 +56,6 @@ from edgek.store.api import Create, Document, Write
 
 COMMITS_MAX = 5  # when a volume changes between reading and writing it
 SETTLE_S, POLL_S = 10.0, 0.2  # Nothing signals that a peer has acknowledged a write.
-RECORD_BYTES_MAX = 1 << 20
 _NO_ROUTE = "no such path"
 _OLDER = "it runs an older version of edgek, which cannot recover a claim; upgrade it"
 
@@ -71,51 +71,13 @@ class Found:
     backup: backups.Backup | None = None
 
 
-async def serve(context: Context, request: Request) -> Answer:
-    query, me = request.query, context.config.node_name
-    namespace = query.get("namespace", "default")
-    key = ObjectKey(PersistentVolumeClaim.KIND, namespace, query.get("claim"))
-    if not key.name:
-        raise BadRequest("recover a claim: the query needs claim=NAME")
-    if request.method == "GET":
-        return Reply.json(await listing(context, request, key))
-    node, name = query.get("node") or me, query.get("from")
-    if context.cache.snapshot.get(Member, "", node) is None and node != me:
-        raise NotFound(f"there is no node {node}", hint="`edgek members` lists them")
-    if lookup.is_elsewhere(context, request, node, f"the copy {name}"):
-        return _forwarded(context, request, node, key)
-    return reported("Recovering", lambda _: go_on(context, key, name, force=query.flag("force")))
-
-
-def _forwarded(context: Context, request: Request, node: str, key: ObjectKey) -> Answer:
-    """Relay whole records. An answer that merely broke off would look like this agent's fault."""
-
-    async def produce(send: Send) -> None:
-        begun = False
-
-        async def relay(line: bytes) -> None:
-            nonlocal begun
-            begun = True
-            await send(line + b"\n")
-
-        try:
-            await forward.follow(context, request, node, relay, RECORD_BYTES_MAX)
-        except PeerUnavailable:
-            if not begun:
-                raise
-            message = f"node {node} stopped answering, so the recovery may not have finished"
-            hint = f"nothing is lost; `{known_copies.recover_command(key)}` shows the claim's state"
-            await send(record("error", message=message, hint=hint))
-
-    return Stream(produce, "application/octet-stream", paged=True)
-
-
 # --- the list ----------------------------------------------------------------------------------
 
 
-async def listing(context: Context, request: Request, key: ObjectKey) -> Document:
-    async def own(_: Context) -> list[Document]:
-        return [_described(found.copy) for found in await here(context, key)]
+async def listing(
+    context: Context, key: ObjectKey, others: Others, *, with_backups: bool = True
+) -> Document:
+    """Return the copies on all nodes, best first. `others` give their `own_items`."""
 
     async def off_site() -> None:
         found, problems = await backups.of(context, _claim(context, key), backups.LISTING_S)
@@ -124,11 +86,9 @@ async def listing(context: Context, request: Request, key: ObjectKey) -> Documen
 
     saved, unread = list[KnownCopy](), list[str]()
     async with trio.open_nursery() as nursery:
-        if not request.peer.node and request.query.get("backups") != "false":
+        if with_backups:
             nursery.start_soon(off_site)
-        items, silent = await trash.gather(context, request, own, "it did not answer")
-    if request.peer.node:
-        return {"items": items, "silent": silent}
+        items, silent = await gather(context, partial(own_items, context, key), others)
     silent = [{**s, "message": _OLDER} if _NO_ROUTE in s["message"] else s for s in silent]
     snapshot, now, claim = context.cache.snapshot, context.now(), _claim(context, key)
     quiet, heard = {each["node"] for each in silent}, [*map(_copy, items)]
@@ -149,6 +109,10 @@ async def listing(context: Context, request: Request, key: ObjectKey) -> Documen
         "namespace": key.namespace, "claim": key.name, "exists": bool(claim.metadata.uid),
         "items": items, "silent": silent, "unread": unread, "risk": recovery.risk(claim, snapshot),
     }  # fmt: skip
+
+
+async def own_items(context: Context, key: ObjectKey) -> Items:
+    return [_described(found.copy) for found in await here(context, key)]
 
 
 async def here(context: Context, key: ObjectKey) -> list[Found]:
@@ -177,7 +141,7 @@ async def here(context: Context, key: ObjectKey) -> list[Found]:
             found.append(Found(copy, directory, each.name))
     for entry in await _entries(volumes, key):
         is_own = entry.claim_uid == claim.metadata.uid
-        if is_own or _is_administrator(context):
+        if is_own or is_administrator(context):
             copy = KnownCopy(
                 kind=ORPHAN if entry.seconds_left is None else TRASH, name=entry.name, node=me,
                 time=entry.time, epoch=entry.epoch if is_own else 0, taken=entry.kind != VOLUME,
@@ -224,7 +188,7 @@ async def _dated(copy: KnownCopy, path: str, volumes: NodeVolumes) -> KnownCopy:
 
 def _in_store(context: Context, claim: PersistentVolumeClaim) -> list[KnownCopy]:
     snapshot = context.cache.snapshot
-    former = recovery.former_volumes(claim, snapshot) if _is_administrator(context) else ()
+    former = recovery.former_volumes(claim, snapshot) if is_administrator(context) else ()
     return known_copies.of(claim, snapshot, former)
 
 
@@ -232,10 +196,6 @@ def _claim(context: Context, key: ObjectKey) -> PersistentVolumeClaim:
     """A claim that does not exist is represented by one without a uid."""
     meta = ObjectMeta(name=key.name, namespace=key.namespace)
     return lookup.claim_at(context, key) or PersistentVolumeClaim(metadata=meta)
-
-
-def _is_administrator(context: Context) -> bool:
-    return context.rights is None or context.rights.is_administrator
 
 
 def _described(copy: KnownCopy) -> Document:
@@ -261,16 +221,14 @@ def _copy(item: Document) -> KnownCopy:
 
 async def go_on(context: Context, key: ObjectKey, name: str, *, force: bool) -> Document:
     """Give the claim the copy with this short name, or an empty volume. Raises EdgekError."""
-    volumes, snapshot = await lookup.node_volumes(context), context.cache.snapshot
+    volumes, snapshot = await node_volumes(context), context.cache.snapshot
     found = await _chosen(context, key, name, volumes)
     copy, exists = found.copy, lookup.claim_at(context, key) is not None
     if not exists and snapshot.get(Namespace, "", key.namespace) is None:
         hint = f"run `edgek create namespace {key.namespace}`, and repeat this"
         raise NotFound(f"the namespace {key.namespace} does not exist", hint=hint)
     if found.entry and (not exists or volumes.directories().get(found.directory)):
-        query = {"entry": copy.name, "directory": found.directory}
-        query |= {"namespace": key.namespace, "claim": key.name}
-        await trash.restore(context, Request("POST", "", Query(tuple(query.items()))))
+        await trash.restore(context, key, copy.name, found.directory)
         return await _outcome(context, key, copy, (), "")
     if not exists:
         await _create_claim(context, key, copy.name)
@@ -379,13 +337,13 @@ async def _directory_for(
 
 async def _create_claim(context: Context, key: ObjectKey, volume_name: str) -> None:
     """It names the released volume, so that it gets no empty one meanwhile."""
-    volume = lookup.volume(context.cache.snapshot, Query((("volume", volume_name),)))
+    volume = lookup.named(context.cache.snapshot, PersistentVolume, volume_name)
     of_volume = unstructure(volume)["spec"]
     spec = {name: of_volume.get(name) for name in ("accessModes", "storageClassName")}
     spec |= {"resources": {"requests": of_volume["capacity"]}, "volumeName": volume_name}
     metadata = {"name": key.name, "namespace": key.namespace}
     document = {"apiVersion": "v1", "kind": key.kind, "metadata": metadata, "spec": spec}
-    write = Create(key, await admission(context).admit(document, None))
+    write = Create(key, await admission(context, context.rights).admit(document, None))
     await gate.commit(context.store, context.cache, [write])
     await context.cache.wait_revision(context.store.revision())
 
@@ -429,7 +387,7 @@ def _switch(
     if new is not None:
         entry = copy.name if copy.kind in (TRASH, ORPHAN) else ""
         return switch.switch([new], snapshot, keep=True, gap=gap, entry=entry)
-    volume = lookup.volume(snapshot, Query((("volume", copy.name),)))
+    volume = lookup.named(snapshot, PersistentVolume, copy.name)
     own = evolve(volume, spec=evolve(volume.spec, claim_ref=claim.reference()))
     return switch.reinstate(own, snapshot, gap)
 

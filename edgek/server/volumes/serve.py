@@ -8,56 +8,229 @@ GET  trash                          the trash and the orphaned directories of al
 DELETE trash?node=&directory=&entry=    removes one of those
 POST restore?node=&entry=           makes one of those the volume of the claim
 POST promote?force=&node=, resume   go on from a replica, or without hearing its node
+GET  snapshots                      those of a claim or a namespace, from all nodes
+GET  recover[?backups=false]        the copies, best first, and the nodes that did not answer
+GET  import                         a WebSocket; the query may have `replace`, `uid`, `gid`,
+    `bandwidth` and `archiveBytes`, and for a new claim `node`, `size` and `storageClass`
 
-`snapshots.py`, `imports.py` and `recover.py` list their own routes.
+These are answered with any number of "progress" records, for an export with "snapshot" and "data",
+and then with "done" or "error". `node` is that of the copy. `freeze` limits the freeze in seconds.
+
+POST recover?from=&force=           goes on from a copy
+POST|DELETE snapshot?snapshot=      takes or deletes one
+POST rollback?snapshot=             makes one the claim's data
+POST clone?to=[&snapshot=]          makes a new claim
+GET  export[?snapshot=&offset=]     a tar archive; of these, only it takes a `volume`
 """
 
 from __future__ import annotations
 
+from functools import partial
+
+import orjson
+
+from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
-from edgek.errors import NotFound
+from edgek.cache import claims
+from edgek.controllers.storage import known_copies
+from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable
 from edgek.server.context import Context
-from edgek.server.http.messages import Answer, Reply, Request
+from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
 from edgek.server.native.insight import caught_up
+from edgek.server.rest.events import cluster_events
 from edgek.server.routes import Route
-from edgek.server.volumes import files, imports, move, snapshots, status, trash
+from edgek.server.streams import forward
+from edgek.server.volumes import answers, lookup, move, sessions, snapshots, status, trash
+from edgek.server.volumes.answers import Records, claim_of, is_elsewhere, recorded, subject_of
+from edgek.server.volumes.context import Items, Others, gather, node_volumes
 from edgek.storage.file_access import VERBS
+from edgek.store.api import Document
+
+ANSWER_BYTES_MAX, REPLICA_BYTES_MAX, RECORD_BYTES_MAX = 4 << 20, 65_536, 1 << 20
 
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
     await caught_up(context)
+    query = request.query
     match request.method, route.rest:
         case "GET", ("status",):
-            report = status.report(context.cache.snapshot, request.query)
-            if not context.may("list", ObjectKey("PersistentVolume", "", "")):
-                report = {
-                    "items": [item for item in report["items"] if item["claim"]],
-                    "storage": [],
-                }
-            return Reply.json(report)
+            return Reply.json(_status(context, query))
         case ("GET" | "POST", ("move",)) | ("POST", ("move", "cancel")):
-            return await move.serve(context, request, cancel="cancel" in route.rest)
+            return Reply.json(await _move(context, request, cancel="cancel" in route.rest))
         case "GET", ("trash",):
-            return Reply.json(await trash.listing(context, request))
-        case "DELETE", ("trash",):
-            return await trash.purge(context, request)
-        case "POST", ("restore",):
-            return await trash.restore(context, request)
+            return Reply.json(await trash.listing(context, _others(context, request)))
+        case ("DELETE", ("trash",)) | ("POST", ("restore",)):
+            return await _entry(context, request)
         case "POST", ("promote" | "resume" as action,):
-            from edgek.server.volumes import replicas
-
-            handle = replicas.promote if action == "promote" else replicas.resume
-            return await handle(context, request)
+            return await _replica(context, request, action)
         case "GET" | "POST", ("recover",):
-            from edgek.server.volumes import recover
-
-            return await recover.serve(context, request)
+            return await _recover(context, request)
         case "GET", ("snapshots",):
-            return Reply.json(await snapshots.listing(context, request))
-        case method, (action,) if (method, action) in snapshots.ACTIONS:
-            return await snapshots.run(context, request, action)
+            claim, others = query.get("claim"), _others(context, request)
+            if claim and not request.peer.node:
+                lookup.claim(context.cache.snapshot, claim_of(query))
+            namespace = query.get("namespace") or ("default" if claim else "")
+            return Reply.json(await snapshots.listing(context, others, namespace, claim))
+        case ("POST", ("snapshot" | "rollback" | "clone",)) | ("GET", ("export",)):
+            return await _snapshot(context, request, route.rest[0])
+        case "DELETE", ("snapshot",):
+            return await _snapshot(context, request, "snapshot")
         case "GET", ("import",):
-            return await imports.open_session(context, request)
+            return await sessions.import_(context, request)
         case "GET", (verb,) if verb in VERBS:
-            return await files.open_session(context, request, verb)
+            return await sessions.access(context, request, verb)
     raise NotFound("find path: no such path")
+
+
+def _others(context: Context, request: Request) -> Others:
+    """Each other member gets the same request, and answers for itself."""
+
+    async def ask(node: str) -> Items:
+        answer = orjson.loads(await forward.fetch(context, request, node, ANSWER_BYTES_MAX))
+        if answer["silent"]:
+            raise Conflict(answer["silent"][0]["message"])
+        return list(answer["items"])
+
+    return {node: partial(ask, node) for node in cluster_events.others(context, request)}
+
+
+def _status(context: Context, query: Query) -> Document:
+    only = key if (key := subject_of(query)).name or query.get("pod") else None
+    report = status.report(context.cache.snapshot, only, query.get("namespace"))
+    if context.may("list", ObjectKey("PersistentVolume", "", "")):
+        return report
+    return {"items": [item for item in report["items"] if item["claim"]], "storage": []}
+
+
+async def _move(context: Context, request: Request, *, cancel: bool) -> Document:
+    """The query's `claim` may name several, separated by commas."""
+    query, dry_run = request.query, bool(request.query.get("dryRun"))
+    keys = [claim_of(query)._replace(name=name) for name in query.get("claim").split(",")]
+    if request.method == "GET":
+        return move.state(context.cache.snapshot, keys)
+    if cancel:
+        return await move.cancel(context, keys, dry_run=dry_run)
+    node, rate, together = query.get("node"), query.get("bandwidth"), bool(query.get("companions"))
+    return await move.start(context, keys, node, rate, companions=together, dry_run=dry_run)
+
+
+async def _entry(context: Context, request: Request) -> Reply:
+    query, me = request.query, context.config.node_name
+    node, name, directory = query.get("node", me), query.get("entry"), query.get("directory")
+    if is_elsewhere(context, request, node, f"entry {name}"):
+        return Reply(body=await forward.fetch(context, request, node, ANSWER_BYTES_MAX))
+    if request.method == "DELETE":
+        await (await node_volumes(context)).purge(directory, name)
+        return Reply.json({"node": me, "entry": name})
+    if not (key := claim_of(query)).name:
+        raise BadRequest("restore volume: the query needs claim=NAME")
+    return Reply.json(await trash.restore(context, key, name, directory))
+
+
+async def _replica(context: Context, request: Request, action: str) -> Reply:
+    from edgek.controllers.storage import promotion
+    from edgek.server.volumes import replicas
+
+    snapshot, query = context.cache.snapshot, request.query
+    claim = lookup.claim(snapshot, claim_of(query))
+    if action == "promote":
+        # A forwarded request is for this node's copy, whatever the statuses say here.
+        wanted = context.config.node_name if request.peer.node else query.get("node")
+        replica, node = promotion.choose(claim, claims.volume_of(claim, snapshot), wanted, snapshot)
+        force = query.get("force") == "true"
+        what, act = "copy", partial(replicas.promote, context, claim, replica, force=force)
+    else:
+        node = lookup.node_of(lookup.volume(snapshot, subject_of(query)), snapshot, "")
+        what, act = "volume", partial(replicas.resume, context, claim.key)
+    if is_elsewhere(context, request, node, f"the {what} of the claim {claim.key.name}"):
+        return Reply(body=await forward.fetch(context, request, node, REPLICA_BYTES_MAX))
+    return Reply.json(await act())
+
+
+async def _recover(context: Context, request: Request) -> Answer:
+    from edgek.server.volumes import recover
+
+    query, me, key = request.query, context.config.node_name, claim_of(request.query)
+    if not key.name:
+        raise BadRequest("recover a claim: the query needs claim=NAME")
+    if request.method == "GET" and request.peer.node:
+        items, silent = await gather(context, partial(recover.own_items, context, key), {})
+        return Reply.json({"items": items, "silent": silent})
+    if request.method == "GET":
+        others, backups = _others(context, request), query.get("backups") != "false"
+        return Reply.json(await recover.listing(context, key, others, with_backups=backups))
+    node, name = query.get("node") or me, query.get("from")
+    if context.cache.snapshot.get(Member, "", node) is None and node != me:
+        raise NotFound(f"there is no node {node}", hint="`edgek members` lists them")
+    if is_elsewhere(context, request, node, f"the copy {name}"):
+        relay = partial(_relay_recovery, context, request, node)
+        return Stream(relay, "application/octet-stream", paged=True)
+
+    async def work() -> Document:
+        return await recover.go_on(context, key, name, force=query.flag("force"))
+
+    return recorded(lambda records: records.working("Recovering", work))
+
+
+async def _relay_recovery(context: Context, request: Request, node: str, send: Send) -> None:
+    """Relay whole records. An answer that merely broke off would look like this agent's fault."""
+    begun = False
+
+    async def relay(line: bytes) -> None:
+        nonlocal begun
+        begun = True
+        await send(line + b"\n")
+
+    try:
+        await forward.follow(context, request, node, relay, RECORD_BYTES_MAX)
+    except PeerUnavailable:
+        if not begun:
+            raise
+        message = f"node {node} stopped answering, so the recovery may not have finished"
+        command = known_copies.recover_command(claim_of(request.query))
+        hint = f"nothing is lost; `{command}` shows the claim's state"
+        await send(answers.record("error", message=message, hint=hint))
+
+
+async def _snapshot(context: Context, request: Request, action: str) -> Answer:
+    """The action runs on the node of the snapshot or the volume."""
+    query, snapshot, name = request.query, context.cache.snapshot, request.query.get("snapshot")
+    if query.get("volume") and action != "export":
+        raise BadRequest(f"{action}: expected a claim, not a volume")
+    volume = lookup.volume(snapshot, subject_of(query))
+    node = lookup.node_of(volume, snapshot, context.config.node_name)
+    what = f"volume {volume.metadata.name}"
+    is_taken = (request.method, action) != ("POST", "snapshot") and name
+    if is_taken and query.get("node", node) != node:
+        what, home, node = f"snapshot {name}", node, query.get("node")
+        if action == "rollback":
+            raise Conflict(
+                f"{what} is on node {node}, but the claim is now on node {home}",
+                hint=f"clone or export the snapshot, or move the claim back to {node}",
+            )
+    if is_elsewhere(context, request, node, what):
+        return forward.stream(context, request, node)
+    volumes = await node_volumes(context)
+
+    async def work(records: Records) -> Document:
+        async def output(data: bytes) -> None:
+            await pacer.pace(len(data))
+            await records.data(data)
+
+        freeze_s = None if is_taken else query.integer("freeze")
+        chosen = snapshots.Snapshot(context, volumes, volume, name, freeze_s, records)
+        if action == "snapshot":
+            return await (chosen.take() if request.method == "POST" else chosen.delete())
+        if action == "rollback":
+            return await chosen.roll_back()
+        if action == "export":
+            offset, limit = query.integer("offset") or 0, query.integer("bandwidth") or 0
+            pacer = answers.pacer_of(context, request).limited(limit)
+            return await chosen.export(output, offset)
+        source = lookup.claim(snapshot, claim_of(query))
+        to = ObjectKey(source.KIND, query.get("toNamespace", source.key.namespace), query.get("to"))
+        if not to.name:
+            raise BadRequest("clone volume: the query needs to=CLAIM")
+        return await chosen.clone(source, to, answers.given(query, "storageClass"))
+
+    return recorded(work)

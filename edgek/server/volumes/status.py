@@ -11,19 +11,22 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
 from edgek.behaviours import registry as behaviours
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.explain.settled import UNSETTLED
-from edgek.server.http.messages import Query
 from edgek.server.volumes import lookup
 
 Pair = tuple[PersistentVolumeClaim | None, PersistentVolume | None]
 
 
-def report(snapshot: Snapshot, query: Query) -> dict[str, Any]:
-    """Return one item for each claim and volume, and each node's free space by class."""
-    items = [_item(claim, volume, snapshot) for claim, volume in _selected(snapshot, query)]
+def report(
+    snapshot: Snapshot, only: ObjectKey | None = None, namespace: str = ""
+) -> dict[str, Any]:
+    """Return one item for each claim and volume, and each node's free space by class.
+    `only` is the key of a claim or a volume."""
+    items = [_item(*pair, snapshot) for pair in _selected(snapshot, only, namespace)]
     items.sort(
         key=lambda item: (not item["claim"], item["namespace"], item["claim"], item["volume"])
     )
@@ -41,7 +44,7 @@ def report(snapshot: Snapshot, query: Query) -> dict[str, Any]:
     return {"items": items, "storage": storage}
 
 
-def _selected(snapshot: Snapshot, query: Query) -> list[Pair]:
+def _selected(snapshot: Snapshot, only: ObjectKey | None, namespace: str) -> list[Pair]:
     pairs: list[Pair] = [
         (claim, volume)
         for claim in snapshot.list(PersistentVolumeClaim)
@@ -49,15 +52,11 @@ def _selected(snapshot: Snapshot, query: Query) -> list[Pair]:
     ]
     bound = {volume.key for _, volume in pairs if volume is not None}
     pairs += [(None, v) for v in snapshot.list(PersistentVolume) if v.key not in bound]
-    if query.get("volume"):
-        key = lookup.named(snapshot, PersistentVolume, query, "volume").key
-        return [(c, v) for c, v in pairs if v is not None and v.key == key]
-    if query.get("claim") or query.get("pod"):
-        key = lookup.named(snapshot, PersistentVolumeClaim, query, "claim").key
-        return [(c, v) for c, v in pairs if c is not None and c.key == key]
-    return [
-        (c, v) for c, v in pairs if c is None or query.get("namespace") in ("", c.key.namespace)
-    ]
+    if only is None:
+        return [(c, v) for c, v in pairs if c is None or namespace in ("", c.key.namespace)]
+    find = lookup.volume if only.kind == PersistentVolume.KIND else lookup.claim
+    find(snapshot, only)  # It raises NotFound.
+    return [pair for pair in pairs if only in (each.key for each in pair if each is not None)]
 
 
 def _item(

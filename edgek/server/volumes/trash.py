@@ -1,4 +1,4 @@
-"""Lists the trash and the orphaned directories of all nodes, and restores or purges one of them.
+"""Lists the trash and the orphaned directories of all nodes, and restores one of them.
 
 A restore admits the claim and a new volume, renames the directory, and then commits both objects
 together. A crash after the rename leaves an orphan, which is never removed and can be restored
@@ -10,11 +10,12 @@ from __future__ import annotations
 import itertools
 import uuid
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
-import orjson
 import trio
 
+from edgek.access.authorizer import Rights
 from edgek.admission import gate
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds import persistentvolume as pv
@@ -26,27 +27,30 @@ from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import known_copies, retention
-from edgek.errors import BadRequest, Conflict, EdgekError, NotFound
-from edgek.server.context import Context, admission, revision_of
-from edgek.server.http.messages import Reply, Request
-from edgek.server.rest.events.cluster_events import AT_ONCE_MAX, others
-from edgek.server.streams import forward
+from edgek.controllers.storage.planner import NAME_CHARS_MAX
+from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.server.volumes import lookup
+from edgek.server.volumes.context import (
+    ANSWER_S,
+    Context,
+    Items,
+    Others,
+    admission,
+    gather,
+    node_volumes,
+)
 from edgek.storage.layout.records import VOLUME, Entry
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Create, Document, Replace, Write
+from edgek.store.api import Create, Document, Replace, Revision, Write
 
-Items = list[Document]
-ANSWER_S = 25.0  # A node measures its entries, and a sleeping disk must spin up.
-ANSWER_BYTES_MAX = 4 << 20
 BIND_WAIT_S = 5.0
-NAME_CHARS_MAX = 253
 _OWN_ANNOTATIONS = ("edgek.dev/", "pv.kubernetes.io/", "volume.kubernetes.io/")
 
 
-async def listing(context: Context, request: Request) -> dict[str, Any]:
+async def listing(context: Context, others: Others) -> Document:
     """Return the entries, with the most recently deleted first, and the nodes that are silent."""
-    items, silent = await gather(context, request, _own_items, f"no answer in {ANSWER_S:g} s")
+    late = f"no answer in {ANSWER_S:g} s"
+    items, silent = await gather(context, partial(_own_items, context), others, late)
     found: dict[tuple[str, str, str], Document] = {}
     for item in items:  # Every node lists the entries of a shared directory.
         node = "" if item["shared"] else item["node"]
@@ -71,69 +75,38 @@ def _standing(item: Document, items: Items, snapshot: Snapshot) -> Document:
     }
 
 
-async def gather(
-    context: Context, request: Request, own: Callable[[Context], Awaitable[Items]], late: str
-) -> tuple[Items, Items]:
-    """Return the items of all nodes, and the nodes that are silent. `own` gives this node's items,
-    and `late` is the reason for a node that does not answer in time."""
-    me, away = context.config.node_name, context.cache.snapshot.presence.away
-    silent = {
-        n: "it is unreachable" if n in away else late for n in (me, *others(context, request))
-    }
-    items, room = Items(), trio.Semaphore(AT_ONCE_MAX)
-
-    async def ask(node: str) -> None:
-        try:
-            async with room:
-                items.extend(await (own(context) if node == me else _ask(context, request, node)))
-            del silent[node]
-        except EdgekError as error:
-            silent[node] = error.message
-
-    with trio.move_on_after(ANSWER_S):
-        async with trio.open_nursery() as nursery:
-            for node in silent.keys() - set(away):
-                nursery.start_soon(ask, node)
-    return items, [{"node": node, "message": why} for node, why in sorted(silent.items())]
-
-
-async def restore(context: Context, request: Request) -> Reply:
-    query, me = request.query, context.config.node_name
-    node, name = query.get("node", me), query.get("entry")
-    if lookup.is_elsewhere(context, request, node, f"entry {name}"):
-        return Reply(body=await forward.fetch(context, request, node, ANSWER_BYTES_MAX))
-    key = ObjectKey(
-        PersistentVolumeClaim.KIND, query.get("namespace", "default"), query.get("claim")
-    )
-    if not key.name:
-        raise BadRequest("restore volume: the query needs claim=NAME")
-    volumes = await lookup.node_volumes(context)
+async def restore(context: Context, key: ObjectKey, name: str, directory: str = "") -> Document:
+    """Make this node's entry of that name the volume of the claim."""
+    me, volumes = context.config.node_name, await node_volumes(context)
     entries = (e for e in await _entries(volumes) if e.name == name)
-    entry = next((e for e in entries if query.get("directory") in ("", str(e.directory))), None)
+    entry = next((e for e in entries if directory in ("", str(e.directory))), None)
     if entry is None:
         raise NotFound(f"node {me} has no trashed or orphaned volume {name}")
-    volume, writes = await admitted(context, key, entry, volumes)
+    volume, writes = await admitted(context, context.rights, key, entry, volumes)
+    place = partial(volumes.restore, entry.name)
+    await bind(context, key, volume, writes, place, "restored", "safe")
+    return {"node": me, "volume": volume.metadata.name}
+
+
+async def bind(
+    context: Context, key: ObjectKey, volume: PersistentVolume, writes: list[Write],
+    place: Callable[[PersistentVolume], Awaitable[object]], done: str, files_are: str,
+) -> None:  # fmt: skip
+    """Put the volume's directory in place, commit the writes, and wait until the claim is bound."""
     # A client that leaves must not separate the rename from the commit.
     with trio.CancelScope(shield=True):
-        await volumes.restore(entry.name, volume)
+        await place(volume)
         try:
             await gate.commit(context.store, context.cache, writes)
         except EdgekError as error:
             raise Conflict(
-                f"the claim {key.name} was not restored: {error.message}",
-                hint=f"its files are safe; run edgek volume adopt {volume.metadata.name}",
+                f"the claim {key.name} was not {done}: {error.message}",
+                hint=f"its files are {files_are}; run edgek volume adopt {volume.metadata.name}",
             ) from error
-    await wait_until_bound(context, key)
-    return Reply.json({"node": me, "volume": volume.metadata.name})
-
-
-async def purge(context: Context, request: Request) -> Reply:
-    query, me = request.query, context.config.node_name
-    node, name = query.get("node", me), query.get("entry")
-    if lookup.is_elsewhere(context, request, node, f"entry {name}"):
-        return Reply(body=await forward.fetch(context, request, node, ANSWER_BYTES_MAX))
-    await (await lookup.node_volumes(context)).purge(query.get("directory"), name)
-    return Reply.json({"node": me, "entry": name})
+    kinds = (PersistentVolume, PersistentVolumeClaim)
+    with trio.move_on_after(BIND_WAIT_S), context.cache.changes(kinds) as changes:
+        while not ((claim := lookup.claim_at(context, key)) and claim.status.phase == "Bound"):
+            await changes.wait()
 
 
 def spare_name(key: ObjectKey, epoch: int, snapshot: Snapshot) -> str:
@@ -142,13 +115,6 @@ def spare_name(key: ObjectKey, epoch: int, snapshot: Snapshot) -> str:
     ends = ("-old" + f"-{number}" * (number > 1) for number in itertools.count(epoch))
     names = (key.name[: NAME_CHARS_MAX - len(end)].rstrip("-.") + end for end in ends)
     return next(name for name in names if snapshot.find(key._replace(name=name)) is None)
-
-
-async def _ask(context: Context, request: Request, node: str) -> Items:
-    answer = orjson.loads(await forward.fetch(context, request, node, ANSWER_BYTES_MAX))
-    if answer["silent"]:
-        raise Conflict(answer["silent"][0]["message"])
-    return list(answer["items"])
 
 
 async def _own_items(context: Context) -> Items:
@@ -185,7 +151,7 @@ async def _entries(volumes: NodeVolumes) -> list[Entry]:
 
 
 async def admitted(
-    context: Context, key: ObjectKey, entry: Entry, volumes: NodeVolumes
+    context: Context, rights: Rights | None, key: ObjectKey, entry: Entry, volumes: NodeVolumes
 ) -> tuple[PersistentVolume, list[Write]]:
     """Return the new volume, and the writes that store it and its claim."""
     me, old = context.config.node_name, context.store.get(key)
@@ -197,7 +163,7 @@ async def admitted(
     name = claim["spec"].get("volumeName") or f"pvc-{uuid.uuid4()}-{me}"[:NAME_CHARS_MAX].rstrip(
         "-."
     )
-    batch = admission(context)
+    batch = admission(context, rights)
     claim = await batch.admit({**claim, "spec": {**claim["spec"], "volumeName": name}}, old)
     node = "" if volumes.directories().get(directory) else me
     existing = lookup.claim_at(context, key)
@@ -206,7 +172,8 @@ async def admitted(
     document = await batch.admit(_new_volume(name, claim, entry, class_name, node, epoch), None)
     volume = structure_lenient(document)
     assert isinstance(volume, PersistentVolume)
-    write = Create(key, claim) if old is None else Replace(key, claim, expected=revision_of(old))
+    read = Revision(int(old["metadata"]["resourceVersion"])) if old else None
+    write = Create(key, claim) if old is None else Replace(key, claim, expected=read)
     return volume, [Create(volume.key, document), write]
 
 
@@ -275,11 +242,3 @@ def _new_volume(
     }
     metadata = {"name": name, "annotations": annotations}
     return {"apiVersion": "v1", "kind": PersistentVolume.KIND, "metadata": metadata, "spec": spec}
-
-
-async def wait_until_bound(context: Context, key: ObjectKey) -> None:
-    """Let the user's next command find the claim bound."""
-    kinds = (PersistentVolume, PersistentVolumeClaim)
-    with trio.move_on_after(BIND_WAIT_S), context.cache.changes(kinds) as changes:
-        while not ((claim := lookup.claim_at(context, key)) and claim.status.phase == "Bound"):
-            await changes.wait()

@@ -10,9 +10,11 @@ from functools import partial
 from pathlib import Path
 
 from edgek.errors import Unavailable
+from edgek.storage import programs
 from edgek.storage.layout.on_disk import FREE_SPACE
 from edgek.storage.offsite import layout, sender
-from edgek.storage.offsite.sender import Access, Start
+from edgek.storage.offsite.sender import Access
+from edgek.storage.programs import Start
 from edgek.storage.volumes import room
 from edgek.storage.volumes.volumes import NodeVolumes
 
@@ -34,9 +36,7 @@ async def fetched(
             if "no space left" in error.message:  # It would blame the repository.
                 raise Unavailable(f"the disk of {directory} is full", hint=FREE_SPACE) from None
             raise
-        async with await start(["sync", "-f", str(staged / layout.DATA)]) as session:
-            while await session.receive() is not None:
-                pass
-            if await session.wait():
-                raise Unavailable(f"the volume's files could not be written to {directory}")
+        code, _, _ = await programs.run(start, ["sync", "-f", str(staged / layout.DATA)])
+        if code:
+            raise Unavailable(f"the volume's files could not be written to {directory}")
         yield staged / layout.DATA

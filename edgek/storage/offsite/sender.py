@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import sys
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -20,11 +20,12 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cache.snapshot import Snapshot
 from edgek.errors import Unavailable
+from edgek.storage import programs
 from edgek.storage.offsite import layout
+from edgek.storage.programs import Send, Source, Start
 from edgek.storage.volumes import room
 from edgek.storage.volumes.directories import directory_of
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.util.nursery import tasks
 
 LISTING_S = 120.0  # restic 0.18 would try for a quarter of an hour.
 PASSES_AHEAD_MAX = 3
@@ -32,11 +33,6 @@ _START = (
     "import sys; sys.path.append(sys.argv.pop(1)); "
     "from edgek.storage.offsite.worker import main; main()"
 )
-_STDOUT = 1
-
-Start = Callable[[Sequence[str]], Awaitable[Any]]  # `PodIO.start_as_root`
-Send = Callable[[bytes], Awaitable[None]]
-Source = Callable[[Send], Awaitable[None]]  # It writes restic's input.
 
 
 @frozen
@@ -81,29 +77,17 @@ async def work(
     head = json.dumps({**job, "access": asdict(access)}).encode()
     argv = ["unshare", "--mount", "--propagation=slave"] if job["do"] == "volume" else []
     argv += [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
-    kept, errors = bytearray(), b""
 
-    async def feed() -> None:
-        with suppress(trio.BrokenResourceError):  # The worker has failed, and says why.
-            await session.send_stdin(head)
-            if source is not None:
-                await source(session.send_stdin)
-            await session.close_stdin()
+    async def feed(send: Send) -> None:
+        await send(head)
+        if source is not None:
+            await source(send)
 
-    async with await start([*argv, str(len(head))]) as session, tasks() as nursery:
-        nursery.start_soon(feed)
-        while (message := await session.receive()) is not None:
-            if message[0] != _STDOUT:
-                errors = (errors + message[1])[-1000:]
-            elif output is not None:
-                await output(message[1])
-            else:
-                kept += message[1]
-        code = await session.wait()
+    argv.append(str(len(head)))
+    code, kept, said = await programs.run(start, argv, feed, output, errors_max=1000)
     if code:
-        said = errors.decode(errors="replace").strip()
         raise Unavailable(said or f"restic was ended with code {code}; it may lack memory")
-    return bytes(kept)
+    return kept
 
 
 async def send_volume(

@@ -291,7 +291,7 @@ async def test_a_hold_ends_a_running_upload_and_leaves_no_partial_file(edgek, ro
         await LocalSession.send_stdin(session, data)
 
     monkeypatch.setattr(Session, "send_stdin", stall)
-    monkeypatch.setattr("edgek.server.volumes.files.CLEANUP_S", 60)
+    monkeypatch.setattr("edgek.server.volumes.sessions.CLEANUP_S", 60)
 
     async def upload():
         out = await edgek("volume", "cp", str(file), "data:", code=1)

@@ -8,7 +8,7 @@ from edgek.cli import options
 from edgek.cli.root import run
 from edgek.cli.volumes import recover
 from edgek.errors import NotFound
-from edgek.server.volumes import recover as route
+from edgek.server.volumes import serve as route
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.cli.test_volume_files import put_claim
 from tests.support.memberkit import member
@@ -104,5 +104,5 @@ async def test_older_agents_are_named(tmp_path, monkeypatch):
         said = await edgek("volume", "recover", "data", "-o", "json")
         (silent,) = json.loads(said.partition("\nWarning")[0])["silent"]
         assert (silent["node"], "older version" in silent["message"]) == ("old", True)
-        monkeypatch.setattr(route, "serve", older)
+        monkeypatch.setattr(route, "_recover", older)
         assert "this agent is of an older" in await edgek("volume", "recover", "data", code=1)

@@ -18,8 +18,8 @@ from edgek.api.manifest import load
 from edgek.errors import Unavailable
 from edgek.runtime.exec.nsexec import open_zygote
 from edgek.server.backup import offsite, volumes
+from edgek.server.backup.context import Job
 from edgek.server.context import Context
-from edgek.server.http.messages import Query
 from edgek.storage.offsite import layout, restic, sender
 from edgek.storage.volumes import disks
 from edgek.store.api import Apply
@@ -62,8 +62,9 @@ def run(repository, *args, secret=SECRET):
 
 class Node:
     async def send(self, **job):
-        job = {"schedule": "nightly", "tags": "edgek", **job}
-        return await offsite.send(self.context, NODE, job)
+        return await offsite.send(
+            self.context, Job(**{"schedule": "nightly", "tags": "edgek", **job})
+        )
 
     @asynccontextmanager
     async def freeze(self, _volume, _limit_s):
@@ -125,11 +126,11 @@ async def test_a_volume_is_frozen_only_if_it_is_written_and_no_mapped_write_is_m
     with container:
         write(b"1")  # Later writes to this page leave the file's times as they are.
         node.before_freeze = partial(write, b"2")
-        second = await node.send(volume="pvc-data", parent=first, filled="true")
+        second = await node.send(volume="pvc-data", parent=first, filled=True)
         assert node.freezes == 1
         write(b"3")
     await trio.sleep(0.1)
-    third = await node.send(volume="pvc-data", parent=second, filled="true")
+    third = await node.send(volume="pvc-data", parent=second, filled=True)
     assert run(repository, "dump", second, "/data/table")[:2] == b"20"
     run(repository, "restore", third, f"--target={tmp_path}")
     restored = tmp_path / "data/table"
@@ -137,7 +138,7 @@ async def test_a_volume_is_frozen_only_if_it_is_written_and_no_mapped_write_is_m
     assert await node.volumes.copies.list() == []
     file.unlink()
     with pytest.raises(Unavailable, match="no files, but had some"):
-        await node.send(volume="pvc-data", parent=third, filled="true")
+        await node.send(volume="pvc-data", parent=third, filled=True)
 
 
 @pytest.mark.parametrize("room", [True, False])
@@ -223,7 +224,6 @@ async def test_a_shared_volume_is_saved_as_a_listed_path(node, repository, monke
 
 async def test_a_restore_never_sees_half_of_what_a_second_one_removes(node, monkeypatch):
     directory, start = node.source.parent, node.context.pod_io.start_as_root
-    query = Query((("volume", "pvc-old"), ("directory", str(directory))))
     (tools := node.rig.config.state_dir / "tools").mkdir()
     (tools / "rm").write_text('#!/bin/sh\nfor at; do :; done; /bin/rm "$at/a"; exit 1\n')
     (tools / "rm").chmod(0o755)
@@ -234,13 +234,13 @@ async def test_a_restore_never_sees_half_of_what_a_second_one_removes(node, monk
     async def with_interrupted_rm(argv):
         return await start(["env", f"PATH={tools}:/usr/bin:/bin", *argv])
 
-    first = await volumes.stage(node.context, query, fill)
+    first = await volumes.stage(node.context, "pvc-old", str(directory), fill)
     with monkeypatch.context() as patch:
         patch.setattr(node.context.pod_io, "start_as_root", with_interrupted_rm)
         with pytest.raises(Unavailable):
-            await volumes.stage(node.context, query, fill)
+            await volumes.stage(node.context, "pvc-old", str(directory), fill)
     assert not (directory / ".edgek" / first).exists()
-    last = await volumes.stage(node.context, query, fill)
+    last = await volumes.stage(node.context, "pvc-old", str(directory), fill)
     assert [path.name for path in directory.glob(".edgek/.restoring-*")] == [last]
 
 

@@ -75,7 +75,7 @@ async def test_runs_follow_the_schedule_and_leave_only_what_is_kept(it):
     assert [call[-3:] for call in calls if "read-data" in call][:2] == ["1/2", "2/2"]
     about = it.repository.files[it.repository.points()[-1].saved.id][0]
     assert [len(about[group]) for group in ("volumes", "images", "missing")] == [2, 2, 0]
-    assert {it.repository.files[job["parent"]] for job in it.repository.jobs[3:]} == {"consistent"}
+    assert {it.repository.files[job.parent] for job in it.repository.jobs[3:]} == {"consistent"}
 
 
 @pytest.mark.parametrize("step", ["snapshots", "pvc-b", "point", "check"])
@@ -134,7 +134,7 @@ async def test_only_selected_claims_are_sent_and_an_absent_one_fails_the_run(it)
     volume = {"kind": "PersistentVolume", "metadata": {"name": "pvc-a"}}
     it.repository.docs = [claim("a", save="yes"), claim("b"), claim("c", save="yes"), volume]
     await it.apply(selector={"matchLabels": {"save": "yes"}}, namespaces=["default", "shop"])
-    assert [job["volume"] for job in it.repository.jobs] == ["pvc-a"]
+    assert [job.volume for job in it.repository.jobs] == ["pvc-a"]
     problems = it.cache.snapshot.find(KEY).status.problems
     assert "the namespace shop of spec.namespaces does not exist" in problems
     assert "claim default/c: its volume pvc-c is lost" in problems

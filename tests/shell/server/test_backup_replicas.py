@@ -13,7 +13,7 @@ import trio
 
 from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.storage.replicas import copy_name
-from edgek.server.backup import replicas
+from edgek.server.backup import volumes
 from edgek.store.api import Delete
 from tests.support.serverkit import serving, start_here
 from tests.unit.controllers.storage.test_replicas import copied, current, replica, running
@@ -44,7 +44,7 @@ async def replica_here(place, size=1):
 
 
 async def test_the_replica_of_a_lost_volume_comes_with_its_time(tmp_path, monkeypatch):
-    monkeypatch.setattr(replicas, "REPORT_S", 0)
+    monkeypatch.setattr(volumes, "REPORT_S", 0)
     async with replica_here(tmp_path) as (world, _, path):
         client = await world.client()
         assert "is intact" in (await client.ask("GET", path)).json()["message"]

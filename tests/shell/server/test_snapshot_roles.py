@@ -7,7 +7,7 @@ import pytest
 from edgek.api.meta import ObjectKey
 from edgek.errors import Forbidden
 from edgek.server.http.messages import Reply
-from edgek.server.volumes import imports, new_claims
+from edgek.server.volumes import new_claims, sessions
 from tests.shell.server.test_roles import NATIVE, SIZE, cluster, doc, pod
 
 ROUTES = (
@@ -44,7 +44,7 @@ async def test_the_target_of_a_clone_or_import_is_checked(monkeypatch, namespace
         contexts.append(context)
         return Reply.json({})
 
-    monkeypatch.setattr(imports, "open_session", capture)
+    monkeypatch.setattr(sessions, "import_", capture)
     async with cluster() as it:
         mount = {"name": "v", "persistentVolumeClaim": {"claimName": "scripts"}}
         await it.put(pod("agent", hostNetwork=True, volumes=[mount]))

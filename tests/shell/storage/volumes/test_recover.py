@@ -1,6 +1,7 @@
 """`edgek volume recover` on one node with real directories, whose peer `other` is only a name."""
 # ruff: noqa: F811
 
+import json
 import os
 import shutil
 import time
@@ -22,7 +23,7 @@ from edgek.controllers.storage import volume as volume_controller
 from edgek.errors import Conflict, NotFound, PeerUnavailable, Unavailable
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Request
-from edgek.server.volumes import recover, trash
+from edgek.server.volumes import recover, serve, trash
 from edgek.storage.copies import snapshots  # noqa: F401  (An import would let virtual time pass.)
 from edgek.storage.volumes import mover  # noqa: F401
 from edgek.store.api import Create, Delete, PutStatus
@@ -45,7 +46,8 @@ def context(rig, **more):
 
 async def listed(rig, **more):
     await rig.cache.wait_revision(rig.store.revision())
-    return await recover.listing(context(rig, **more), Request("GET", ""), CLAIM)
+    request = Request("GET", "", Query((("claim", CLAIM.name),)))
+    return json.loads((await serve._recover(context(rig, **more), request)).body)
 
 
 async def go_on(rig, kind, *, force=False):
@@ -207,9 +209,8 @@ async def test_undelete_points_to_recover_if_the_claim_was_made_again(node, auto
         await deleted(rig)
         await made_again(rig)
         _, entry = (await listed(rig))["items"]
-        query = {"entry": entry["name"], "directory": str(rig.directory), "claim": "data"}
         with pytest.raises(Conflict) as raised:
-            await trash.restore(context(rig), Request("POST", "", Query(tuple(query.items()))))
+            await trash.restore(context(rig), CLAIM, entry["name"], str(rig.directory))
         assert "edgek volume recover default/data" in raised.value.hint
 
 
@@ -231,7 +232,7 @@ async def test_the_end_of_a_recovery_interrupts_no_progress_record(
     monkeypatch.setattr(recover, "go_on", recovering)
     async with node() as rig:
         request = Request("POST", "", Query((("claim", "data"), ("from", "empty"))))
-        await (await recover.serve(context(rig), request)).produce(send)
+        await (await serve._recover(context(rig), request)).produce(send)
     assert begun == sent
     assert b'"done"' in sent[-1]
 
@@ -403,7 +404,7 @@ async def test_a_forwarded_recovery_names_the_host_that_died(node, autojump_cloc
         await take(b'{"op":"progress"}')
         raise PeerUnavailable("it ended the connection")
 
-    monkeypatch.setattr(recover.forward, "follow", dying)
+    monkeypatch.setattr(serve.forward, "follow", dying)
     async with node() as rig:
         rig.store.commit_now([member("other")])
         await rig.cache.wait_revision(rig.store.revision())
@@ -411,7 +412,7 @@ async def test_a_forwarded_recovery_names_the_host_that_died(node, autojump_cloc
             Request("POST", "", Query((("claim", "data"), ("node", "other")))),
             AsyncMock(),
         )
-        await (await recover.serve(context(rig, remote=object()), request)).produce(send)
+        await (await serve._recover(context(rig, remote=object()), request)).produce(send)
     first, last = (call.args[0] for call in send.call_args_list)
     assert first == b'{"op":"progress"}\n'
     assert b"node other stopped answering" in last

@@ -1,0 +1,43 @@
+"""Lists what a backup of the cluster holds."""
+
+from __future__ import annotations
+
+import trio
+
+from edgek import __version__
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.api.registry import KINDS
+from edgek.errors import Unavailable
+from edgek.server.backup import images, volumes
+from edgek.server.backup.context import Context, Members, cluster_of
+from edgek.store.api import Document
+
+CATCH_UP_S = 0.5  # for the cache, in which the volumes are looked up next
+
+
+async def contents(context: Context, members: Members) -> list[Document]:
+    """Return what else to fetch, the CA, and then every object."""
+    with trio.move_on_after(CATCH_UP_S):
+        await context.cache.wait_revision(context.store.revision())
+    if context.store.get(ObjectKey("Member", "", context.config.node_name)) is None:
+        hint = "try again when `edgek get members` lists this host"
+        raise Unavailable("back up: this host has not received the cluster's objects", hint=hint)
+    found_images, missing, warnings = await images.listing(context, members)
+    # There is no await between these reads, so they show one revision.
+    kinds = (kind for kind in KINDS.kinds if not kind.volatile)
+    docs = [doc for kind in kinds for doc in context.store.list(kind.name).docs]
+    found_volumes, not_saved = volumes.listing(docs)
+    header = {
+        "cluster": cluster_of(context).describe()["cluster"],
+        "node": context.config.node_name,
+        "version": __version__,
+        "created": times.epoch_to_wire(context.now()),
+    }
+    about = {
+        "header": header, "images": found_images, "volumes": found_volumes, "missing": missing,
+        "warnings": warnings, "volumeWarnings": not_saved,
+    }  # fmt: skip
+    ca = cluster_of(context).authority()
+    keys = {"authority": {"certificate": ca.certificate.decode(), "key": ca.key.decode()}}
+    return [about, keys, *docs]

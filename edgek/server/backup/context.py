@@ -1,0 +1,54 @@
+"""What backups need of this node and of the other members."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol
+
+from attrs import frozen
+
+from edgek.errors import Unavailable
+from edgek.images.store import ImageStore
+from edgek.security.authority import Authority
+from edgek.server.volumes import context as operations
+from edgek.store.api import Document
+
+
+@frozen
+class Job:
+    """One source of a BackupSchedule: a `volume`, a `path` or the id of an `image`."""
+
+    schedule: str = ""
+    tags: str = ""
+    parent: str = ""
+    filled: bool = False  # The parent had files.
+    volume: str = ""
+    path: str = ""
+    image: str = ""
+
+
+class Members(Protocol):
+    """Calls `images.local` or `offsite.send` on another member. Raises EdgekError."""
+
+    async def images(self, node: str) -> Sequence[Document]: ...
+    async def send(self, node: str, job: Job) -> str: ...
+
+
+class Cluster(Protocol):
+    def describe(self) -> Document: ...
+    def user_objects(self) -> list[Document]: ...
+    def authority(self) -> Authority: ...
+    def replace_authority(self, restored: Authority) -> bool: ...
+
+
+class Context(operations.Context, Protocol):
+    @property
+    def cluster(self) -> Cluster | None: ...
+    @property
+    def images(self) -> Callable[[], Awaitable[ImageStore]] | None: ...
+
+
+def cluster_of(context: Context) -> Cluster:
+    if context.cluster is None:
+        raise Unavailable("serve backup: clustering is not enabled on this agent")
+    return context.cluster

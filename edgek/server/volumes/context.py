@@ -1,0 +1,90 @@
+"""What an operation needs of this node, and how it lists what all members have."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Protocol
+
+import trio
+
+from edgek.admission.batch import Batch
+from edgek.cache.cache import Cache
+from edgek.config import Config
+from edgek.errors import BadRequest, EdgekError
+from edgek.storage.programs import Start
+from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.store.api import Document, Store
+
+if TYPE_CHECKING:
+    from edgek.access.authorizer import Rights
+    from edgek.storage.replicas.task import Replicas
+
+ANSWER_S = 25.0  # A node measures its entries, and a sleeping disk must spin up.
+AT_ONCE_MAX = 16  # members asked at a time
+
+Items = list[Document]
+Ask = Callable[[], Awaitable[Items]]  # It returns one node's part of a list, or raises EdgekError.
+Others = Mapping[str, Ask]  # by the name of each other member
+
+
+class Programs(Protocol):
+    @property
+    def start_as_root(self) -> Start: ...
+
+
+class Context(Protocol):
+    """The part of `edgek.server.context.Context` that operations use."""
+
+    @property
+    def config(self) -> Config: ...
+    @property
+    def store(self) -> Store: ...
+    @property
+    def cache(self) -> Cache: ...
+    @property
+    def pod_io(self) -> Programs: ...
+    @property
+    def volumes(self) -> Callable[[], Awaitable[NodeVolumes]] | None: ...
+    @property
+    def rights(self) -> Rights | None: ...
+    def replicas(self) -> Replicas | None: ...
+    def now(self) -> float: ...
+
+
+def admission(context: Context, rights: Rights | None, documents: Iterable[object] = ()) -> Batch:
+    return Batch(context.store, context.config, context.cache, documents, rights=rights)
+
+
+def is_administrator(context: Context) -> bool:
+    return context.rights is None or context.rights.is_administrator
+
+
+async def node_volumes(context: Context) -> NodeVolumes:
+    """Wait until the agent has started. Raises BadRequest."""
+    if context.volumes is None:
+        raise BadRequest("this host is a witness: it runs no pods and has no volumes")
+    return await context.volumes()
+
+
+async def gather(
+    context: Context, own: Ask, others: Others, late: str = "it did not answer"
+) -> tuple[Items, Items]:
+    """Return the items of all nodes, and the nodes that are silent. `late` is the reason for a node
+    that does not answer in time."""
+    asks, away = {context.config.node_name: own, **others}, context.cache.snapshot.presence.away
+    silent = {node: "it is unreachable" if node in away else late for node in asks}
+    items, room = Items(), trio.Semaphore(AT_ONCE_MAX)
+
+    async def ask(node: str) -> None:
+        try:
+            async with room:
+                items.extend(await asks[node]())
+            del silent[node]
+        except EdgekError as error:
+            silent[node] = error.message
+
+    with trio.move_on_after(ANSWER_S):
+        async with trio.open_nursery() as nursery:
+            for node in silent.keys() - set(away):
+                nursery.start_soon(ask, node)
+    return items, [{"node": node, "message": why} for node, why in sorted(silent.items())]
