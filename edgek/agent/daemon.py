@@ -185,9 +185,9 @@ async def _agent(config: Config, who: Identity) -> None:
                     workers.start_soon(agent.run_git_sources, store)
                     workers.start_soon(agent.run_backup_schedules, store)
                 if config.backup_schedule:
-                    from edgek.agent import backups
+                    from edgek.backup import periodic
 
-                    workers.start_soon(backups.run, agent.config, who.cluster_id, agent.health)
+                    workers.start_soon(periodic.run, agent.config, who.cluster_id, agent.health)
                 agent.announce_ready(workers, store)
         finally:
             agent.notifier.stopping()
@@ -392,13 +392,13 @@ class _Agent:
 
     async def run_backup_schedules(self, store: LmdbStore) -> None:
         await self.cache.wait_for_any((KINDS.by_name["BackupSchedule"].cls,))
-        from edgek.agent import offsite
+        from edgek.backup import schedules
         from edgek.server.backup.serve import Members
 
         assert self.report.pods is not None
         await self.report.pods.adopted.wait()  # Podman's namespaces exist by then.
-        hosts = offsite.Hosts(self.context, Members(self.context))
-        await offsite.run(self.config.node_name, store, self.cache, hosts, time.time)
+        hosts = schedules.Hosts(self.context, Members(self.context))
+        await schedules.run(self.config.node_name, store, self.cache, hosts, time.time)
 
     async def run_autoscaling(self) -> None:
         loops = await self.autoscaling.wait(self.cache.wait_for_any, AUTOSCALERS)

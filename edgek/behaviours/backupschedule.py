@@ -1,4 +1,4 @@
-"""BackupSchedules. `edgek.agent.offsite` writes the status on the home node."""
+"""BackupSchedules. `edgek.backup.schedules` writes the status on the home node."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from edgek.agent import backups
+from edgek.backup import periodic
 from edgek.config import Config
 from edgek.install.sample import IMAGE, root_tar
 from tests.e2e.conftest import NAME, Node, cluster, hosts
@@ -78,7 +78,7 @@ def test_backup_and_restore(apart) -> None:
         backup_passphrase_file=str(folder / "pass"),
     )  # fmt: skip
     # This runs `edgek backup --volumes` as the schedule does.
-    assert trio.run(backups.back_up, config, backups.Folder(config, "c")) == (True, "")
+    assert trio.run(periodic.back_up, config, periodic.Folder(config, "c")) == (True, "")
     (made,) = folder.glob("edgek-*Z.age")
     assert made.stat().st_mode & 0o777 == 0o600
     file = (str(made), "--passphrase-file", str(folder / "pass"))

@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
-from edgek.agent import offsite
 from edgek.api.meta import ObjectKey
+from edgek.backup import schedules
 from edgek.behaviours.registry import settled
 from edgek.controllers.partition.home import home_of
 from edgek.store.api import Apply
@@ -49,7 +49,7 @@ class Site(ClusterWorld):
         agent.waking = Tasks(lambda: agent.now, alarm, rng, Patched(()))
         hosts = FakeHosts(self.repository, agent.wall, partial(self.reaches, agent))
         me = agent.config.node_name
-        agent.waking.start(offsite.run, me, Store(agent), agent.cache, hosts, agent.wall)
+        agent.waking.start(schedules.run, me, Store(agent), agent.cache, hosts, agent.wall)
 
     def stop(self, machine, *, power):
         agent = machine.agent

@@ -28,7 +28,7 @@ class Repository:
 
 
 class FakeHosts:
-    """Implements `edgek.agent.offsite.Hosts` for one node."""
+    """Implements `edgek.backup.schedules.Hosts` for one node."""
 
     def __init__(self, repository, wall, reaches=lambda node: True):
         self.repository, self.wall, self.reaches = repository, wall, reaches

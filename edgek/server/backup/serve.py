@@ -26,20 +26,21 @@ import trio
 from attrs import evolve, frozen
 
 from edgek.api.kinds.backupschedule import REPOSITORY, BackupSchedule
+from edgek.backup import images, offsite, repository, restore, volumes
+from edgek.backup.contents import contents
+from edgek.backup.context import Job, cluster_of
 from edgek.errors import BadRequest, EdgekError, NotFound, Unavailable
 from edgek.security.authority import Authority
-from edgek.server.backup import images, offsite, repository, restore, volumes
-from edgek.server.backup.contents import contents
-from edgek.server.backup.context import Job, cluster_of
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
 from edgek.server.rest.bodies import read_fields, read_number, read_text
 from edgek.server.routes import Route
 from edgek.server.streams import forward
-from edgek.server.volumes import answers, lookup
+from edgek.server.volumes import answers
 from edgek.server.volumes.answers import Records, is_elsewhere, pacer_of, recorded, subject_of
-from edgek.server.volumes.context import node_volumes
 from edgek.storage.offsite.sender import Access
+from edgek.storage.operations import lookup
+from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import Source
 from edgek.store.api import Document
 from edgek.util.nursery import tasks
@@ -61,7 +62,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
 
 @frozen
 class Members:
-    """Implements `edgek.server.backup.context.Members` with the routes `images` and `offsite`."""
+    """Implements `edgek.backup.context.Members` with the routes `images` and `offsite`."""
 
     _context: Context
     _asked_by: str = ""  # a member, whose request is not passed on

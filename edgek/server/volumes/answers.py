@@ -13,7 +13,7 @@ from edgek.api.meta import ObjectKey
 from edgek.errors import Conflict, EdgekError, PeerUnavailable
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Request, Send, Stream
-from edgek.server.volumes.snapshots import Reporter
+from edgek.storage.operations.snapshots import Reporter
 from edgek.store.api import Document
 from edgek.util import pacing
 

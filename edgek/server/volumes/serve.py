@@ -40,10 +40,11 @@ from edgek.server.native.insight import caught_up
 from edgek.server.rest.events import cluster_events
 from edgek.server.routes import Route
 from edgek.server.streams import forward
-from edgek.server.volumes import answers, lookup, move, sessions, snapshots, status, trash
+from edgek.server.volumes import answers, sessions
 from edgek.server.volumes.answers import Records, claim_of, is_elsewhere, recorded, subject_of
-from edgek.server.volumes.context import Items, Others, gather, node_volumes
 from edgek.storage.file_access import VERBS
+from edgek.storage.operations import lookup, move, snapshots, status, trash
+from edgek.storage.operations.context import Items, Others, gather, node_volumes
 from edgek.store.api import Document
 
 ANSWER_BYTES_MAX, REPLICA_BYTES_MAX, RECORD_BYTES_MAX = 4 << 20, 65_536, 1 << 20
@@ -129,7 +130,7 @@ async def _entry(context: Context, request: Request) -> Reply:
 
 async def _replica(context: Context, request: Request, action: str) -> Reply:
     from edgek.controllers.storage import promotion
-    from edgek.server.volumes import replicas
+    from edgek.storage.operations import replicas
 
     snapshot, query = context.cache.snapshot, request.query
     claim = lookup.claim(snapshot, claim_of(query))
@@ -148,7 +149,7 @@ async def _replica(context: Context, request: Request, action: str) -> Reply:
 
 
 async def _recover(context: Context, request: Request) -> Answer:
-    from edgek.server.volumes import recover
+    from edgek.storage.operations import recover
 
     query, me, key = request.query, context.config.node_name, claim_of(request.query)
     if not key.name:

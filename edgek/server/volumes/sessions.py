@@ -17,7 +17,6 @@ from edgek.server.http.messages import Answer, Request, Send, Socket, Upgrade
 from edgek.server.streams import forward
 from edgek.server.streams.pod_io import ExecSession
 from edgek.server.streams.pods import run_exec, subprotocol_of
-from edgek.server.volumes import imports, lookup
 from edgek.server.volumes.answers import (
     claim_of,
     given,
@@ -26,8 +25,9 @@ from edgek.server.volumes.answers import (
     pacer_of,
     subject_of,
 )
-from edgek.server.volumes.context import node_volumes
 from edgek.storage import file_access
+from edgek.storage.operations import imports, lookup
+from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import PYTHON
 
 CLEANUP_S = 2.0  # for the program to remove a partial file when its session ends early

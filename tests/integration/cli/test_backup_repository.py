@@ -12,9 +12,9 @@ import pytest
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
 from edgek.errors import Unavailable
-from edgek.server.volumes import backups
 from edgek.storage.offsite import reader
 from edgek.storage.offsite.sender import Access
+from edgek.storage.operations import backups
 from edgek.storage.volumes import room
 from edgek.store.api import Create
 from tests.integration.cli.test_verbs import Edgek

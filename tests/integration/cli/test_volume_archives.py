@@ -9,7 +9,7 @@ import pytest
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.runtime.exec.nsexec import open_zygote
-from edgek.server.volumes import trash
+from edgek.storage.operations import trash
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.pods.test_copies import Side
 from tests.support.podman_rig import NODE

@@ -15,10 +15,10 @@ import trio
 
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.manifest import load
+from edgek.backup import offsite, volumes
+from edgek.backup.context import Job
 from edgek.errors import Unavailable
 from edgek.runtime.exec.nsexec import open_zygote
-from edgek.server.backup import offsite, volumes
-from edgek.server.backup.context import Job
 from edgek.server.context import Context
 from edgek.storage.offsite import layout, restic, sender
 from edgek.storage.volumes import disks

@@ -7,7 +7,7 @@ import pytest
 import trio
 from attrs import evolve
 
-from edgek.agent import backups
+from edgek.backup import periodic
 from edgek.config import Config
 from edgek.node.health import HealthRegistry
 from edgek.runtime.exec.nsexec import Zygote
@@ -31,7 +31,7 @@ def numbers(path):
 
 
 def test_the_oldest_go_whatever_the_clock_says(tmp_path, monkeypatch):
-    folder = backups.Folder(config(tmp_path), "aaaaaaaa")
+    folder = periodic.Folder(config(tmp_path), "aaaaaaaa")
     for year in (2030, 2026, 1970):
         monkeypatch.setattr(time, "gmtime", lambda year=year: (year, 1, 1, 0, 0, 0, 0, 1, 0))
         add(folder)
@@ -39,26 +39,26 @@ def test_the_oldest_go_whatever_the_clock_says(tmp_path, monkeypatch):
 
 
 def test_partial_files_and_other_clusters_remove_no_complete_file(tmp_path):
-    folder = backups.Folder(config(tmp_path), "aaaaaaaa")
+    folder = periodic.Folder(config(tmp_path), "aaaaaaaa")
     for complete in (True, True, False, False, False):
         add(folder, complete)
     assert numbers(tmp_path) == [1, 2, 4, 5]
     add(folder)
     for _ in range(3):
-        add(backups.Folder(config(tmp_path), "bbbbbbbb"))
+        add(periodic.Folder(config(tmp_path), "bbbbbbbb"))
     assert numbers(tmp_path) == [2, 6, 2, 3]
 
 
 @pytest.mark.slow
 async def test_a_failed_run_says_why_and_removes_nothing(tmp_path):
     settings = evolve(config(tmp_path), backup_keep=1)
-    add(folder := backups.Folder(settings, "aaaaaaaa"))
-    written, problem = await backups.back_up(settings, folder)
+    add(folder := periodic.Folder(settings, "aaaaaaaa"))
+    written, problem = await periodic.back_up(settings, folder)
     assert not written
     assert f"{tmp_path}/pass: No such file" in problem
     assert numbers(tmp_path) == [1]
     unmounted = config(tmp_path / "usb")
-    assert "No such file" in (await backups.back_up(unmounted, backups.Folder(unmounted, "a")))[1]
+    assert "No such file" in (await periodic.back_up(unmounted, periodic.Folder(unmounted, "a")))[1]
 
 
 async def test_a_backup_with_a_replica_removes_no_complete_file(tmp_path, monkeypatch):
@@ -67,15 +67,15 @@ async def test_a_backup_with_a_replica_removes_no_complete_file(tmp_path, monkey
         return 0, b'{"volumes": [{"replica": {}}]}', b"a gap"
 
     settings = evolve(config(tmp_path), backup_keep=1)
-    add(folder := backups.Folder(settings, "aaaaaaaa"))
+    add(folder := periodic.Folder(settings, "aaaaaaaa"))
     monkeypatch.setattr(Zygote, "run_on_host", run_on_host)
-    assert await backups.back_up(settings, folder) == (True, "a gap")
+    assert await periodic.back_up(settings, folder) == (True, "a gap")
     assert numbers(tmp_path) == [1, 2]
 
 
 async def test_only_the_helper_outside_the_agents_unit_runs_a_backup(tmp_path):
     settings = evolve(config(tmp_path), exec_spawn=False, podman_socket=tmp_path / "a/podman.sock")
-    written, problem = await backups.back_up(settings, backups.Folder(settings, "aaaaaaaa"))
+    written, problem = await periodic.back_up(settings, periodic.Folder(settings, "aaaaaaaa"))
     assert not written
     assert "exec.sock" in problem
 
@@ -91,9 +91,9 @@ async def test_a_failure_is_reported_and_retried(tmp_path, monkeypatch, autojump
     async def at_once(call, **_):
         return call()
 
-    monkeypatch.setattr(backups, "back_up", back_up)
+    monkeypatch.setattr(periodic, "back_up", back_up)
     monkeypatch.setattr(trio.to_thread, "run_sync", at_once)
     monkeypatch.setattr(time, "time", autojump_clock.current_time)
     with trio.move_on_after(90_000):
-        await backups.run(config(tmp_path), "aaaaaaaa", health)
+        await periodic.run(config(tmp_path), "aaaaaaaa", health)
     assert runs == [(30, None), (930, "the disk is full"), (86_400, "")]

@@ -7,10 +7,10 @@ import pytest
 import trio
 
 from edgek.admission.batch import Batch
-from edgek.agent import offsite
 from edgek.api.kinds.backupschedule import RUN
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
+from edgek.backup import schedules
 from edgek.behaviours.registry import settled
 from edgek.cache.cache import Cache
 from edgek.config import Config
@@ -35,7 +35,7 @@ class World:
         self.cache, hosts = Cache(), FakeHosts(self.repository, self.wall)
         async with trio.open_nursery() as nursery:
             await nursery.start(self.cache.run, self.store)
-            nursery.start_soon(offsite.run, "n", self.store, self.cache, hosts, self.wall)
+            nursery.start_soon(schedules.run, "n", self.store, self.cache, hosts, self.wall)
             yield self
             nursery.cancel_scope.cancel()
 
@@ -57,7 +57,7 @@ class World:
 
 @pytest.fixture
 async def it(monkeypatch):
-    monkeypatch.setattr(offsite, "RECHECK_S", 3600)  # Weeks then pass quickly.
+    monkeypatch.setattr(schedules, "RECHECK_S", 3600)  # Weeks then pass quickly.
     async with World().agent() as world:
         yield world
 
@@ -90,7 +90,7 @@ async def test_a_failure_is_told_removes_nothing_and_ends_by_itself(it, step):
     assert len(it.complete()) <= 4, "a retry adds no point"
     assert it.repository.calls.count("pvc-a") <= 4, "a retry sends nothing again"
     it.repository.failing.clear()
-    await trio.sleep(offsite.RETRY_S_MAX + 60)
+    await trio.sleep(schedules.RETRY_S_MAX + 60)
     assert (it.verdict().state, it.complete()) == ("Settled", [True])
 
 
@@ -166,7 +166,7 @@ async def test_suspending_ends_the_run_and_a_clock_set_back_delays_none(it):
     assert it.complete() == []
     await it.apply()
     it.offset -= 400 * DAY
-    await trio.sleep(offsite.RECHECK_S + 20)
+    await trio.sleep(schedules.RECHECK_S + 20)
     assert it.complete() == [True, True]
 
 

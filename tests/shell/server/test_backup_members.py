@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 import trio.testing
 
+from edgek.backup.context import Job
 from edgek.cache.cache import Cache
 from edgek.errors import Conflict, Unavailable
-from edgek.server.backup.context import Job
 from edgek.server.backup.serve import Members
 
 

@@ -11,9 +11,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from edgek.backup import volumes
 from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.storage.replicas import copy_name
-from edgek.server.backup import volumes
 from edgek.store.api import Delete
 from tests.support.serverkit import serving, start_here
 from tests.unit.controllers.storage.test_replicas import copied, current, replica, running

@@ -7,7 +7,8 @@ import pytest
 from edgek.api.meta import ObjectKey
 from edgek.errors import Forbidden
 from edgek.server.http.messages import Reply
-from edgek.server.volumes import new_claims, sessions
+from edgek.server.volumes import sessions
+from edgek.storage.operations import new_claims
 from tests.shell.server.test_roles import NATIVE, SIZE, cluster, doc, pod
 
 ROUTES = (

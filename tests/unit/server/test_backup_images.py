@@ -2,8 +2,8 @@
 
 from types import SimpleNamespace
 
-from edgek.server.backup import images
-from edgek.server.backup.plan import Plan
+from edgek.backup import images
+from edgek.backup.plan import Plan
 
 NAME = "docker.io/library/app:1"
 

@@ -7,11 +7,11 @@ from edgek.api.home import HOME
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.backup import plan as planning
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.restore import _only_claim
 from edgek.cli.failure import Failure
 from edgek.errors import BadRequest, NotFound
-from edgek.server.backup import plan as planning
 from edgek.testing.store import MemoryStore
 
 BORN = "2026-03-01T00:00:00Z"

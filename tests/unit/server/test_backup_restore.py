@@ -12,13 +12,13 @@ from edgek.api.kinds.node import NodeSpec, Taint, restored_mark
 from edgek.api.kinds.persistentvolumeclaim import EPOCH_PREFIX, LOSS_PREFIX
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.registry import KINDS
+from edgek.backup import admit
+from edgek.backup import plan as planning
 from edgek.cache import claims
 from edgek.controllers.nodes import restored
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.storage import losses
 from edgek.errors import Forbidden
-from edgek.server.backup import admit
-from edgek.server.backup import plan as planning
 from edgek.store.api import Delete
 from tests.support.controllerkit import Bench
 from tests.support.storagekit import claim, manifest, pod_spec, pod_yaml, report, state

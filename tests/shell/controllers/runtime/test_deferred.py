@@ -63,9 +63,9 @@ trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
 print(*sys.modules)
 """
 UNUSED = (
-    "edgek.agent.offsite",
     "edgek.api.schema",
     "edgek.autoscaling",
+    "edgek.backup",
     "edgek.controllers.jobs",
     "edgek.controllers.storage.claim",
     "edgek.controllers.storage.volume",
@@ -80,6 +80,9 @@ UNUSED = (
     "edgek.mounts.staleness",
     "edgek.notifications.task",
     "edgek.storage.offsite",
+    "edgek.storage.operations",
+    "edgek.storage.programs",
+    "edgek.server.backup",
     "edgek.storage.volumes.monitor",
     "edgek.server.rest.watch",
     "edgek.server.streams.portforward",

@@ -23,8 +23,9 @@ from edgek.controllers.storage import volume as volume_controller
 from edgek.errors import Conflict, NotFound, PeerUnavailable, Unavailable
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Request
-from edgek.server.volumes import recover, serve, trash
+from edgek.server.volumes import serve
 from edgek.storage.copies import snapshots  # noqa: F401  (An import would let virtual time pass.)
+from edgek.storage.operations import recover, trash
 from edgek.storage.volumes import mover  # noqa: F401
 from edgek.store.api import Create, Delete, PutStatus
 from tests.shell.storage.volumes.test_promotion import in_use, runs

@@ -17,7 +17,7 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.mounts.model import Mount
-from edgek.server.volumes.context import Context, node_volumes
+from edgek.storage.operations.context import Context, node_volumes
 
 WRITING = ("upload", "rm", "chown")
 T = TypeVar("T", bound=Object)

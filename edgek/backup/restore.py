@@ -14,14 +14,14 @@ from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.kinds.user import User
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.backup import admit, images, volumes
+from edgek.backup import plan as planning
+from edgek.backup.context import Context, cluster_of
+from edgek.backup.plan import Plan
 from edgek.controllers.nodes import restored
 from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.security.authority import Authority
-from edgek.server.backup import admit, images, volumes
-from edgek.server.backup import plan as planning
-from edgek.server.backup.context import Context, cluster_of
-from edgek.server.backup.plan import Plan
-from edgek.server.volumes.context import admission, node_volumes
+from edgek.storage.operations.context import admission, node_volumes
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Document, Write
 

@@ -38,8 +38,11 @@ from edgek.controllers.storage.known_copies import (
     KnownCopy,
 )
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
-from edgek.server.volumes import backups, lookup, trash
-from edgek.server.volumes.context import (
+from edgek.storage.layout.on_disk import COPIES
+from edgek.storage.layout.records import VOLUME, Entry
+from edgek.storage.offsite import reader
+from edgek.storage.operations import backups, lookup, trash
+from edgek.storage.operations.context import (
     Context,
     Items,
     Others,
@@ -48,9 +51,6 @@ from edgek.server.volumes.context import (
     is_administrator,
     node_volumes,
 )
-from edgek.storage.layout.on_disk import COPIES
-from edgek.storage.layout.records import VOLUME, Entry
-from edgek.storage.offsite import reader
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Create, Document, Write
 

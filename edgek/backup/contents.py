@@ -8,9 +8,9 @@ from edgek import __version__
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.backup import images, volumes
+from edgek.backup.context import Context, Members, cluster_of
 from edgek.errors import Unavailable
-from edgek.server.backup import images, volumes
-from edgek.server.backup.context import Context, Members, cluster_of
 from edgek.store.api import Document
 
 CATCH_UP_S = 0.5  # for the cache, in which the volumes are looked up next

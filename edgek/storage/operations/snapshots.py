@@ -15,15 +15,15 @@ from edgek.api.machinery import times
 from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import ObjectKey
 from edgek.errors import BadRequest, Unavailable
-from edgek.server.volumes import new_claims, trash
-from edgek.server.volumes.context import (
+from edgek.storage import archive, programs
+from edgek.storage.copies.interface import Copy, Progress
+from edgek.storage.operations import new_claims, trash
+from edgek.storage.operations.context import (
     Context,
     Items,
     Others,
     gather,
 )
-from edgek.storage import archive, programs
-from edgek.storage.copies.interface import Copy, Progress
 from edgek.storage.programs import Send
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Document

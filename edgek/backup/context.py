@@ -10,7 +10,7 @@ from attrs import frozen
 from edgek.errors import Unavailable
 from edgek.images.store import ImageStore
 from edgek.security.authority import Authority
-from edgek.server.volumes import context as operations
+from edgek.storage.operations import context as operations
 from edgek.store.api import Document
 
 

@@ -19,16 +19,16 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
+from edgek.backup.context import Context
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import known_copies, replicas
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable, first_of
-from edgek.server.backup.context import Context
-from edgek.server.volumes.context import node_volumes
-from edgek.server.volumes.snapshots import ARCHIVE
 from edgek.storage import programs
 from edgek.storage.layout import records
 from edgek.storage.layout.on_disk import MARKER
+from edgek.storage.operations.context import node_volumes
+from edgek.storage.operations.snapshots import ARCHIVE
 from edgek.storage.programs import Send, Source
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Document

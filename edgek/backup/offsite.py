@@ -15,16 +15,16 @@ from attrs import evolve
 
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.backup import images
+from edgek.backup.context import Context, Job
 from edgek.errors import Unavailable
 from edgek.mounts.protected import Protected
-from edgek.server.backup import images
-from edgek.server.backup.context import Context, Job
-from edgek.server.volumes import lookup
-from edgek.server.volumes.context import node_volumes
 from edgek.storage.layout import checks
 from edgek.storage.layout.on_disk import MARKER
 from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.sender import Access
+from edgek.storage.operations import lookup
+from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import Source
 
 CACHE = "restic-cache"  # in the state directory

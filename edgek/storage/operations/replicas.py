@@ -10,7 +10,7 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.errors import Conflict
-from edgek.server.volumes.context import (
+from edgek.storage.operations.context import (
     Context,
     node_volumes,
 )

@@ -19,11 +19,11 @@ from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.errors import BadRequest, Conflict
-from edgek.server.volumes import lookup, trash
-from edgek.server.volumes.context import (
+from edgek.storage.layout.records import Entry
+from edgek.storage.operations import lookup, trash
+from edgek.storage.operations.context import (
     Context,
 )
-from edgek.storage.layout.records import Entry
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
 

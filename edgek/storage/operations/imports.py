@@ -18,13 +18,13 @@ from edgek.api.podspec import state as podstate
 from edgek.api.quantity import Quantity
 from edgek.cache import claims
 from edgek.errors import BadRequest, Conflict, Unavailable
-from edgek.server.volumes import lookup, new_claims
-from edgek.server.volumes.context import (
-    Context,
-)
-from edgek.server.volumes.snapshots import ARCHIVE, replaced
 from edgek.storage import programs
 from edgek.storage.layout.on_disk import FREE_SPACE
+from edgek.storage.operations import lookup, new_claims
+from edgek.storage.operations.context import (
+    Context,
+)
+from edgek.storage.operations.snapshots import ARCHIVE, replaced
 from edgek.storage.programs import Source
 from edgek.storage.volumes import room
 from edgek.storage.volumes.volumes import NodeVolumes

@@ -7,11 +7,11 @@ from typing import Any
 
 import trio
 
+from edgek.backup.context import Context, Members
+from edgek.backup.plan import Plan, strings
 from edgek.errors import EdgekError, RuntimeUnavailable
 from edgek.images import architectures
 from edgek.runtime import image_names
-from edgek.server.backup.context import Context, Members
-from edgek.server.backup.plan import Plan, strings
 from edgek.storage.programs import Send
 from edgek.store.api import Document
 

@@ -14,9 +14,9 @@ from edgek.admission import chain, feature_level, records, service_addresses
 from edgek.admission.request import Request, View, field_errors
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
+from edgek.backup.plan import Plan, leave_out
 from edgek.config import Config
 from edgek.errors import EdgekError
-from edgek.server.backup.plan import Plan, leave_out
 
 # A Job's records say that it has finished, so they stay.
 _SKIPPED = (chain.resource_quota, records.keep, chain.collect_warnings)

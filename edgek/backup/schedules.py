@@ -25,12 +25,12 @@ from edgek.api.home import HOME
 from edgek.api.kinds.backupschedule import FAILED, NO_FILES, RUN, RUNNING, SUCCEEDED, BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
+from edgek.backup import offsite
+from edgek.backup.contents import contents
+from edgek.backup.context import Context, Job, Members
 from edgek.cache.cache import Cache
 from edgek.controllers.partition.home import may_act
 from edgek.errors import EdgekError, Unavailable
-from edgek.server.backup import offsite
-from edgek.server.backup.contents import contents
-from edgek.server.backup.context import Context, Job, Members
 from edgek.storage.offsite import layout, restic, sender
 from edgek.storage.offsite.layout import Saved
 from edgek.store.api import Document, PutStatus, Store

@@ -29,8 +29,9 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import known_copies, retention
 from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.errors import Conflict, EdgekError, NotFound
-from edgek.server.volumes import lookup
-from edgek.server.volumes.context import (
+from edgek.storage.layout.records import VOLUME, Entry
+from edgek.storage.operations import lookup
+from edgek.storage.operations.context import (
     ANSWER_S,
     Context,
     Items,
@@ -39,7 +40,6 @@ from edgek.server.volumes.context import (
     gather,
     node_volumes,
 )
-from edgek.storage.layout.records import VOLUME, Entry
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Create, Document, Replace, Revision, Write
 

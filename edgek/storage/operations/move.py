@@ -14,8 +14,8 @@ from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import move, move_checks
 from edgek.errors import BadRequest, Conflict
-from edgek.server.volumes import lookup
-from edgek.server.volumes.context import (
+from edgek.storage.operations import lookup
+from edgek.storage.operations.context import (
     Context,
 )
 from edgek.store.api import Document, Write

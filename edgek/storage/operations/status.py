@@ -16,7 +16,7 @@ from edgek.behaviours import registry as behaviours
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.explain.settled import UNSETTLED
-from edgek.server.volumes import lookup
+from edgek.storage.operations import lookup
 
 Pair = tuple[PersistentVolumeClaim | None, PersistentVolume | None]
 

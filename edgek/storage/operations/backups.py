@@ -12,12 +12,12 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.controllers.storage import known_copies, replicas
 from edgek.controllers.storage.known_copies import BACKUP, BOUND, KnownCopy
 from edgek.errors import EdgekError
-from edgek.server.volumes.context import (
+from edgek.storage.offsite import layout, sender
+from edgek.storage.offsite.sender import Access
+from edgek.storage.operations.context import (
     Context,
     is_administrator,
 )
-from edgek.storage.offsite import layout, sender
-from edgek.storage.offsite.sender import Access
 
 LISTING_S = 40.0  # The client waits for a minute.
 HIDDEN = "off-site backups are left out, because only an administrator sees them"

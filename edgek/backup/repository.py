@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from edgek.api.machinery import times
-from edgek.server.backup import volumes
-from edgek.server.backup.context import Context, cluster_of
-from edgek.server.volumes.context import node_volumes
+from edgek.backup import volumes
+from edgek.backup.context import Context, cluster_of
 from edgek.storage.offsite import layout, reader, sender
 from edgek.storage.offsite.sender import Access
+from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import Send
 from edgek.store.api import Document
 

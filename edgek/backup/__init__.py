@@ -1,0 +1,1 @@
+"""Backups and restores of the whole cluster: its objects, volumes and images."""
