@@ -1,4 +1,4 @@
-"""Settings for all tests: Hypothesis, lanes, slow tests, and a clock that waits for threads.
+"""Settings for all tests: Hypothesis, lanes, durations, and a clock that waits for threads.
 
 Hypothesis' 200 ms for each example is a timed assertion, and a loaded machine breaks it.
 EDGEK_EXAMPLES=N gives every property test N percent of its examples; a large N needs
@@ -7,6 +7,7 @@ EDGEK_EXAMPLES=N gives every property test N percent of its examples; a large N 
 import gc
 import math
 import os
+import subprocess
 import zlib
 from collections import Counter
 from pathlib import Path
@@ -16,6 +17,8 @@ import pytest
 import trio
 from hypothesis import settings
 from trio.testing import MockClock
+
+from tests.support.durations import Recorder
 
 EXAMPLES = int(os.environ.get("EDGEK_EXAMPLES", "100"))
 settings.register_profile("edgek", deadline=None, max_examples=EXAMPLES)
@@ -55,13 +58,21 @@ def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
     return clock
 
 
-def pytest_collection_modifyitems(items):
-    """Only a test of real hosts may ask for a second try, and it has to say why."""
-    for item in items:
-        if marker := item.get_closest_marker("rerun"):
-            tier = item.path.relative_to(TESTS).parts[0]
-            if tier not in ("e2e", "installed", "integration") or not marker.kwargs.get("reason"):
-                raise pytest.UsageError(f"{item.nodeid}: rerun needs real hosts and a reason")
+def pytest_addoption(parser):
+    parser.addoption("--record", type=Path, help="append each test's result and duration to it")
+
+
+def pytest_configure(config):
+    if hasattr(config, "workerinput"):
+        # The kernel shares the processors among sessions first, and each container has its own.
+        os.setsid()
+    elif config.option.record:
+        config.pluginmanager.register(Recorder(config.option.record))
+
+
+def pytest_keyboard_interrupt():
+    """The terminal's signal does not reach the workers' sessions, which have hosts to remove."""
+    subprocess.run(["pkill", "-INT", "-P", str(os.getpid())], check=False)
 
 
 def pytest_ignore_collect(collection_path):
@@ -78,7 +89,7 @@ def pytest_collection_finish():
 
 def pytest_terminal_summary(terminalreporter, config):
     """A quick run names the tests that make it slow. It fails none: the machine may be busy."""
-    if config.option.markexpr != "not slow":
+    if not config.option.markexpr.startswith("not slow"):
         return
     spent = Counter()
     for kind in ("", "passed"):  # Set-up and tear-down have no kind.

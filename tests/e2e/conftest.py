@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -14,9 +15,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import starvation
+
 ROOT = Path(__file__).resolve().parent.parent.parent
 CLUSTER = ROOT / "scripts" / "cluster"
-NAME = os.environ.get("EDGEK_E2E_CLUSTER", "e2e")  # two runs at once need two names
+# Two runs at once need two names, and so do two workers of one run.
+NAME = os.environ.get("EDGEK_E2E_CLUSTER", "e2e") + os.environ.get("PYTEST_XDIST_WORKER", "")[2:]
 SEEN = (
     ("members",),
     ("status",),
@@ -63,16 +67,21 @@ class Node:
         return self.edgek("apply", "-f", "-", input=text)
 
     def settled(self, timeout: str = "90s") -> None:
-        """Wait until all has settled. Tests take hosts away on purpose, again and again, so a
-        host that comes and goes is dismissed. No other oscillation is."""
+        """Wait until all has settled. A host that comes and goes is dismissed if the tests have
+        taken that very host away on purpose. No other oscillation is."""
         deadline = time.monotonic() + int(timeout.removesuffix("s"))
         while time.monotonic() + 5 < deadline:
             if not self.run("edgek", "wait", "--settled", "--timeout=5s", check=False).returncode:
                 return
             for entry in self.json("status")["unsettled"]:
-                if any("comes and goes" in f["evidence"] for f in entry.get("findings", ())):
+                flaps = any("comes and goes" in f["evidence"] for f in entry.get("findings", ()))
+                if flaps and taken_away(self.state_dir.parent.name, entry["name"]).exists():
                     self.edgek("dismiss", f"node/{entry['name']}")
         self.edgek("wait", "--settled", "--timeout=5s")
+
+    def take_away(self) -> None:
+        """Say that a test stops or isolates this host without `cluster`."""
+        taken_away(self.state_dir.parent.name, self.name).touch()
 
     def seen(self) -> str:
         """What it thinks, for the report of a test that failed."""
@@ -91,6 +100,11 @@ class Node:
              f"--rate={rate}", f"--seconds={seconds}"],
             stdout=subprocess.PIPE, text=True, cwd=ROOT,
         )  # fmt: skip
+
+
+def taken_away(name: str, node: str) -> Path:
+    """It exists once a test has taken that host away, and goes with the cluster."""
+    return Path("/var/lib/edgek-clusters", name, f"taken-away-{node}")
 
 
 def log_tail(path: Path, lines: int = 40) -> str:
@@ -113,6 +127,13 @@ def missing() -> str:
 
 def cluster(*argv: str, name: str) -> str:
     """Runs scripts/cluster, as a person would; its standard output."""
+    if argv[0] == "up":
+        starvation.clusters.add(name)
+    elif argv[0] == "down":
+        starvation.clusters.discard(name)
+    elif argv[0] in ("kill", "restart", "cut"):
+        for node in re.findall(r"\bnode\d+", " ".join(argv)):
+            taken_away(name, node).touch()
     done = subprocess.run([CLUSTER, *argv, "--name", name], capture_output=True, text=True)
     assert done.returncode == 0, f"scripts/cluster {argv}: {done.stderr}"
     return done.stdout
@@ -146,12 +167,27 @@ def clean(node: Node) -> Iterator[Callable[[], None]]:
              "--wait=true", check=False)  # fmt: skip
 
 
+STARVED = pytest.StashKey[list[str]]()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    if not item.get_closest_marker("e2e"):
+        return (yield)
+    with starvation.watching() as item.stash[STARVED]:
+        return (yield)
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """A test that failed tells what every host thought: it may fail once in a hundred runs."""
+    """A test that failed tells what every host thought: it may fail once in a hundred runs.
+    It also tells whether one was starved, which alone earns it a second try."""
     report = yield
+    if report.failed and item.stash[STARVED]:
+        report.starved = list(item.stash[STARVED])
+        report.sections.append(("starved hosts", "\n".join(report.starved)))
     if report.failed and call.when != "teardown":
         for node in nodes_of(item):
             report.sections.append((f"{node.name}", node.seen()))

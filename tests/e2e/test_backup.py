@@ -16,10 +16,7 @@ from tests.e2e.test_apps import until
 from tests.e2e.test_volume_disks import TAKE_OVER, inside, manifest
 from tests.support import archives
 
-pytestmark = [
-    pytest.mark.timeout(600),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
-]
+pytestmark = pytest.mark.timeout(600)
 OWN_IMAGE = "localhost/ledger:1"
 JOB = {
     "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "once"},

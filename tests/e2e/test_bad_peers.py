@@ -50,10 +50,7 @@ spec:
       containers: [{name: web, image: "localhost/edgek-hello:1", imagePullPolicy: Never}]
 """
 
-pytestmark = [
-    pytest.mark.timeout(180),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
-]
+pytestmark = pytest.mark.timeout(180)
 
 
 @pytest.fixture(scope="module")
@@ -239,6 +236,7 @@ table inet walled {{
 def test_a_host_that_answers_probes_and_gets_no_objects(three: Trio) -> None:
     """Its firewall lets gossip through. The others do its share of the work, and it its own."""
     first, _, third = three
+    third.take_away()
     third.run("nft", "-f", "-", input=WALL)
     try:
         until(lambda: members(first)[third.name] == "adrift", "it says so")

@@ -24,7 +24,6 @@ NAME = "compose"
 SHOP = ROOT / "fixtures" / "compose" / "shop"
 pytestmark = [
     pytest.mark.timeout(900),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
     pytest.mark.skipif(
         not (shutil.which("debootstrap") and shutil.which("redis-server")),
         reason="needs debootstrap and redis-server for the images",

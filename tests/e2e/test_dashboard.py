@@ -105,7 +105,6 @@ VIEWS = {
 }
 pytestmark = [
     pytest.mark.timeout(300),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
     pytest.mark.skipif(not CHROMIUM, reason="needs chromium (scripts/test installs it)"),
 ]
 expect.set_options(timeout=PATIENCE_MS)
@@ -711,6 +710,7 @@ def test_it_says_that_its_node_is_away_and_reconnects(page: Page, three: Trio) -
     visit(page, "workloads?kind=configmaps")
     expect(page.get_by_role("banner")).to_contain_text("Live")
     notice = page.get_by_text("The connection to node1 is lost")
+    first.take_away()
     os.kill(first.agent_pid, signal.SIGSTOP)  # Like a pulled cable, this closes no connection.
     try:
         expect(notice).to_be_visible()

@@ -44,10 +44,7 @@ spec:
       volumeMounts: [{name: data, mountPath: /data}]
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 """
-pytestmark = [
-    pytest.mark.timeout(480),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
-]
+pytestmark = pytest.mark.timeout(480)
 
 
 @pytest.fixture(scope="module")

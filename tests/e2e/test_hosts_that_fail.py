@@ -42,10 +42,7 @@ spec:
       terminationGracePeriodSeconds: 0
       containers: [{name: web, image: "localhost/edgek-hello:1", imagePullPolicy: Never}]
 """
-pytestmark = [
-    pytest.mark.timeout(420),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
-]
+pytestmark = pytest.mark.timeout(420)
 
 
 @pytest.fixture(scope="module")
@@ -109,6 +106,7 @@ def test_a_frozen_agent_is_replaced_and_thaws(three: Trio) -> None:
     first, second, third = three
     before = containers(first)
     pid = third.agent_pid
+    third.take_away()
     os.kill(pid, signal.SIGSTOP)
     try:
         until(lambda: members(first)[third.name] == "dead", "silence is death")

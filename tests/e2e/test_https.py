@@ -76,7 +76,6 @@ spec:
 """
 pytestmark = [
     pytest.mark.timeout(900),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),
     pytest.mark.skipif(not shutil.which("haproxy", path="/usr/sbin"), reason="needs haproxy"),
 ]

@@ -23,7 +23,6 @@ from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pai
 SHOP = ROOT / "fixtures" / "apps" / "shop.yaml"
 HOST = "shop.example.com"
 pytestmark = [
-    pytest.mark.rerun(reason="Starved pods drop requests."),
     pytest.mark.timeout(300),
     pytest.mark.skipif(not shutil.which("haproxy", path="/usr/sbin"), reason="needs haproxy"),
 ]

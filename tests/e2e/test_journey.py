@@ -15,7 +15,7 @@ import pytest
 from tests.e2e.conftest import CLUSTER, NAME, ROOT, Node
 
 HELLO = (ROOT / "fixtures" / "hello" / "hello.yaml").read_text()
-pytestmark = [pytest.mark.timeout(300), pytest.mark.rerun(reason="Starved pods drop requests.")]
+pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture(scope="module")

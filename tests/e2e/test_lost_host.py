@@ -87,7 +87,6 @@ WRITER = (
 WHOLE = "select sum(n) = 0 and count(*) = 2 * max(n) from pairs"
 pytestmark = [
     pytest.mark.timeout(1500),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),
     pytest.mark.skipif(not shutil.which("rsync"), reason="needs rsync"),
 ]

@@ -28,10 +28,7 @@ NAME = "many"
 HELLO = (ROOT / "fixtures" / "hello" / "hello.yaml").read_text()
 GUESTBOOK = str(ROOT / "fixtures" / "apps" / "guestbook.yaml")
 FAILOVER_S = 60  # a bound, not a figure: scripts/bench/failover measures
-pytestmark = [
-    pytest.mark.timeout(420),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
-]
+pytestmark = pytest.mark.timeout(420)
 
 Trio = tuple[Node, Node, Node]
 

@@ -5,8 +5,6 @@ import subprocess
 import sys
 from contextlib import ExitStack
 
-import pytest
-
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.test_many_hosts import everywhere, until
 from tests.support.webhook import PATH, notifier, secret
@@ -55,7 +53,6 @@ spec:
   maxReplicas: 2
   sensors: [{schedule: {start: "0 0 1 1 *", end: "59 23 31 12 *", replicas: 2}}]
 """
-pytestmark = pytest.mark.rerun(reason="Under load, gossip can take a live host for dead.")
 
 
 def test_one_message_each_way_although_the_sender_dies(tmp_path):

@@ -70,7 +70,6 @@ spec:
 """
 pytestmark = [
     pytest.mark.timeout(420),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),
 ]
 

@@ -38,7 +38,6 @@ spec:
 """
 pytestmark = [
     pytest.mark.timeout(420),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
     pytest.mark.skipif(not shutil.which("redis-server"), reason="needs redis-server for the image"),
 ]
 

@@ -49,7 +49,6 @@ PSQL = ("postgres-0", "--", "psql", "-U", "postgres", "-qAt", "-v", "ON_ERROR_ST
 until = partial(test_many_hosts.until, timeout_s=SLOW_S)
 pytestmark = [
     pytest.mark.timeout(900),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),
     pytest.mark.skipif(not shutil.which("rsync"), reason="needs rsync"),
 ]

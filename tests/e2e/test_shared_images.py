@@ -13,10 +13,7 @@ from edgek.images.architectures import OWN
 from tests.e2e.conftest import NAME, cluster, hosts
 from tests.support import archives
 
-pytestmark = [
-    pytest.mark.timeout(400),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
-]
+pytestmark = pytest.mark.timeout(400)
 APP = "docker.io/library/app:1"
 OTHER = "riscv64"
 

@@ -73,7 +73,6 @@ spec:
 pytestmark = [
     pytest.mark.timeout(900),
     pytest.mark.skipif(not shutil.which("haproxy", path="/usr/sbin"), reason="needs haproxy"),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
 ]
 
 

@@ -51,10 +51,7 @@ echo "migration failed after $(echo 'select count(*) from numbers' |
 touch /more/damage
 exit 1
 """
-pytestmark = [
-    pytest.mark.timeout(420),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
-]
+pytestmark = pytest.mark.timeout(420)
 
 
 @pytest.fixture(scope="module")

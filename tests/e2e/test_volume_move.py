@@ -5,10 +5,7 @@ import pytest
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.test_apps import until
 
-pytestmark = [
-    pytest.mark.timeout(400),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
-]
+pytestmark = pytest.mark.timeout(400)
 NAME = "e2emove"
 
 # The pod numbers the lines of a file. When it is told to stop, it writes a last one.

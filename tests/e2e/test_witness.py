@@ -52,10 +52,7 @@ kind: Service
 metadata: {name: spread}
 spec: {selector: {app: spread}, ports: [{port: 80, targetPort: 8080}]}
 """
-pytestmark = [
-    pytest.mark.timeout(400),
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
-]
+pytestmark = pytest.mark.timeout(400)
 
 Trio = tuple[Node, Node, Node]
 
@@ -174,6 +171,7 @@ def test_the_fencer_removes_its_lan_address_while_its_agent_hangs(three: Trio) -
     home, other = at(three)
     veth, agent = host_end(once(witness)["metadata"]["uid"]), home.agent_pid
     supervisor = supervisor_of(home)
+    home.take_away()
     for pid in (supervisor, agent):  # The supervisor would replace the agent.
         os.kill(pid, signal.SIGSTOP)
     try:

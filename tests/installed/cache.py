@@ -16,6 +16,7 @@ import tarfile
 import tempfile
 import tomllib
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -338,3 +339,12 @@ def build_wheel(into: Path) -> None:
         sh("tar", "-C", tree, "-xf", archive)
         offline = ["--no-index", "--find-links", dependencies()]
         sh(_pip(), "-m", "pip", "wheel", "--no-deps", *offline, "-w", into, tree)
+
+
+def fill() -> None:
+    """Build every part, two at a time. Built by a test, one would starve the hosts of the others."""
+    parts = (go_client, haproxy, images, postgres, redis, dnsmasq, dependencies)
+    with ThreadPoolExecutor(2) as pool:
+        for built in [pool.submit(part) for part in parts]:
+            if error := built.exception():
+                print(f"{error}\nThe tests that need this will try again.", file=sys.stderr)

@@ -12,10 +12,9 @@ from tests.installed.host import eventually
 from tests.support import release
 
 *OLDER, NEWEST = release.COMMITS
-pytestmark = [
-    pytest.mark.rerun(reason="Starved pods drop requests."),
-    pytest.mark.skipif(not release.is_available(), reason="needs the released commits in git"),
-]
+pytestmark = pytest.mark.skipif(
+    not release.is_available(), reason="needs the released commits in git"
+)
 
 
 @pytest.fixture(scope="module")

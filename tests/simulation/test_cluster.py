@@ -12,10 +12,10 @@ import pytest
 
 from tests.simulation import cluster_trials as trials
 from tests.simulation.mutants.cluster import planted
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import seeds, share
 
 ROOT = Path(__file__).resolve().parents[2]
-SEEDS = int(os.environ.get("EDGEK_SIM_SEEDS", "100"))
+SEEDS = int(os.environ.get("EDGEK_SIM_SEEDS", share(100)))
 HOURS = "0.02"  # a storm of 70 s and its calm; many short lives meet more than a few long ones
 BLOCK = 10  # seeds of one test: what fits into its time on a busy machine
 

@@ -1,13 +1,20 @@
-"""What `scripts/test` and `.ci/run` make of the exit codes and the caches of their test runs."""
+"""What `scripts/test` makes of the exit codes and the records of its test runs."""
 
 from __future__ import annotations
 
 import json
+import os
+import re
+import signal
 import subprocess
 import sys
+import time
+from collections import deque
 from pathlib import Path
 
 import pytest
+
+from tests.support import starvation
 
 ROOT = Path(__file__).parents[2]
 
@@ -34,66 +41,97 @@ def test_runs_beside_each_other_end_with_the_worst_code(first, others, code):
     assert ran.stdout == "".join(f"=== meanwhile: {o}\n{said[o]}" for o in others.split())
 
 
-def test_failed_tests_are_found_in_every_cache(tmp_path):
-    def listed() -> list[str]:
-        command = [sys.executable, ROOT / "scripts/lib/failed.py"]
-        return subprocess.run(
-            command, cwd=tmp_path, capture_output=True, text=True, check=True
-        ).stdout.splitlines()
+CONFTEST = """import pytest
+from tests.conftest import pytest_addoption, pytest_configure
 
-    assert listed() == []
-    for cache, tests in (("v", ["a.py::x", "a.py::y[1]"]), ("others/v", ["b.py::z"]), ("w", [])):
-        place = tmp_path / ".pytest_cache" / cache / "cache"
-        place.mkdir(parents=True)
-        (place / "lastfailed").write_text(json.dumps(dict.fromkeys(tests, True)))
-    assert listed() == ["a.py::x", "a.py::y[1]", "b.py::z"]
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    report = yield
+    if report.failed and "starved" in item.name:
+        report.starved = ["node2 waited"]
+    return report
+"""
+TESTS = """import os, pathlib, pytest
+@pytest.mark.parametrize("name", ["plain", "starved", "starved-always"])
+def test_it(name):
+    tried = pathlib.Path(name)
+    first = not tried.exists()
+    tried.touch()
+    assert name not in os.environ["FAILING"].split() or not (first or "always" in name)
+"""
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("tier", "failed", "code"),
+    ("failing", "code", "said"),
     [
-        ("e2e", "marked", 0),
-        ("shell", "marked plain1", 0),
-        ("shell", "plain1 again", 1),
-        ("shell", "plain1 plain2 plain3 plain4", 1),
-        ("unit", "plain1", 1),
-        ("e2e", "check", 1),
+        ("", 0, "second tries: none"),
+        ("starved", 0, "PASSED ALONE\n    test_a.py::test_it[starved]\n    node2 waited"),
+        ("plain", 1, "FAILED\n    test_a.py::test_it[plain]\n    no host was starved"),
+        ("plain starved", 1, "second tries: none"),
+        ("starved-always", 1, "FAILED TWICE"),
+        ("starved import", 1, "FAILED\n    test_b.py"),
     ],
 )
-def test_ci_gives_a_second_try_only_to_a_few_tests_in_real_time(tmp_path, tier, failed, code):
-    lanes = f"""#!/bin/sh
-    [ "$1" != --packages ] || exit 0
-    echo >> runs
-    case "$(wc -l < runs) {failed}" in 1*|4*again) export FAILING="{failed}" ;; esac
-    exec .venv/bin/python -m pytest -q "$@"
-    """
-    tests = """import os, pytest
-@pytest.mark.parametrize("name", ["plain1", "plain2", "plain3", "plain4"])
-def test_plain(name):
-    assert name not in os.environ.get("FAILING", "")
-@pytest.mark.rerun(reason="load")
-def test_marked():
-    assert "marked" not in os.environ.get("FAILING", "")
-"""
+def test_only_a_starved_host_earns_a_second_try(tmp_path, failing, code, said):
     for name, text in {
-        ".ci/run": (ROOT / ".ci/run").read_text(),
         ".venv/bin/python": f'#!/bin/sh\nexec {sys.executable} "$@"',
-        "scripts/lib/failed.py": (ROOT / "scripts/lib/failed.py").read_text(),
-        "scripts/lib/beside.sh": (ROOT / "scripts/lib/beside.sh").read_text(),
-        "scripts/lib/packages.sh": "packages_ensure() { :; }",
-        "scripts/check": f"#!/bin/sh\n[ '{failed}' != check ]",
-        "scripts/test": lanes,
-        f"tests/{tier}/test_some.py": tests,
-        "pytest.ini": "[pytest]\nmarkers = rerun",
+        "scripts/lib/report.py": (ROOT / "scripts/lib/report.py").read_text(),
+        "conftest.py": CONFTEST,
+        "test_a.py": TESTS,
+        "test_b.py": f"assert 'import' not in {failing!r}\ndef test_it(): pass",
+        "pytest.ini": "",
     }.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
-    done = subprocess.run(["bash", tmp_path / ".ci/run"], capture_output=True, text=True)
+    script = f"""set -euo pipefail; . {ROOT}/scripts/lib/stages.sh; stages_begin
+    stage first -n {int(failing == "starved")} --continue-on-collection-errors; stages_end"""
+    env = {**os.environ, "FAILING": failing, "PYTHONPATH": str(ROOT)}
+    done = subprocess.run(
+        ["bash", "-c", script], cwd=tmp_path, env=env, capture_output=True, text=True
+    )
     assert done.returncode == code, done.stdout + done.stderr
-    assert ("=== second try" in done.stdout) == (code == 0 or "again" in failed)
-    assert ("UNSTEADY" in done.stdout) == (code == 0 and "plain" in failed)
+    assert said in done.stdout
+    (record,) = tmp_path.glob(".test-runs/*/first.jsonl")
+    assert len([json.loads(line)["seconds"] for line in record.read_text().splitlines()]) == 4
+
+
+@pytest.mark.parametrize(
+    ("waited", "found"),
+    [
+        ([0, 0.5, 1.0, 1.5, 1.9], (1.9, 2.0)),
+        ([0, 0, 0, 0, 2.5], (2.5, 2.0)),  # The kernel counts a wait when it ends.
+        ([0, 0.4, 0.8, 1.2, 1.6], None),  # A busy machine is no excuse.
+        ([0, 0.5, 1.0, 1.5], None),
+        ([0, 9, 9, 9, 9, 9], None),
+    ],
+)
+def test_starvation_is_nearly_no_processor_for_two_seconds(waited, found):
+    samples = deque((n / 2, seconds) for n, seconds in enumerate(waited))
+    assert starvation.starved(samples) == found
+
+
+@pytest.mark.slow
+def test_a_starved_process_gives_evidence_and_a_stopped_one_does_not(tmp_path, monkeypatch):
+    monkeypatch.setattr(starvation, "RUN", tmp_path)
+    monkeypatch.setattr(starvation, "clusters", {"lab"})
+    spin = ["taskset", "-c", str(min(os.sched_getaffinity(0))), "sh", "-c", "while :; do :; done"]
+    busy, weak, stopped = (subprocess.Popen(["nice", f"-{n}", *spin]) for n in (0, 19, 0))
+    try:
+        stopped.send_signal(signal.SIGSTOP)
+        for host, process in (("weak", weak), ("stopped", stopped)):
+            (tmp_path / "lab" / host).mkdir(parents=True)
+            (tmp_path / "lab" / host / "agent.pid").write_text(str(process.pid))
+        deadline = time.monotonic() + 60
+        with starvation.watching() as evidence:
+            while not evidence and time.monotonic() < deadline:
+                time.sleep(0.1)
+    finally:
+        for process in (busy, weak, stopped):
+            process.kill()
+            process.wait()
+    assert {re.search(r"agent of (\w+) waited", line)[1] for line in evidence} == {"weak"}
 
 
 @pytest.mark.slow

@@ -62,8 +62,6 @@ trio.run(main)
 # the second is loopback, the one IPv6 address that every machine has.
 ENDS = {"IPv4": ("127.78.0.1", "127.78.0.0/24", ""), "IPv6": ("::1", "0.0.0.0/24", "::/96")}
 
-pytestmark = pytest.mark.rerun(reason="A full socket buffer drops queries under load.")
-
 
 def free_port(host: str) -> int:
     with socket.socket(family_of(host), socket.SOCK_DGRAM) as sock:

@@ -15,10 +15,7 @@ import pytest
 
 from tests.support import netns
 
-pytestmark = [
-    pytest.mark.netns,
-    pytest.mark.rerun(reason="Under load, gossip can take a live host for dead."),
-]
+pytestmark = pytest.mark.netns
 
 MEMBER = Path(__file__).parents[3] / "scripts" / "lib" / "gossip_member.py"
 PORT = 7946

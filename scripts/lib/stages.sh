@@ -1,0 +1,32 @@
+# Sourced: the stages of a whole test run. They run one after the other, and each leaves a record
+# of its tests in .test-runs/TIME.
+
+stages_begin() {
+  stages_folder=".test-runs/$(date +%Y%m%d-%H%M%S)"
+  stages_code=0
+  mkdir -p "$stages_folder"
+}
+
+# stage NAME PYTEST ARGUMENTS…: a failure does not keep the next stage from running.
+stage() {
+  local code=0
+  echo "=== $1, after $((SECONDS / 60)) min $((SECONDS % 60)) s"
+  .venv/bin/python -m pytest -q "--record=$stages_folder/$1.jsonl" "${@:2}" || code=$?
+  [ "$code" != 2 ] || exit 2  # It was interrupted.
+  # Only a failed test can get a second try, and pytest says 1 for some other troubles too.
+  [ "$code" != 1 ] || grep -qs '"failed": true' "$stages_folder/$1.jsonl" || code=3
+  stages_code=$((code > stages_code ? code : stages_code))
+}
+
+# stages_end: if a host was starved in each test that failed, these run again, alone. Then the report.
+stages_end() {
+  local again
+  if [ "$stages_code" = 1 ] && again="$(.venv/bin/python scripts/lib/report.py "$stages_folder" --again)"; then
+    stages_code=0
+    mapfile -t again <<< "$again"
+    stage second-try "${again[@]}"
+  fi
+  .venv/bin/python scripts/lib/report.py "$stages_folder"
+  echo "=== $([ "$stages_code" = 0 ] && echo passed || echo FAILED) in $((SECONDS / 60)) min $((SECONDS % 60)) s"
+  return "$stages_code"
+}

@@ -1,0 +1,33 @@
+"""A pytest plugin that writes a line of JSON for each test to the file that `--record` names.
+
+A line has the test, whether it failed, its seconds with set-up and tear-down, and the evidence that
+one of its hosts was starved (tests/support/starvation.py). scripts/lib/report.py reads them."""
+
+import json
+from collections import defaultdict
+from pathlib import Path
+
+
+class Recorder:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.reports = defaultdict(list)
+
+    def pytest_runtest_logreport(self, report):
+        self.reports[report.nodeid].append(report)
+        if report.when not in ("setup", "call"):  # It is the tear-down, or a worker's crash.
+            self.write(report.nodeid, self.reports.pop(report.nodeid))
+
+    def pytest_collectreport(self, report):
+        if report.failed:
+            self.write(report.nodeid, [report])
+
+    def write(self, test, reports):
+        line = {
+            "test": test,
+            "failed": any(report.failed for report in reports),
+            "seconds": round(sum(getattr(report, "duration", 0) for report in reports), 3),
+            "starved": [each for report in reports for each in getattr(report, "starved", ())],
+        }
+        with self.path.open("a") as file:
+            print(json.dumps(line), file=file)
