@@ -8,6 +8,7 @@ import attrs
 import pytest
 
 from edgek.api import manifest
+from edgek.api.registry import KINDS
 from edgek.cli.help import ALIASES, GROUPS, TOPICS
 from edgek.cli.root import run
 from edgek.cli.verbs import VERBS
@@ -88,3 +89,16 @@ def test_the_architecture_shows_the_layers_that_are_enforced():
     section = page.partition("\n## Layers\n")[2].partition("\n## ")[0]
     shown = [set(re.findall(r"\w+", row)) for row in re.findall(r"^\| (`.*?) \|", section, re.M)]
     assert shown == [set(re.findall(r"\w+", layer)) for layer in layers]
+
+
+def test_the_table_of_features_names_only_what_exists():
+    page = (ROOT / "edgek" / "docs" / "architecture.md").read_text()
+    section = page.partition("\n## Where a feature lives\n")[2].partition("\n## ")[0]
+    rows = [line.split("|")[2:6] for line in section.splitlines() if line.startswith("| ")][1:]
+    assert rows
+    for kinds, *cells in rows:
+        logic, routes, verbs = (re.findall(r"`(.*?)`", cell) for cell in cells)
+        assert set(re.findall(r"\w+", kinds)) <= KINDS.by_name.keys()
+        assert set(verbs) <= VERBS.keys()
+        for path in (*logic, *(f"server/{route}" for route in routes)):
+            assert (ROOT / "edgek" / path).exists(), path
