@@ -11,7 +11,8 @@ stages_begin() {
 stage() {
   local code=0
   echo "=== $1, after $((SECONDS / 60)) min $((SECONDS % 60)) s"
-  .venv/bin/python -m pytest -q "--record=$stages_folder/$1.jsonl" "${@:2}" || code=$?
+  .venv/bin/python -m pytest -q -o faulthandler_timeout=1200 \
+    "--record=$stages_folder/$1.jsonl" "${@:2}" 9>&- || code=$?
   [ "$code" != 2 ] || exit 2  # It was interrupted.
   # Only a failed test can get a second try, and pytest says 1 for some other troubles too.
   [ "$code" != 1 ] || grep -qs '"failed": true' "$stages_folder/$1.jsonl" || code=3

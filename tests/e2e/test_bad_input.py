@@ -29,6 +29,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import CLUSTER, ROOT, Node, missing
+from tests.support.polling import pause
 from tests.support.disks import mount_disk
 
 NAME = "bad"
@@ -155,7 +156,7 @@ def until(condition: Callable[[], object], what: str, timeout_s: float = 60) -> 
     deadline = time.monotonic() + timeout_s
     while not condition():
         assert time.monotonic() < deadline, f"not in time: {what}"
-        time.sleep(0.1)
+        pause(deadline - timeout_s)
 
 
 # --- files -----------------------------------------------------------------------------------

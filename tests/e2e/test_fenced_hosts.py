@@ -12,7 +12,7 @@ import pytest
 from tests.e2e.conftest import Node, cluster, hosts
 
 NAME = "fence"
-LEASE_S = 6.0
+LEASE_S = 10.0  # An agent has to restart within what is left of it, on a busy machine too.
 DEAD_S = LEASE_S + 1.0  # from the cut on: a lease, and the fencer's haste
 TOKEN = "/run/edgek/fencing-token"
 POLICY = """

@@ -130,6 +130,7 @@ def test_a_compose_project_is_served_with_its_logins(shop: Node, tmp_path) -> No
     shop.settled()
 
 
+@pytest.mark.alone
 def test_no_request_is_lost_to_an_update_a_certificate_or_the_agents_death(shop: Node) -> None:
     load = shop.start_load(f"http://{shop.address}/", rate=200, seconds=25)
     time.sleep(2)  # the load is to be under way before anything changes

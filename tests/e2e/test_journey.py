@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import CLUSTER, NAME, ROOT, Node
+from tests.support.polling import pause
 
 HELLO = (ROOT / "fixtures" / "hello" / "hello.yaml").read_text()
 pytestmark = pytest.mark.timeout(300)
@@ -76,6 +77,7 @@ def test_dns_finds_it_by_name(hello: Node) -> None:
     )
 
 
+@pytest.mark.alone
 def test_rolling_update_loses_no_request(hello: Node) -> None:
     before = set(pods(hello))
     load = hello.start_load(f"http://{vip(hello)}/", rate=500, seconds=14)
@@ -88,6 +90,7 @@ def test_rolling_update_loses_no_request(hello: Node) -> None:
     assert not before & set(pods(hello)), "every pod was replaced"
 
 
+@pytest.mark.alone
 def test_killed_agent_loses_nothing(hello: Node) -> None:
     names = {n: p["status"]["containerStatuses"][0]["containerID"] for n, p in pods(hello).items()}
     load = hello.start_load(f"http://{vip(hello)}/", rate=500, seconds=10)
@@ -146,7 +149,7 @@ def wait_until(condition, timeout_s: float = 30) -> None:
     deadline = time.monotonic() + timeout_s
     while not condition():
         assert time.monotonic() < deadline, "did not happen in time"
-        time.sleep(0.1)
+        pause(deadline - timeout_s)
 
 
 @pytest.mark.parametrize("server", ["10.43.0.10", "fd65:6467:6b::a2b:a"], ids=["IPv4", "IPv6"])
