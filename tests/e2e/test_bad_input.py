@@ -29,8 +29,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import CLUSTER, ROOT, Node, missing
-from tests.support.polling import pause
 from tests.support.disks import mount_disk
+from tests.support.polling import pause
 
 NAME = "bad"
 HOME = Path("/var/lib/edgek-clusters") / NAME

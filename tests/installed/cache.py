@@ -342,7 +342,7 @@ def build_wheel(into: Path) -> None:
 
 
 def fill() -> None:
-    """Build every part, two at a time. Built by a test, one would starve the hosts of the others."""
+    """Build every part, two at a time. Built by a test, one would starve other tests' hosts."""
     parts = (go_client, haproxy, images, postgres, redis, dnsmasq, dependencies)
     with ThreadPoolExecutor(2) as pool:
         for built in [pool.submit(part) for part in parts]:
