@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import functools
 import hashlib
 import json
 import os
@@ -115,6 +116,7 @@ def shared_image_store(base: Path) -> Path:
 # --- launch and stop -----------------------------------------------------------------------
 
 
+@functools.cache
 def compile_sources() -> None:
     """Byte code beside the checkout's modules. The agent's user cannot write it there, and without
     it every start would compile all of edgek again: half a second of processor."""

@@ -273,7 +273,7 @@ def served(node: Node) -> set[str]:
     for path in ROUTES.split():
         code, body = get(path)
         found |= {f"{path} {code}"} | (keys(json.loads(body), path) if "{" in body else set())
-    return found
+    return {key for key in found if "counts.late" not in key}  # Only a starved host has it.
 
 
 def copied(node: Node, replica: str) -> bool:
@@ -402,9 +402,9 @@ def test_the_released_command_routes_and_metrics_are_served(three: Trio, release
     lines = TOUR + TOUR_OF_LEVEL_2.lstrip() + TOUR_OF_LEVEL_3.lstrip()
     by_old, by_new = together(tour, [lines] * 2, [released] * 2, (old, first))
     assert by_old - by_new == set()
-    # Only node3 had pods that it discarded, and only a starved host counts late timers.
+    # Only node3 had pods that it discarded.
     lacking = served(old) - served(first)
-    assert [key for key in lacking if not re.search(r"unknownLinks\[|counts\.late", key)] == []
+    assert [key for key in lacking if "unknownLinks[" not in key] == []
     check_unchanged(first, released, before)
 
 

@@ -52,6 +52,7 @@ def test_the_public_key_is_the_private_ones(tmp_path):
         f"edgek-wireguard-key-1 {KEY.public}\n{KEY.private}\nmore\n".encode(),
         b"\xff\xfe\n\0",
     ],
+    ids=["empty", "no base64", "version", "no private key", "short", "third line", "binary"],
 )
 def test_a_file_that_is_no_key_is_refused_without_its_content(tmp_path, data):
     (tmp_path / wirekey.FILE).write_bytes(data)
