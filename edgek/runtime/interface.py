@@ -1,6 +1,6 @@
 """The protocol that a container runtime implements.
 
-`podman/client.py` is the real implementation and `edgek.testing.podman` is a fake. The contract
+`podman/client.py` is the real implementation and `tests.fakes.podman` is a fake. The contract
 tests in tests/support/podman_contract.py run against both.
 
 RuntimeUnavailable means that there was no usable response. The call may still have had an effect,

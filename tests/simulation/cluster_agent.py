@@ -54,7 +54,7 @@ from edgek.scheduling.ownership import shard_of
 from edgek.store.api import Create, Delete, Write, Written
 from edgek.store.core import StoreLimits
 from edgek.store.layout import TOMBSTONES
-from edgek.testing.store import MemoryStore, MemoryTxn
+from tests.fakes.store import MemoryStore, MemoryTxn
 from tests.simulation.cluster_disk import Disk
 from tests.simulation.cluster_links import Links
 from tests.simulation.cluster_pods import Container

@@ -28,7 +28,7 @@ from tests.simulation.host import Broken
 from tests.support.controllerkit import deployment_yaml, service_yaml, spread_yaml
 
 if TYPE_CHECKING:
-    from edgek.testing.store import MemoryTxn
+    from tests.fakes.store import MemoryTxn
     from tests.simulation.cluster_agent import Agent, Machine
     from tests.simulation.cluster_world import ClusterWorld
 

@@ -22,7 +22,7 @@ from edgek.replication.exchange import Exchange
 from edgek.replication.foreign import Progress
 from edgek.store.api import Apply
 from edgek.store.layout import node_id
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.simulation.cluster_agent import LIMITS, PORT, START, Alarm, Machine
 from tests.simulation.cluster_disk import Disk
 from tests.simulation.cluster_links import Links

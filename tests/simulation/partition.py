@@ -18,7 +18,7 @@ from edgek.replication.merge import merge
 from edgek.replication.registers import Record, State, decode, encode
 from edgek.store import layout
 from edgek.store.history import Meta
-from edgek.testing.store import MemoryStore, MemoryTxn
+from tests.fakes.store import MemoryStore, MemoryTxn
 from tests.simulation.host import Broken
 from tests.simulation.hosts import REST_S, Host, Hosts
 from tests.support.controllerkit import Bench

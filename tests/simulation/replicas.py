@@ -21,7 +21,7 @@ from edgek.replication.session import BATCH_BYTES, CONTROL_MAX, IN_FLIGHT_BYTES
 from edgek.replication.topology import neighbours
 from edgek.store.api import Adopted
 from edgek.store.core import StoreLimits
-from edgek.testing.store import MemoryStore, MemoryTxn
+from tests.fakes.store import MemoryStore, MemoryTxn
 
 NOW = 1_790_000_000.0
 SPINS_MAX = 2000  # events of one instant

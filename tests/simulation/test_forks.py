@@ -10,7 +10,7 @@ import pytest
 from edgek.replication.snapshots import REPEAT_KEYS
 from edgek.store import core, history
 from edgek.store.api import Create, Delete, Scale
-from edgek.testing.store import MemoryTxn
+from tests.fakes.store import MemoryTxn
 from tests.simulation.replicas import Host, World
 from tests.simulation.seeds import seeds
 from tests.simulation.test_replication import Clients, converge, deployment, living

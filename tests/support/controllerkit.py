@@ -52,7 +52,7 @@ from edgek.store.api import (
     Scale,
     Write,
 )
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.fake_ca import FakeCa
 
 NODE = "n1"

@@ -22,7 +22,7 @@ from edgek.peers.task import Peers
 from edgek.security import identity
 from edgek.security.trust import Trust, chosen_address
 from edgek.store.api import Allocate, Create, Delete
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 
 class Members:

@@ -29,8 +29,8 @@ from edgek.pods.interface import Pods
 from edgek.pods.stale_status import correct_stale_statuses
 from edgek.runtime.model import Image
 from edgek.store.api import Allocate, Bind, Create, Delete
-from edgek.testing.podman import FakeRuntime
-from edgek.testing.store import MemoryStore
+from tests.fakes.podman import FakeRuntime
+from tests.fakes.store import MemoryStore
 
 NODE = "attic"
 IMAGE = "localhost/busybox:1"

@@ -25,7 +25,7 @@ from edgek.server import task
 from edgek.server.context import Context
 from edgek.server.listener import Server
 from edgek.store.api import Bind, Create, PutStatus
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 
 @define

@@ -25,7 +25,7 @@ from edgek.store.api import (
     PutStatus,
     Scale,
 )
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 CLUSTER, NODE, EPOCH = "fixture-cluster", "fixture-node-key", 7
 WEB = ObjectKey("Deployment", "default", "web")

@@ -1,6 +1,6 @@
 """Defines the dataplane's maps and the expressions that its rules consist of, as plain data.
 
-`encoder` encodes them for the kernel, and `edgek.testing.nftables` interprets them. There are
+`encoder` encodes them for the kernel, and `tests.fakes.nftables` interprets them. There are
 sixteen 32-bit registers. Addresses and ports are big-endian; counts and slots are host-endian, as
 `numgen` produces them. `headers` explains how IPv6 shares the maps with IPv4.
 """

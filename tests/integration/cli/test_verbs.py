@@ -19,7 +19,7 @@ from edgek.api.meta import ObjectKey
 from edgek.filedrop import task as filedrop
 from edgek.replication.foreign import Adopt
 from edgek.store.api import Apply, Create, Delete, PutEvent, PutStatus
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.memberkit import node
 from tests.support.serverkit import FakePodIO, serving
 

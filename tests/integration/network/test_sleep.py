@@ -26,7 +26,7 @@ from edgek.network.nftables.expressions import Limit
 from edgek.network.task import run_dataplane
 from edgek.node.ipv6 import ipv6_missing
 from edgek.store.api import Allocate, Apply, PutStatus, Scale
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.integration.network.test_packets import (
     CONFIG,
     DRAINING,

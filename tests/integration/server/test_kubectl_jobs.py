@@ -8,7 +8,7 @@ from edgek.config import Config
 from edgek.controllers.runtime.disruptions import DISRUPTED, TRACKING
 from edgek.peers import imports
 from edgek.store.api import Replace
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.integration.server.test_kubectl_api import kubectl, pytestmark  # noqa: F401
 from tests.support.jobkit import job_doc
 

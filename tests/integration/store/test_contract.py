@@ -38,7 +38,7 @@ from edgek.store.disk import journaled, journalfile
 from edgek.store.disk.journal import BLOCK_BYTES
 from edgek.store.disk.lmdb import open_store
 from edgek.store.layout import REVISION_MAX
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 NOW = 1_790_000_000.0
 

@@ -26,7 +26,7 @@ from edgek.membership import Alone, Peer, State, View
 from edgek.network.external import announcers
 from edgek.security.clone_detection import PLACE, SETTLED_S, is_elsewhere
 from edgek.store.api import Create, Delete
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 
 def peer(name: str, node_id: str = "", **more) -> Peer:

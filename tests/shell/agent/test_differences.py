@@ -25,7 +25,7 @@ from edgek.replication.foreign import Absorb, SnapshotItem
 from edgek.replication.registers import Register, WriteStamp, encode
 from edgek.store.api import Create
 from edgek.store.layout import encode_key
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.shell.replication.test_task import Views
 from tests.support.controllerkit import config, facts
 

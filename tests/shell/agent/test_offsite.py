@@ -16,7 +16,7 @@ from edgek.cache.cache import Cache
 from edgek.config import Config
 from edgek.errors import Invalid
 from edgek.store.api import Apply
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.offsitekit import ONLY_ONE, FakeHosts, Repository, backup_schedule
 
 KEY, DAY = ObjectKey("BackupSchedule", "", "nightly"), 86400

@@ -22,7 +22,7 @@ from edgek.cache.cache import Cache
 from edgek.controllers.runtime.writes import put_status
 from edgek.printers.autoscalers import lines
 from edgek.store.api import Apply, Replace, Scale
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import config
 
 WEB = ObjectKey("Deployment", "default", "web")

@@ -10,7 +10,7 @@ from edgek.cache.cache import POISON_KEYS_MAX, Cache
 from edgek.replication.foreign import Reopen
 from edgek.store.api import Create, Delete, Event, EventType, PutEvent, Replace
 from edgek.store.core import StoreLimits
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 
 def key(name):

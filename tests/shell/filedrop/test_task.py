@@ -19,7 +19,7 @@ from edgek.filedrop import core, records, task, watching
 from edgek.filedrop.status import FileStatus
 from edgek.filedrop.task import FileDrop
 from edgek.store.api import Apply, Create, Delete, Replace, Scale
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import deployment_yaml
 from tests.support.jobkit import job_doc
 

@@ -19,7 +19,7 @@ from edgek.filedrop.commits import Committer
 from edgek.gitsource.errors import Refused, Unreachable
 from edgek.gitsource.task import Sources
 from edgek.store.api import Allocate, Apply, Delete, Replace, Scale
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.gitkit import FakeGit, gitsource, maps
 from tests.support.jobkit import job_doc

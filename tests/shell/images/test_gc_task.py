@@ -14,7 +14,7 @@ from edgek.images.gc_task import LOOK_S, RETRY_S, ImageCollector
 from edgek.node.disk import Room
 from edgek.node.health import HealthRegistry
 from edgek.runtime.model import Image
-from edgek.testing.podman import FakeRuntime
+from tests.fakes.podman import FakeRuntime
 
 
 class World:

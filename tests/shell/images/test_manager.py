@@ -15,7 +15,7 @@ from edgek.images.manager import Images, ImageUnavailable
 from edgek.images.pulls import ANSWER_S, QUIET_S, STALLED_S
 from edgek.runtime.credentials import Credentials
 from edgek.runtime.model import Image
-from edgek.testing.podman import FakeRuntime
+from tests.fakes.podman import FakeRuntime
 
 HERE = Image("sha256:here")
 

@@ -32,7 +32,7 @@ from edgek.node.health import HealthRegistry
 from edgek.runtime.credentials import Credentials
 from edgek.runtime.model import Image
 from edgek.store.api import Create, Delete, PutStatus
-from edgek.testing.podman import FakeRuntime
+from tests.fakes.podman import FakeRuntime
 from tests.support import archives
 from tests.support.podman_rig import Rig, pod_document
 

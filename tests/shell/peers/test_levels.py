@@ -14,7 +14,7 @@ from edgek.node.health import HealthRegistry
 from edgek.peers import levels, newcomer
 from edgek.replication.foreign import Absorb, Adopt
 from edgek.store.api import Apply, Create, Delete, PutStatus
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.peerkit import Members, line, make_host, running
 
 POD = ObjectKey("Pod", "default", "tuned")

@@ -8,8 +8,8 @@ from edgek.api.meta import ObjectKey
 from edgek.security.pending import FORMAT, FORMER_FILE
 from edgek.security.trust import FOLDER
 from edgek.store.api import Allocate, Create
-from edgek.testing.store import MemoryStore
 from edgek.util.files import dump, write_private
+from tests.fakes.store import MemoryStore
 from tests.support.podman_rig import NODE, Rig, pod_document
 
 

@@ -6,7 +6,7 @@ from edgek.api.meta import ObjectKey
 from edgek.controllers.runtime import conflict_events
 from edgek.replication.foreign import Adopt
 from edgek.store.api import Apply, Scale
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 WEB = ObjectKey("Deployment", "default", "web")
 

@@ -13,7 +13,7 @@ from edgek.api.podspec.state import is_leased
 from edgek.mounts.prepare import TOKEN_FILE, run_pod_dir
 from edgek.runtime.model import Phase
 from edgek.store.api import Create, Delete
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.podman_rig import FakeLeases, Rig, key, pod_document, running_rig
 
 ONCE = "Pod/default/once"

@@ -16,7 +16,7 @@ from edgek.replication.foreign import Adopt
 from edgek.replication.registers import encode
 from edgek.store import plan
 from edgek.store.api import Replace, Scale
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support import release
 from tests.support.apply_sequences import HEADS, TCP, UDP, container, data, env, meta, ports, web
 from tests.support.serverkit import serving

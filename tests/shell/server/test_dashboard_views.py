@@ -10,7 +10,7 @@ from edgek.server.http.messages import Query, Request
 from edgek.server.native import autoscaling
 from edgek.settledness.fields import record_scaling
 from edgek.store.api import Apply
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.shell.server.test_role_limits import autoscaler
 from tests.shell.server.test_roles import NATIVE, cluster, doc
 

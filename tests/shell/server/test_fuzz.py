@@ -14,8 +14,8 @@ from edgek.server import app
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Reply, Request
 from edgek.store.api import Create
-from edgek.testing.store import MemoryStore
 from tests.conftest import EXAMPLES
+from tests.fakes.store import MemoryStore
 from tests.support.serverkit import FakePodIO
 
 POD = {

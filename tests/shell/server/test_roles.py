@@ -23,7 +23,7 @@ from edgek.server.context import Context
 from edgek.server.http.messages import Peer, Query, Request
 from edgek.server.rest.selection import continue_token
 from edgek.store.api import Apply, PutStatus
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.serverkit import serving, websocket_headers
 
 NATIVE = "/apis/edgek.dev/v1"

@@ -12,7 +12,7 @@ from edgek.cache.history import QUIET_MIN_S
 from edgek.explain.settled import PATIENCE_S, SETTLED, UNSETTLED, WARNING, Caution, Settled
 from edgek.settledness.monitor import Monitor
 from edgek.store.api import Apply, Create, Delete
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
 from tests.unit.explain.test_settled import INGRESS, container
 

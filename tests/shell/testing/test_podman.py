@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from edgek.runtime.model import Image
-from edgek.testing.podman import FakeRuntime
+from tests.fakes.podman import FakeRuntime
 from tests.support.podman_contract import RuntimeContract
 
 

@@ -35,7 +35,7 @@ from edgek.replication.statuses import Statuses
 from edgek.store import adopt, history, merging, plan
 from edgek.store.reading import ReadSide
 from edgek.store.replica import ReplicaSide
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.simulation import cluster_agent
 from tests.simulation.mutants import recovery, stateful, updates
 

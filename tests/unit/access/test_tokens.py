@@ -12,7 +12,7 @@ from edgek.config import Config
 from edgek.errors import Unauthorized
 from edgek.security import nodekey
 from edgek.store.api import Create, Delete
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 MEMBER, HOME = ObjectKey("Member", "", "n2"), ObjectKey("Namespace", "", "shop")
 ACCOUNT, POD = ObjectKey("ServiceAccount", "shop", "robot"), ObjectKey("Pod", "shop", "web")

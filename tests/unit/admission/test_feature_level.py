@@ -12,7 +12,7 @@ from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.config import Config
 from edgek.store.api import Create
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.storefixture import highest_level
 
 TUNED = {"securityContext": {"sysctls": [{"name": "net.ipv4.tcp_syncookies", "value": "1"}]}}

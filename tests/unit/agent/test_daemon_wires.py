@@ -15,7 +15,7 @@ from edgek.network.nftables.rules import program
 from edgek.node.advertised_key import AdvertisedKey
 from edgek.security import identity, wirekey
 from edgek.security.trust import Trust
-from edgek.testing.nftables import FakeTable
+from tests.fakes.nftables import FakeTable
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from edgek.network.nftables.nfnl import Drifted, refused
 from edgek.network.nftables.render import Port, packed, port_key, target
 from edgek.network.nftables.rules import program
 from edgek.runtime.exec.nsexec import Completed
-from edgek.testing.nftables import FakeTable
+from tests.fakes.nftables import FakeTable
 
 PROGRAM = program("10.42.0.0/16", "10.43.0.0/16")
 

@@ -26,7 +26,7 @@ from edgek.network.nftables.expressions import (
 from edgek.network.nftables.headers import surrogate
 from edgek.network.nftables.render import Port, hairpins, packed, port_key, raw, sources_of, target
 from edgek.network.nftables.rules import program
-from edgek.testing.nftables import FakeTable, Outcome, Packet
+from tests.fakes.nftables import FakeTable, Outcome, Packet
 
 PREFIX = "fd65:6467:6b::/96"
 WORLD = "2001:470::/96"

@@ -47,7 +47,7 @@ from edgek.replication.wire import (
 from edgek.store import replica as replica_module
 from edgek.store.api import Adopted, Create, Delete, PutStatus, Scale
 from edgek.store.layout import node_id
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 PEER = node_id("peer")
 THIRD = node_id("third")

@@ -12,7 +12,7 @@ from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.restore import _only_claim
 from edgek.cli.failure import Failure
 from edgek.errors import BadRequest, NotFound
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 BORN = "2026-03-01T00:00:00Z"
 

@@ -30,7 +30,7 @@ from edgek.store.api import (
 )
 from edgek.store.core import COMPACT_EVERY
 from edgek.store.layout import encode_key
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.replicas import dump
 
 NOW = 1_790_000_000.0

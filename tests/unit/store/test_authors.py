@@ -7,7 +7,7 @@ from edgek.server.http.messages import Peer, Request
 from edgek.server.writers import writer_of
 from edgek.store.api import Apply, Scale
 from edgek.store.authors import NAMES_MAX
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.historykit import written_by
 
 KEY = ObjectKey("Deployment", "default", "web")

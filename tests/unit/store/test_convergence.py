@@ -13,7 +13,7 @@ from edgek.replication.foreign import START, Absorb, Adopt, Forget, ShowStatus
 from edgek.store import history
 from edgek.store.api import Adopted, Create, Delete, PutStatus, Replace, Scale
 from edgek.store.core import COMPACT_EVERY
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.simulation.seeds import seeds
 from tests.support.replicas import dump
 

@@ -11,7 +11,7 @@ from edgek.replication.log import decode_entry, verify
 from edgek.store import core, history, layout, reading, watch
 from edgek.store.api import Apply, Create, Delete, Event, PutEvent, PutStatus, Scale
 from edgek.store.core import COMPACT_EVERY, StoreLimits
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 WEB = ObjectKey("Deployment", "default", "web")
 

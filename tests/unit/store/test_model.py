@@ -29,8 +29,8 @@ from edgek.store.api import (
 )
 from edgek.store.core import StoreLimits
 from edgek.store.watch import Watch
-from edgek.testing.store import MemoryStore
 from tests.conftest import examples
+from tests.fakes.store import MemoryStore
 
 LIMITS = StoreLimits(events_kept_max=3, log_revisions_kept=40)
 names = st.sampled_from("abc")

@@ -25,7 +25,7 @@ from edgek.network.nftables.render import (
     target,
 )
 from edgek.network.nftables.rules import program
-from edgek.testing.nftables import FakeTable
+from tests.fakes.nftables import FakeTable
 from tests.support.netns import Namespace, skip_unless_possible
 
 PODS, SERVICES_CIDR = "10.42.0.0/16", "10.43.0.0/16"

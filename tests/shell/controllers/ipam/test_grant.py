@@ -15,7 +15,7 @@ from edgek.controllers.networking import service
 from edgek.controllers.runtime import task as runtime
 from edgek.errors import AlreadyExists, StoreUnavailable, Unavailable
 from edgek.network.blocks import common, is_empty, returned, whole
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import config
 
 CONFIG = config()

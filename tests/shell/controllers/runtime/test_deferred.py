@@ -19,7 +19,7 @@ from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.node.health import HealthRegistry
 from edgek.store.api import Create
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import config, facts
 
 SPEC = "{restartPolicy: Never, containers: [{name: c, image: app}]}"
@@ -44,7 +44,7 @@ from edgek.behaviours.base import Host
 from edgek.cache.cache import Cache
 from edgek.controllers.runtime import task
 from edgek.node.health import HealthRegistry
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 import pickle
 
 async def main():

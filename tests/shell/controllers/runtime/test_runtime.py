@@ -20,7 +20,7 @@ from edgek.controllers.runtime.writes import create, edit
 from edgek.errors import Conflict, StoreUnavailable
 from edgek.node.health import NETWORK, RUNTIME, HealthRegistry
 from edgek.store.api import Apply, Create, Delete, PutEvent, PutStatus, Write, Written
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import config, controllers, deployment_yaml, facts, service_yaml
 
 

@@ -13,7 +13,7 @@ from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import create, edit
 from edgek.store.api import Delete, PutStatus
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.memberkit import Fleet, member, node
 
 WALL = 1_800_000_000.0

@@ -8,7 +8,7 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.replication.foreign import Adopt
 from edgek.store.api import Apply, PutEvent
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.serverkit import serving
 
 APPLY = "/apis/edgek.dev/v1/apply"

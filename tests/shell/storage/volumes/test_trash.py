@@ -15,7 +15,7 @@ from edgek.api.volume import HostPathVolumeSource
 from edgek.errors import NotFound, Unavailable
 from edgek.storage.layout import on_disk
 from edgek.store.api import Delete, Replace
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 
 HOUR = 3600
 

@@ -13,7 +13,7 @@ from edgek.api.pod import Pod
 from edgek.controllers.storage import claim as claim_controller
 from edgek.errors import EdgekError, Invalid
 from edgek.replication.foreign import Adopt
-from edgek.testing.store import MemoryStore
+from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import Bench
 from tests.support.storagekit import (
     claim,

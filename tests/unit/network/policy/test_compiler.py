@@ -16,7 +16,7 @@ from edgek.network.nftables.expressions import ALLOWED, ESTABLISHED, ICMP, ISOLA
 from edgek.network.nftables.render import dns_ports, hairpins
 from edgek.network.nftables.rules import program
 from edgek.network.policy.compiler import Guard
-from edgek.testing.nftables import FakeTable, Packet
+from tests.fakes.nftables import FakeTable, Packet
 
 PREFIX = "fd65:6467:6b::/96"
 WORLD = "2001:470::/96"

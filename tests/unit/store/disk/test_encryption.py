@@ -12,7 +12,7 @@ from edgek.replication import log
 from edgek.store import layout
 from edgek.store.api import EventType
 from edgek.store.disk.encryption import SEALED, Seal, SealedReader, SealedTxn, reseal
-from edgek.testing.store import MemoryTxn
+from tests.fakes.store import MemoryTxn
 
 A, B = b"a" * 32, b"b" * 32
 SECRET, OTHER = b"Secret\0default\0db", b"SecretSanta\0default\0db"

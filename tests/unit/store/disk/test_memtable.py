@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from edgek.store.disk.memtable import Memtable, Staging
 from edgek.store.layout import KEY_BYTES_MAX, RECORDS
-from edgek.testing.store import MemoryTxn
+from tests.fakes.store import MemoryTxn
 
 DBS = ("records", "replication")  # of the one the count is kept, of the other not
 keys = st.binary(min_size=1, max_size=2)
