@@ -36,7 +36,6 @@ class DiscoveryResponder:
     pods: IPv4Network
     _tokens: float = field(default=float(ANSWERS_BURST), init=False)
     _at: float = field(default=0.0, init=False)
-    unanswered: int = field(default=0, init=False)  # dropped by the rate limit
 
     def answer(self, data: bytes, sender: str, now: float) -> bytes | None:
         nonce = wire.read_question(data)
@@ -45,7 +44,6 @@ class DiscoveryResponder:
         self._tokens = min(ANSWERS_BURST, self._tokens + (now - self._at) * ANSWERS_PER_S)
         self._at = now
         if self._tokens < 1:
-            self.unanswered += 1
             return None
         self._tokens -= 1
         return wire.answer(nonce, self.me)

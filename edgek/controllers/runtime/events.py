@@ -110,7 +110,6 @@ class Recorder:
     def __init__(self, host: str) -> None:
         self._host = host
         self._buckets: OrderedDict[str, TokenBucket] = OrderedDict()
-        self.suppressed = 0
 
     def record(self, notice: Notice, component: str, now: float, mono: float) -> PutEvent | None:
         """Return None if the object is rate-limited. `now` is wall time and `mono` is monotonic."""
@@ -120,7 +119,6 @@ class Recorder:
         if len(self._buckets) > EVENT_OBJECTS_MAX:
             self._buckets.popitem(last=False)
         if not bucket.take(mono):
-            self.suppressed += 1
             return None
         return put_event(
             event_document(

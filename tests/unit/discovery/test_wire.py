@@ -80,7 +80,6 @@ def test_a_flood_is_answered_in_a_trickle():
     ours = answering()
     told = sum(ours.answer(ASKED, LAN, n / 1000) is not None for n in range(10_000))
     assert told == task.ANSWERS_BURST + 9.999 * task.ANSWERS_PER_S // 1
-    assert ours.unanswered == 10_000 - told
     assert ours.answer(ASKED, LAN, 20.0) is not None
 
 

@@ -257,7 +257,6 @@ def test_events_of_one_object_come_in_a_burst_then_in_a_trickle():
     recorder = Recorder("n1")
     burst = [record(recorder, str(n)) for n in range(EVENT_BURST + 5)]
     assert sum(e is not None for e in burst) == EVENT_BURST
-    assert recorder.suppressed == 5
     assert record(recorder, about=thing(uid="other")) is not None
     assert record(recorder, at=EVENT_REFILL_S - 1) is None
     assert record(recorder, at=2 * EVENT_REFILL_S) is not None
