@@ -165,10 +165,6 @@ def encode(message: Message) -> bytes:
     return _FRAME.pack(_CODE[type(message)], len(body)) + body
 
 
-def encode_packet(packet: Packet) -> bytes:
-    return encode_header(packet.sender, packet.instance) + b"".join(map(encode, packet.messages))
-
-
 def _encode_body(message: Message) -> bytes:
     match message:
         case Ping():

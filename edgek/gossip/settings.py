@@ -107,11 +107,6 @@ class Settings:
         """The time without any answer after which several members are pinged."""
         return self.silence_mult * self.probe_interval_s
 
-    @property
-    def alone_s(self) -> float:
-        """The time from the last answer until this host counts as isolated."""
-        return self.silence_s + self.silence_rounds * self.probe_interval_s
-
     def suspicion_s(self, members: int) -> float:
         """The minimum suspicion timeout for this number of live members."""
         return self.suspicion_mult * self.probe_interval_s * max(1.0, math.log10(max(1, members)))

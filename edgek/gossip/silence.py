@@ -6,7 +6,7 @@ This module never changes the state of a member.
 Every ack or TCP response proves that a round trip works. After `silence_s` without one, a few
 members are pinged at once, newly chosen for each of `silence_rounds` rounds. If none answers, the
 host counts as isolated until the next answer. An unplugged cable is therefore detected after
-`alone_s`, regardless of the local health score.
+these rounds, regardless of the local health score.
 
 If this process itself was paused, `restart` begins the whole measurement again. A host that already
 counts as isolated stays so until a member answers.

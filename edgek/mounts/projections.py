@@ -107,12 +107,6 @@ def write_projection(
     return changed
 
 
-def read_projection(target: Path) -> dict[str, ProjectedFile] | None:
-    """What `target` shows now, or None when nothing was ever completed there."""
-    current = _current_version(target)
-    return None if current is None else _read_version(target / current)
-
-
 def _check_key(key: str, what: str) -> None:
     if not _KEY.fullmatch(key) or key == "." or key.startswith(".."):
         raise ConfigError(

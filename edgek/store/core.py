@@ -148,10 +148,6 @@ class Core:
             group.planned.append(request)
         return group
 
-    def flush_group(self, now: float) -> Group:
-        """A group without writes that persists all volatile state."""
-        return Group(self.revision, self.meta.seq, now, durable=True, own=True)
-
     @property
     def dirty(self) -> bool:
         """Whether there is volatile state that no commit has persisted."""

@@ -21,6 +21,7 @@ from edgek.store import layout
 from edgek.store.api import AnyWrite, Written
 from edgek.store.authors import WRITER
 from edgek.store.core import Core, StoreLimits
+from edgek.store.group import Group
 from edgek.store.history import open_meta
 from edgek.store.reading import ReadSide
 
@@ -148,7 +149,10 @@ class MemoryStore(ReadSide):
     def _persist(self, *, closing: bool) -> None:
         if self._refusal is not None:
             raise self._refusal
-        group = self._core.flush_group(self._clock())
+        # A group without writes persists all volatile state.
+        group = Group(
+            self._core.revision, self._core.meta.seq, self._clock(), durable=True, own=True
+        )
         self._core.put(self._txn, group, closing=closing)
         self._core.accept(group)
         self.publish(group, self._txn)

@@ -18,8 +18,10 @@ seeded = pytest.mark.parametrize("seed", SEEDS)
 FAIR = Weather()
 ROUGH = Weather(loss=0.05, duplicate=0.02)
 AWFUL = Weather(loss=0.15, duplicate=0.05, jitter_s=0.01, tail=0.02)
+# From the last answer until a host counts as isolated.
+ALONE_S = LAN.silence_s + LAN.silence_rounds * LAN.probe_interval_s
 # From the cut on; the network's own delays are part of it, and one answer that was on its way.
-KNOWN_S = LAN.alone_s + 0.5
+KNOWN_S = ALONE_S + 0.5
 
 
 def lookout(world: GossipWorld, host: Host):
@@ -66,7 +68,7 @@ def test_a_host_that_is_cut_off_alone_knows_it(size, weather, ways):
     exact. By each one's death it took 4 to 17 s."""
     took = times_to_know(size, weather, **ways)
     assert max(took) <= KNOWN_S
-    assert statistics.median(took) <= LAN.alone_s
+    assert statistics.median(took) <= ALONE_S
 
 
 @seeded
@@ -130,13 +132,13 @@ def test_paused_while_it_is_cut_off_it_asks_anew_for_the_whole_time(seed):
     host = world.cluster(4)[1]
     cut_off = lookout(world, host)
     cut(world, host, **BOTH)
-    asked_s = world.rng.uniform(LAN.silence_s, LAN.alone_s - 0.1)  # before any verdict
+    asked_s = world.rng.uniform(LAN.silence_s, ALONE_S - 0.1)  # before any verdict
     world.net.run(asked_s - 0.6)
     assert not cut_off()
     world.net.pause(host.where, 30)
     woken = world.net.now + 30
     assert world.net.run(40, cut_off), f"seed {seed}: not known"
-    assert world.net.now - woken >= LAN.alone_s - 0.01, f"seed {seed}: judged by its own sleep"
+    assert world.net.now - woken >= ALONE_S - 0.01, f"seed {seed}: judged by its own sleep"
 
 
 @seeded

@@ -37,12 +37,6 @@ def render() -> str:
     return "\n".join(lines) + "\n"
 
 
-def unaccounted() -> list[str]:
-    """Returns the official fields and kinds that are neither implemented nor refused by name."""
-    rows = (*_kinds(), *_refused())
-    return sorted(f"{of}.{name}".lstrip(".") for of, name, why in rows if not why)
-
-
 def _refused() -> Iterator[Row]:
     types = load().types
     classes = {c.__name__: c for kind in KINDS.kinds for _, c in types_in(kind.cls)}

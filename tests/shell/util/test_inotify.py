@@ -133,7 +133,7 @@ async def test_an_overflow_is_an_event(tmp_path: Path):
     if kernel_max > 50_000:
         pytest.skip(f"fs.inotify.max_queued_events is {kernel_max}: filling it takes too long")
     with Inotify() as watch:
-        watch.add(tmp_path, inotify.IN_OPEN | inotify.IN_CLOSE_NOWRITE)
+        watch.add(tmp_path, 0x20 | 0x10)  # IN_OPEN | IN_CLOSE_NOWRITE
         probe, other = tmp_path / "a", tmp_path / "b"
         probe.touch()
         other.touch()

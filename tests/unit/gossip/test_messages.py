@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from edgek.errors import BadRequest
 from edgek.gossip import messages as m
 from edgek.membership import State
+from tests.support.gossipkit import encode_packet
 
 FIXTURE = Path(__file__).parents[3] / "fixtures" / "gossip" / "packet-v1.hex"
 
@@ -85,13 +86,13 @@ EVERYTHING = m.Packet(
 
 @given(packets)
 def test_what_is_written_is_read(packet):
-    assert m.decode_packet(m.encode_packet(packet)) == packet
+    assert m.decode_packet(encode_packet(packet)) == packet
 
 
 def test_version_1_reads_and_writes_as_ever():
     raw = bytes.fromhex(FIXTURE.read_text())
     assert m.decode_packet(raw) == EVERYTHING
-    assert m.encode_packet(EVERYTHING) == raw
+    assert encode_packet(EVERYTHING) == raw
 
 
 @given(st.binary(max_size=400))
@@ -103,7 +104,7 @@ def test_random_bytes_are_refused_or_a_packet(data):
 @pytest.mark.slow
 @given(packets, st.data())
 def test_damaged_packets_are_refused_or_a_packet(packet, data):
-    raw = bytearray(m.encode_packet(packet))
+    raw = bytearray(encode_packet(packet))
     at = data.draw(st.integers(0, len(raw) - 1))
     raw[at] ^= data.draw(st.integers(1, 255))
     cut = data.draw(st.integers(0, len(raw)))
@@ -114,7 +115,7 @@ def test_damaged_packets_are_refused_or_a_packet(packet, data):
 
 @given(packets)
 def test_a_cut_packet_never_passes_for_whole(packet):
-    raw = m.encode_packet(packet)
+    raw = encode_packet(packet)
     whole = [m.HEADER_BYTES]
     for message in packet.messages:
         whole.append(whole[-1] + len(m.encode(message)))
@@ -130,7 +131,7 @@ def test_a_newer_versions_message_is_skipped_and_its_fields_survive():
     raw = m.encode_header(ALIVE.node_id, 1) + unknown + longer + m.encode(ALIVE)
     packet = m.decode_packet(raw)
     assert packet.messages == (m.Ack(3, 1), ALIVE)
-    passed_on = m.decode_packet(m.encode_packet(packet))
+    passed_on = m.decode_packet(encode_packet(packet))
     assert passed_on.messages[1].extension == b"later"
 
 
@@ -153,7 +154,7 @@ def test_another_format_is_refused_by_name():
     ],
 )
 def test_a_record_that_breaks_a_bound_is_refused(change):
-    raw = m.encode_packet(m.Packet(ALIVE.node_id, 1, (evolve(ALIVE, **change),)))
+    raw = encode_packet(m.Packet(ALIVE.node_id, 1, (evolve(ALIVE, **change),)))
     with pytest.raises(BadRequest):
         m.decode_packet(raw)
 

@@ -28,7 +28,6 @@ from edgek.gossip.messages import (
     Sync,
     decode_packet,
     encode,
-    encode_packet,
 )
 from edgek.gossip.outbox import EVERYBODY, Call, Datagram, Outbox
 from edgek.gossip.settings import LAN, PRESETS, preset
@@ -36,6 +35,7 @@ from edgek.gossip.suspicion import Awareness, Grudge, Suspicion, timeout_s
 from edgek.gossip.swim import Swim
 from edgek.gossip.timers import Timers
 from edgek.membership import State
+from tests.support.gossipkit import encode_packet
 
 A, B, C = (f"{n:016x}" for n in range(1, 4))
 PLACE = ("10.0.0.2", 7946)

@@ -10,6 +10,7 @@ from edgek.gossip.extension import AWAY_S_MAX, away_s, moved, with_away, with_mo
 from edgek.gossip.messages import EXTENSION_BYTES_MAX, Dead, Known, Packet, Suspect
 from edgek.gossip.settings import LAN
 from edgek.membership import State
+from tests.support.gossipkit import encode_packet
 from tests.unit.gossip.test_roster import ME, A, B, C, alive, hear, roster
 
 GONE = with_away(alive(incarnation=3), 60)
@@ -57,10 +58,10 @@ def test_without_room_nothing_is_said():
 
 def test_it_travels_through_a_member_of_the_version_before():
     """Whose reader keeps what follows the fields it knows, and sends it on."""
-    data = messages.encode_packet(Packet(B, 1, (GONE,)))
+    data = encode_packet(Packet(B, 1, (GONE,)))
     (read,) = messages.decode_packet(data).messages
     assert read == GONE
-    assert messages.encode_packet(Packet(B, 1, (read,))) == data
+    assert encode_packet(Packet(B, 1, (read,))) == data
 
 
 # --- believing -------------------------------------------------------------------------------

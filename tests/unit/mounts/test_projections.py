@@ -15,14 +15,21 @@ from edgek.mounts.projections import (
     PROJECTION_BYTES_MAX,
     PROJECTION_FILES_MAX,
     ProjectedFile,
+    _current_version,
+    _read_version,
     project,
-    read_projection,
     write_projection,
 )
 
 
 def files(**data):
     return {name: ProjectedFile(text.encode(), 0o644) for name, text in data.items()}
+
+
+def read_projection(target):
+    """What `target` shows now, or None when nothing was ever completed there."""
+    current = _current_version(target)
+    return None if current is None else _read_version(target / current)
 
 
 def shown(folder):

@@ -14,7 +14,8 @@ TABLE = Path(fieldtable.__file__).parents[2] / "docs" / "fields.md"
 
 
 def test_every_official_field_is_typed_or_refused_with_a_reason():
-    assert fieldtable.unaccounted() == [], (
+    rows = (*fieldtable._kinds(), *fieldtable._refused())
+    assert [(of, name) for of, name, why in rows if not why] == [], (
         "give them a reason: see edgek/api/machinery/unsupported.py"
     )
 
