@@ -7,6 +7,7 @@ EDGEK_EXAMPLES=N gives every property test N percent of its examples; a large N 
 import gc
 import math
 import os
+import signal
 import subprocess
 import zlib
 from collections import Counter
@@ -63,6 +64,8 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    # A shell starts a background job with SIGINT ignored, which the tests' commands would inherit.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     if hasattr(config, "workerinput"):
         # The kernel shares the processors among sessions first, and each container has its own.
         os.setsid()
