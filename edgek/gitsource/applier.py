@@ -76,11 +76,9 @@ class Applier:
         # Its objects are those that this GitSource created and that still exist.
         self.applied = evolve(self.applied, objects=created, hash=digest)
 
-    def check_parts(self, commit: Commit, good: Commit | None) -> None:
-        """Raises Invalid if the commit would apply the parts of a kustomization that it lacks.
-        `good` is the applied commit, whose kustomizations a record of an earlier release omits."""
-        known = (good.path, good.units) if good else ("", {})
-        path, units = json.loads(self._projects) if self._projects else known
+    def check_parts(self, commit: Commit) -> None:
+        """Raises Invalid if the commit would apply the parts of a kustomization that it lacks."""
+        path, units = json.loads(self._projects) if self._projects else ("", {})
         for folder in sorted(units.keys() - commit.units.keys()) if path == commit.path else ():
             if raw := min(commit.units.keys() & units[folder], default=""):
                 raise Invalid(
@@ -100,7 +98,9 @@ class Applier:
             is_kept=self._awaited(wanted),
         )  # fmt: skip
         assert isinstance(action, core.Apply)  # A source has fewer objects than the plan's limit.
-        if only is not None and not only and not action.deletes:
+        # The record of an earlier release omits the kustomizations, so it is written again.
+        is_noted = self._projects or not any(commit.units.values())
+        if only is not None and not only and not action.deletes and is_noted:
             return {}
         manifests = tuple(m for key, m in wanted.items() if only is None or key in only)
         admitted = await self._committer.admitted(before.file, manifests, action.deletes)

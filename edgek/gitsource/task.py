@@ -168,7 +168,7 @@ class _Follower:
             about = f"commit {head[:12]} is not applied: "
             commit = await self._commit(source, head, secret)
             if (applier := self._applier(source)).applied.hash != commit.digest:
-                applier.check_parts(commit, self._good)
+                applier.check_parts(commit)
                 self._report(await applier.apply(commit))
         except Unreachable as error:
             known = get_condition(self._conditions, kind.READY)

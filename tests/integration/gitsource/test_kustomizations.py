@@ -1,8 +1,10 @@
 """A commit that loses a kustomization, with the real git and the real kustomize."""
 
 import pytest
+import trio
 from attrs import evolve
 
+from edgek.api.core import ConfigMap
 from edgek.api.kinds.gitsource import SYNC
 from edgek.gitsource.repository import Repositories
 from tests.shell.gitsource.test_task import SITE, World, key
@@ -35,9 +37,9 @@ async def synced(it):
     ("files", "part", "older"), [(FLAT, "a.yaml", False), (LAYERED, "base", True)]
 )
 async def test_the_parts_are_refused_until_they_are_renamed(repo, tmp_path, files, part, older):
-    def remove():
-        repo.git("rm", next(iter(files)))
-        repo.git("commit", "-mRemove")
+    def record():
+        (doc,) = it.store.list("ConfigMap", "kube-system").docs
+        return doc
 
     it = World()
     it.config = evolve(it.config, state_dir=tmp_path)
@@ -47,14 +49,14 @@ async def test_the_parts_are_refused_until_they_are_renamed(repo, tmp_path, file
         await it.apply(gitsource(url=f"file://{repo.path}", interval="1h"))
         assert await synced(it) == {"k-a"}
         if older:  # The record is that of a release which noted no kustomizations.
-            (record,) = it.store.list("ConfigMap", "kube-system").docs
-            name = record["metadata"]["name"]
+            name = record()["metadata"]["name"]
             await it.edit(key(name, "kube-system"), lambda doc: doc["data"].pop("kustomizations"))
-            remove()
-            assert await synced(it) == {"k-a"}
-            assert f"its part {part} is still there" in it.verdict().reason
-            return
-    remove()
+    async with it.agent():  # An upgrade finds no new commit, and completes the record.
+        with trio.fail_after(30), it.cache.changes({ConfigMap}) as changes:
+            while "kustomizations" not in record()["data"]:
+                await changes.wait()
+    repo.git("rm", next(iter(files)))
+    repo.git("commit", "-mRemove")
     async with it.agent():
         assert await synced(it) == {"k-a"}
         assert f"its part {part} is still there" in it.verdict().reason
