@@ -42,7 +42,7 @@ spec:
       terminationGracePeriodSeconds: 0
       containers: [{name: web, image: "localhost/edgek-hello:1", imagePullPolicy: Never}]
 """
-pytestmark = pytest.mark.timeout(420)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(420)]
 
 
 @pytest.fixture(scope="module")

@@ -69,6 +69,7 @@ spec:
                 matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [NODE]}]
 """
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(420),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),
 ]

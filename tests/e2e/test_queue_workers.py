@@ -37,6 +37,7 @@ spec:
         startupProbe: {tcpSocket: {port: 8080}, periodSeconds: 1, failureThreshold: 90}
 """
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(420),
     pytest.mark.skipif(not shutil.which("redis-server"), reason="needs redis-server for the image"),
 ]

@@ -71,6 +71,7 @@ spec:
           containers: [{{name: app, image: "{IMAGE}", command: [sh, -c, "exit 3"]}}]
 """
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(900),
     pytest.mark.skipif(not shutil.which("haproxy", path="/usr/sbin"), reason="needs haproxy"),
 ]

@@ -322,6 +322,7 @@ def test_a_folder_grant_leaves_later_disks_and_the_shares_alone(host):
     assert "is for `edgek host share`" in refused.stderr
 
 
+@pytest.mark.long
 def test_dnsmasq_in_a_pod_gives_a_lease_also_after_its_host_has_lost_power(host, boot):
     guide = (cache.ROOT / "edgek/docs/lan.md").read_text()
     doomed, client = boot("doomed"), Namespace("client")

@@ -128,6 +128,7 @@ def test_ten_minutes(first):
     first.settle()
 
 
+@pytest.mark.long
 def test_a_second_machine(first, boot):
     hosts = {"first": first, "second": boot("second")}
     hosts["second"].fetch_wheel()
@@ -152,11 +153,13 @@ def third(first, boot) -> Host:
     return third
 
 
+@pytest.mark.long
 def test_install_joins_in_one_command(third):
     assert re.search(r"^first +alive", third.run("edgek members"), re.M)
     assert_shares_the_sample(third)
 
 
+@pytest.mark.long
 def test_a_shutdown_by_systemd_leaves_a_final_replica(first, third):
     def rows() -> str:
         return first.attempt("edgek volume cat notes:rows").stdout
@@ -195,6 +198,7 @@ def checkout(boot) -> Host:
     return host
 
 
+@pytest.mark.long
 def test_overlays(checkout):
     for step in tours()[OVERLAYS]:
         follow(checkout, step, "/srv/edgek")
@@ -202,6 +206,7 @@ def test_overlays(checkout):
     assert checkout.get("deployment web -n shop")["status"]["readyReplicas"] == 3
 
 
+@pytest.mark.long
 def test_three_hosts_on_one_machine(checkout):
     node3 = "/srv/edgek/scripts/cluster exec node3 edgek"
 

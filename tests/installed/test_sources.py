@@ -23,6 +23,7 @@ try:
 except model.AcmeFailed as error:
     print(error)
 """
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture(scope="module")
