@@ -71,6 +71,7 @@ async def test_required_fields_that_go_leaves_empty_get_their_defaults():
         assert b'{"type":"DisruptionTarget","status":"True"}' in made.body
 
 
+@pytest.mark.slow
 async def test_fields_and_sizes_are_refused_as_in_json():
     async with serving() as world:
         client, pods = await world.client(), exchanges.collection("Pod")

@@ -14,6 +14,8 @@ import pytest
 
 from edgek import supervise
 
+pytestmark = pytest.mark.slow
+
 DEADLINE_S = 20.0  # for the machine to be slow in; nothing here waits that long when it works
 
 # What every child's script starts with.
@@ -91,7 +93,6 @@ while True:
 """
 
 
-@pytest.mark.slow
 def test_a_datagram_sent_while_no_child_runs_is_answered_by_the_next_one(supervised):
     run = supervised(ECHO)
     first, port = run.line().split()
@@ -106,7 +107,6 @@ def test_a_datagram_sent_while_no_child_runs_is_answered_by_the_next_one(supervi
     assert run.status()["starts"] == "2"
 
 
-@pytest.mark.slow
 def test_files_follow_the_child(supervised, tmp_path: Path):
     run = supervised(ECHO)
     _, port = run.line().split()
@@ -139,7 +139,6 @@ def test_ready_makes_the_ready_file_and_is_passed_on(supervised, tmp_path: Path)
         )
 
 
-@pytest.mark.slow
 def test_stop_lets_the_child_finish_and_returns_its_code(supervised):
     run = supervised(
         """
@@ -155,7 +154,6 @@ def test_stop_lets_the_child_finish_and_returns_its_code(supervised):
     assert run.process.wait(DEADLINE_S) == 7
 
 
-@pytest.mark.slow
 def test_sigusr1_restarts_at_once_and_keeps_sockets(supervised):
     run = supervised(ECHO)
     _, port = run.line().split()
@@ -182,7 +180,6 @@ def test_backoff_doubles_up_to_its_cap_without_waiting_for_it():
     assert one._start_at - 5000.0 - supervise.HEALTHY_S == pytest.approx(0.1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("code", [supervise.EXIT_CONFIG, supervise.EXIT_CLONED])
 def test_what_another_start_would_not_heal_is_not_retried(supervised, code):
     run = supervised(f"sys.exit({code})")
@@ -227,7 +224,6 @@ def test_sockets_kept_are_limited(supervised):
     assert "s64 is not kept: 64 sockets are kept already" in run.stderr_line()
 
 
-@pytest.mark.slow
 def test_strangers_are_not_heard(supervised, tmp_path: Path):
     run = supervised(
         """
@@ -276,7 +272,6 @@ while True:
 """
 
 
-@pytest.mark.slow
 def test_a_stalled_child_is_replaced(tmp_path: Path):
     """Stopped as by a debugger, or by a disk that does not answer: it cannot even hear SIGABRT."""
     root = str(Path(__file__).parents[2])

@@ -7,8 +7,9 @@ from tests.simulation.mutants.cluster import planted
 from tests.simulation.seeds import seeds
 from tests.simulation.test_cluster import sim
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_identities_and_data_survive_storms():
     chosen = seeds(4)
     told = sim("--nodes", "3..5", "--seeds", f"{chosen[0]}..{chosen[-1]}", "--hours", "0.03")
@@ -22,7 +23,6 @@ def test_a_single_accident_ends_well(trial):
         assert trials.run(seed, [trial]) == "", seed
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "trial", "checker"),
     [

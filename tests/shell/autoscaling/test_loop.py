@@ -25,6 +25,8 @@ from edgek.store.api import Apply, Replace, Scale
 from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import config
 
+pytestmark = pytest.mark.slow
+
 WEB = ObjectKey("Deployment", "default", "web")
 SCALER = ObjectKey("Autoscaler", "default", "web")
 QUEUE = {"queueDepth": {"redis": {"service": "redis", "list": "jobs"}, "perReplica": 16}}
@@ -91,7 +93,6 @@ async def running(monkeypatch, **spec):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_it_follows_a_queue_up_and_down_to_zero(monkeypatch, autojump_clock):
     async with running(monkeypatch) as world:
         assert await world.after(58.5) == 3  # A new owner waits for a whole window.
@@ -117,7 +118,6 @@ async def test_readings_that_change_no_decision_write_nothing(monkeypatch, autoj
         assert (world.store.revision(), world.verdict().state) == (revision, "Settled")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("depth", "cause"),
     [

@@ -65,6 +65,7 @@ READERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", READERS)
 async def test_a_server_that_is_down_silent_or_not_of_that_system(name, nursery, monkeypatch):
     async def hangs_up(stream):

@@ -38,6 +38,7 @@ async def test_an_agent_is_found(nursery):
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_a_question_that_is_lost_is_asked_again(nursery, monkeypatch):
     monkeypatch.setattr(ask, "REPEAT_S", 0.1)
     monkeypatch.setattr(

@@ -268,6 +268,7 @@ async def test_an_external_name_comes_with_the_address_that_upstream_knows():
         assert fake.asked == ["udp example.com."]
 
 
+@pytest.mark.slow
 async def test_those_who_ask_the_same_wait_for_one_answer(monkeypatch):
     monkeypatch.setattr(forward, "TRY_TIMEOUT_S", 0.3)
     held: list[dns.message.Message] = []

@@ -22,6 +22,8 @@ from tests.shell.filedrop.test_task import (  # noqa: F401
     quick,
 )
 
+pytestmark = pytest.mark.slow
+
 SHOP = ObjectKey("Namespace", "", "shop")
 STAYS = manifest("stays")
 MOVES = "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\n" + manifest(
@@ -113,7 +115,6 @@ async def in_force(world, files, prefix=""):
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("prefix", ["", "repo/"])
 async def test_git_checkouts_keep_the_objects_that_move(world, busy, tmp_path, prefix):
     repository = world.directory
@@ -133,7 +134,6 @@ async def test_git_checkouts_keep_the_objects_that_move(world, busy, tmp_path, p
             assert moved(world) == uids, tag
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("rsync"), reason="rsync is not installed")
 @pytest.mark.parametrize("option", ["--delete-before", "--inplace", "--delay-updates"])
 async def test_rsync_keeps_the_objects_that_move(world, busy, tmp_path, option):
@@ -227,7 +227,6 @@ async def test_a_move_into_a_file_that_is_refused(world, busy, refused):
         assert await applied(world, "b.yaml") == uids
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("existed", [True, False])
 @pytest.mark.parametrize("begun", ["", manifest("first") + "---\n"])
 async def test_a_move_into_a_file_whose_writer_is_slow(world, existed, begun):

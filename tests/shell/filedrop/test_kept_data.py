@@ -11,6 +11,8 @@ from tests.shell.filedrop.test_task import directory, manifest, quick, world  # 
 from tests.support import storagekit
 from tests.support.prunekit import MARKED, SHOP, pod, secret, text
 
+pytestmark = pytest.mark.slow
+
 SPACE, DISK = ObjectKey("Namespace", "", "db"), ObjectKey("PersistentVolume", "", "disk")
 CLASS = ObjectKey("StorageClass", "", "ssd")
 DATA, UNUSED = (ObjectKey("PersistentVolumeClaim", "db", name) for name in ("data", "unused"))

@@ -23,6 +23,8 @@ from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import deployment_yaml
 from tests.support.jobkit import job_doc
 
+pytestmark = pytest.mark.slow
+
 DEADLINE_S = 20.0
 
 
@@ -711,7 +713,6 @@ async def test_a_store_that_cannot_write_is_tried_again(world: World, monkeypatc
     assert failing == [0]
 
 
-@pytest.mark.slow
 async def test_a_manifest_waits_weeks_for_a_full_disk(world, monkeypatch, caplog, autojump_clock):
     """With fewer attempts than in real weeks, but more than a float can be doubled."""
     monkeypatch.setattr(task, "RETRY_MAX_S", 1500.0)

@@ -25,6 +25,8 @@ from tests.support.webhook import (
     secret,
 )
 
+pytestmark = pytest.mark.slow
+
 NOTIFIER = "/apis/edgek.dev/v1/namespaces/default/notifiers/phone"
 STUCK = {
     "phase": "Pending",
@@ -136,7 +138,6 @@ async def test_one_message_each_way_through_a_restart_and_an_apply():
         assert "Resolved:\n- Pod default/web" in json.loads(a.hook.requests[1][1])["text"]
 
 
-@pytest.mark.slow
 async def test_a_failing_receiver_is_retried_without_writes_and_causes_no_loop():
     async with agent() as a:
         a.hook.status = 500

@@ -33,6 +33,8 @@ from edgek.store.api import Create, Delete, Replace
 from edgek.util import files
 from tests.support.peerkit import BLOCKS, line, make_host, running, until
 
+pytestmark = pytest.mark.slow
+
 
 def key_of(name):
     return ObjectKey("Member", "", name)
@@ -56,7 +58,6 @@ async def joined(first, second, mode="", **fields):
     return make_host(second.state_dir, second.who.node_name)
 
 
-@pytest.mark.slow
 async def test_a_host_joins_and_is_a_member_after_its_restart(tmp_path):
     first, second = make_host(tmp_path / "1", "n1"), make_host(tmp_path / "2", "n2")
     assert first.who.cluster_id != second.who.cluster_id
@@ -115,7 +116,6 @@ async def test_a_token_admits_one_host_and_names_who_used_it(tmp_path):
         assert third.restarts == []
 
 
-@pytest.mark.slow
 async def test_who_lost_the_answer_may_ask_again(tmp_path):
     first, second = make_host(tmp_path / "1", "n1"), make_host(tmp_path / "2", "n2")
     async with running(first):
@@ -129,7 +129,6 @@ async def test_who_lost_the_answer_may_ask_again(tmp_path):
     assert make_host(tmp_path / "2", "n2").who.cluster_id == first.who.cluster_id
 
 
-@pytest.mark.slow
 async def test_a_use_is_on_disk_before_anybody_is_admitted(tmp_path):
     """The issuer dies after counting: the same host may ask again, another may not."""
     first, second = make_host(tmp_path / "1", "n1"), make_host(tmp_path / "2", "n2")
@@ -155,7 +154,6 @@ async def test_a_use_is_on_disk_before_anybody_is_admitted(tmp_path):
     assert later.store.get(key_of("n2")) is not None
 
 
-@pytest.mark.slow
 async def test_tokens_that_are_expired_revoked_unknown_or_of_a_wrong_clock_say_so(tmp_path):
     first, second = make_host(tmp_path / "1", "n1"), make_host(tmp_path / "2", "n2")
     async with running(first):
@@ -265,7 +263,6 @@ async def test_an_issuer_that_is_not_there_is_named_with_every_address(tmp_path)
     assert all(issuer in str(got.value) for issuer in issuers)
 
 
-@pytest.mark.slow
 async def test_two_nodes_with_one_name_are_told_apart(tmp_path):
     first = make_host(tmp_path / "1", "n1")
     second, twin = make_host(tmp_path / "2", "n2"), make_host(tmp_path / "t", "n2")
@@ -555,7 +552,6 @@ async def test_a_member_of_many_joins_nobody_else(tmp_path):
         assert after.restarts == []
 
 
-@pytest.mark.slow
 async def test_a_removed_host_that_has_not_heard_of_it_joins_again_without_what_it_holds(tmp_path):
     """Its store is full of the cluster's objects, deleted ones perhaps among them."""
     first, second = make_host(tmp_path / "1", "n1"), make_host(tmp_path / "2", "n2")

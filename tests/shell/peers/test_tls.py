@@ -333,6 +333,7 @@ async def test_giant_frames_future_versions_and_nonsense_in_a_join_are_answered(
     assert first.trust.tokens.issued.records[0].used == ()
 
 
+@pytest.mark.slow
 async def test_a_join_that_says_nothing_more_ends(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "JOIN_TIMEOUT_S", 0.3)
     first = make_host(tmp_path / "1", "n1")

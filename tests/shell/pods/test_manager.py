@@ -26,6 +26,8 @@ from edgek.runtime.model import Image, Phase
 from edgek.store.api import Create, Delete, Event, EventType, PutStatus, Replace, Revision
 from tests.support.podman_rig import NODE, Rig, key, pod_document, running_rig
 
+pytestmark = pytest.mark.slow
+
 
 def phases(rig: Rig) -> list[tuple[str, str, Phase]]:
     return sorted(
@@ -54,7 +56,6 @@ async def test_a_bound_pod_runs_and_says_so(tmp_path, autojump_clock):
         await rig.until(lambda: bool(rig.events("Started")))
 
 
-@pytest.mark.slow
 async def test_no_container_starts_before_the_policies_that_select_its_pod_hold(
     tmp_path, autojump_clock
 ):
@@ -92,7 +93,6 @@ async def test_a_pod_of_another_node_is_left_alone(tmp_path, autojump_clock):
         assert {c.labels["io.edgek.pod"] for c in rig.runtime.containers.values()} == {"near"}
 
 
-@pytest.mark.slow
 async def test_first_restart_is_at_once_the_second_waits(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(pod_document("web"))
@@ -171,7 +171,6 @@ async def test_a_host_whose_clock_is_an_hour_ahead_gives_the_whole_grace(
         assert 6.99 <= kill_at - before < 8
 
 
-@pytest.mark.slow
 async def test_a_pod_is_ended_when_its_active_deadline_has_passed(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         created, before = time.time(), trio.current_time()
@@ -254,7 +253,6 @@ async def test_while_another_host_is_there_its_dataplane_gets_longer(tmp_path, a
         assert LINGER_FAR_S - 0.01 <= rig.runtime.signals[0][0] - told < DRAIN_FAR_S
 
 
-@pytest.mark.slow
 async def test_a_new_agent_adopts_what_runs(tmp_path, autojump_clock):
     rig = Rig(tmp_path)
     async with trio.open_nursery() as nursery:
@@ -399,7 +397,6 @@ async def test_missing_volume_source_is_waited_for(tmp_path, autojump_clock):
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 async def test_missing_image_backs_off_and_heals(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(pod_document("web", container={"image": "example.org/none:1"}))
@@ -459,7 +456,6 @@ async def test_init_containers_one_by_one_then_the_app(tmp_path, autojump_clock)
         assert [c.restart_count for c in rig.status("web").init_container_statuses] == [1, 0]
 
 
-@pytest.mark.slow
 async def test_after_a_boot_init_containers_run_again_and_others_go_on(tmp_path, autojump_clock):
     """What they made in memory is gone. A pod without any needs no new container."""
     rig = Rig(tmp_path)
@@ -584,7 +580,6 @@ async def test_a_container_that_cannot_start_backs_off(tmp_path, autojump_clock)
         assert rig.status("good").container_statuses[0].state.waiting is not None
 
 
-@pytest.mark.slow
 async def test_network_failure_keeps_the_app_waiting(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.network.refuse = NetworkUnavailable("create veth: no room")
@@ -597,7 +592,6 @@ async def test_network_failure_keeps_the_app_waiting(tmp_path, autojump_clock):
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 async def test_addresses_are_not_doubled_when_many_start_at_once(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         look_up = rig.runtime.image
@@ -834,7 +828,6 @@ async def test_a_pod_in_the_hosts_network(tmp_path, autojump_clock):
         assert not rig.runtime.payloads
 
 
-@pytest.mark.slow
 async def test_pods_that_wake_at_once_let_others_have_their_turn(tmp_path, monkeypatch):
     """Between two passes of the loop, in which the API is served, at most one pod plans."""
     turns = 0

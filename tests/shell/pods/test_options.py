@@ -66,6 +66,7 @@ async def test_a_container_waits_for_one_of_its_own_pod(tmp_path, autojump_clock
         assert "192.0.2.1\thost.lan" in Path(mounts["/etc/hosts"]).read_text()  # noqa: ASYNC240
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("finalizers", [(), ("foregroundDeletion",)])
 async def test_a_renamed_service_waits_for_its_former_pod(tmp_path, autojump_clock, finalizers):
     def own(doc, kind):

@@ -27,6 +27,8 @@ from edgek.store.disk.lmdb import LmdbStore, open_store
 from edgek.store.layout import node_id
 from tests.support.replicas import dump
 
+pytestmark = pytest.mark.slow
+
 WEB = ObjectKey("Deployment", "default", "web")
 
 
@@ -182,7 +184,6 @@ async def test_three_stores_follow_each_other(tmp_path):
         assert stats.behind == 0
 
 
-@pytest.mark.slow
 async def test_a_peer_counts_as_a_copy_only_while_it_has_the_last_write(tmp_path):
     async with cluster(tmp_path, "a", "b", "c") as (a, b, c):
         await a.store.commit([Create(WEB, {"spec": {"replicas": 1}})])
@@ -198,7 +199,6 @@ async def test_a_peer_counts_as_a_copy_only_while_it_has_the_last_write(tmp_path
         assert not a.replication.copies(outdated).confirmed
 
 
-@pytest.mark.slow
 async def test_a_stream_that_breaks_is_made_again_and_nothing_is_missing(tmp_path):
     async with cluster(tmp_path, "a", "b") as (a, b):
         await until(lambda: connected(a, b))
@@ -211,7 +211,6 @@ async def test_a_stream_that_breaks_is_made_again_and_nothing_is_missing(tmp_pat
             await until(lambda n=n: b.scale() == n, b)
 
 
-@pytest.mark.slow
 async def test_a_full_disk_stops_logs_and_no_status_and_catches_up_after(tmp_path):
     async with cluster(tmp_path, "a", "b") as (a, b):
         await a.store.commit([Create(WEB, {"spec": {"replicas": 1}})])
@@ -326,7 +325,6 @@ async def test_garbage_ends_its_stream_and_nothing_else(tmp_path, garbage):
         await until(lambda: a.scale() == 3, a)
 
 
-@pytest.mark.slow
 async def test_a_bulk_catch_up_leaves_the_loop_and_local_commits_alone(tmp_path):
     async with cluster(tmp_path, "a", "b") as (a, b):
         a.views.show()
@@ -348,7 +346,6 @@ async def test_a_bulk_catch_up_leaves_the_loop_and_local_commits_alone(tmp_path)
         await until(lambda: dump(a.store) == dump(b.store), a, b, seconds=30)
 
 
-@pytest.mark.slow
 async def test_an_older_copy_of_the_disk_goes_on_under_a_new_epoch(tmp_path):
     """A card image from last week is put back: nothing of either side is lost."""
     async with cluster(tmp_path, "a", "b") as (a, b):
@@ -379,7 +376,6 @@ def _folder(path: Path) -> Path:
     return path
 
 
-@pytest.mark.slow
 async def test_a_status_is_flushed_in_time_though_others_write(tmp_path):
     async with cluster(tmp_path, "a", "b", status_flush_s=0.5) as (a, b):
         await a.store.commit([Create(WEB, {"spec": {"replicas": 1}})])
@@ -406,7 +402,6 @@ async def test_alone_nothing_runs(tmp_path):
         n.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 def test_the_graph_is_full_then_sparse_symmetrical_and_connected():
     for count in (1, 2, 8, 9, 20, 100, 300):
         names = [f"n{i}" for i in range(count)]
@@ -423,7 +418,6 @@ def test_the_graph_is_full_then_sparse_symmetrical_and_connected():
         assert hops <= 10
 
 
-@pytest.mark.slow
 async def test_a_node_with_live_peers_but_no_stream_is_stalled(tmp_path, monkeypatch):
     monkeypatch.setattr(stall, "STALL_S", 0.3)
     async with cluster(tmp_path, "a", "b") as (a, b):

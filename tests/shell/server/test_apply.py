@@ -350,6 +350,7 @@ async def test_random_writes_follow_a_model_of_ownership(node, seed):
             assert node.store.revision() == revision
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(15))
 async def test_random_partitions_lose_no_field_in_silence_and_leave_true_owners(seed):
     """Each manager has its own node and keys, and writes values that name it."""

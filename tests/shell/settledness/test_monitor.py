@@ -160,6 +160,7 @@ async def test_time_alone_raises_a_warning(nursery, autojump_clock, monkeypatch)
     assert [(s.state, s.causes[0].state) for s in world.told] == [(SETTLED, WARNING)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_it_always_agrees_with_judging_everything(nursery, autojump_clock, seed, caplog):
     rng, bench = random.Random(seed), Bench()

@@ -41,6 +41,7 @@ def verdict(bench, kind, name="web"):
     return settled(bench.snapshot.find(ObjectKey(kind, "default", name)), bench.snapshot, bench.now)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "resource", "room", "wanted"),
     [("Deployment", "pods", 2, 3), ("StatefulSet", "pods", 2, 3), ("Job", "pods", 2, 3),

@@ -36,6 +36,8 @@ from tests.unit.behaviours.delivered.cases_routes import (
 )
 from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pair, secret_yaml
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def cluster():

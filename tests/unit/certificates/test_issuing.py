@@ -32,6 +32,8 @@ from tests.support.certificatekit import (
 from tests.support.clusterkit import Cluster
 from tests.support.controllerkit import Bench, controllers, facts
 
+pytestmark = pytest.mark.slow
+
 HOUR, DAY = 3600, 86_400
 
 

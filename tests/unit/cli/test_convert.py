@@ -77,6 +77,7 @@ def test_edgek_render_prints_the_objects_of_the_converted_folder(converted_apps)
     assert objects(documents(done.stdout)) == objects(docs)
 
 
+@pytest.mark.slow
 def test_the_output_is_formatted_and_has_no_unused_imports(converted_apps):
     ruff = [sys.executable, "-m", "ruff"]
     settings = ["--isolated", "--no-cache", "--line-length=100", converted_apps]
@@ -190,6 +191,7 @@ def test_an_overlay_is_converted_with_its_changes(tmp_path):
     assert rendered(convert(tmp_path).stdout) == [expected]
 
 
+@pytest.mark.slow
 def test_a_compose_project_becomes_the_same_objects_in_yaml_and_python():
     shop = APPS.parent / "compose" / "shop"
     done = edgek("convert", "-f", shop)

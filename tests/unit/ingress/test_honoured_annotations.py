@@ -130,6 +130,7 @@ def test_what_would_reach_the_backend_wrongly_is_not_served(bench, given, path, 
     assert (found.filters, state(bench)) == ((Refuse(503),), [(80, reason)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("annotations", "words"),
     [

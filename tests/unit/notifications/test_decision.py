@@ -22,6 +22,8 @@ from edgek.notifications.record import Record
 from tests.support import release
 from tests.support.webhook import cause
 
+pytestmark = pytest.mark.slow
+
 BAD = (cause("web", "it cannot be scheduled"),)
 FLAPPING = (cause("web", "readiness flaps", recurring=True),)
 HOST = cause("attic", "it is unreachable", kind="Node", namespace="")
@@ -159,7 +161,6 @@ def test_a_settled_cluster_sends_and_writes_nothing():
     assert all(node.due() == math.inf for node in world.nodes.values())
 
 
-@pytest.mark.slow
 def test_one_message_each_way_for_three_nodes():
     world = unsettled()
     world.run(1000)
@@ -181,7 +182,6 @@ def test_the_senders_death_or_restart_repeats_nothing(returns):
     assert world.said == "UR"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("first", [FLAPPING, BAD])
 def test_a_restarted_agent_does_not_take_its_lost_history_for_calm(first):
     world = unsettled(first)
@@ -208,7 +208,6 @@ def test_a_message_on_its_way_is_not_repeated_by_a_new_owner_at_once():
     assert world.said == "UU", "nobody knows that the first one arrived"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("half_s", [2, 10, 60, 300, 800])
 def test_an_alternating_cluster_sends_few_messages_and_the_last_is_true(half_s):
     world = World()
@@ -221,7 +220,6 @@ def test_an_alternating_cluster_sends_few_messages_and_the_last_is_true(half_s):
     assert world.said == "UR" * (len(world.said) // 2) != ""
 
 
-@pytest.mark.slow
 def test_the_wait_is_short_again_after_a_calm_hour():
     world = World()
     for calm_s in (40, 200, 5000, 40):
@@ -232,7 +230,6 @@ def test_the_wait_is_short_again_after_a_calm_hour():
     assert world.said == "UR" * 4
 
 
-@pytest.mark.slow
 def test_a_dead_receiver_costs_few_attempts_and_no_further_writes():
     world = World()
     world.outcome = lambda: "refused"
@@ -456,7 +453,6 @@ def test_an_upgraded_owner_goes_on_from_what_the_release_said(causes, said):
     assert ended == ([] if causes else ["Deployment default/web: it cannot be scheduled"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "older", ["", pytest.param("a", marks=MIXED), pytest.param("b", marks=MIXED)]
 )

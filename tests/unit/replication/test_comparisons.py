@@ -70,6 +70,7 @@ def commits(world):
     return [h.store.statistics().commits_today for h in world.hosts.values()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("odd", "abc")
 def test_differences_are_named_without_a_write_and_a_repair_keeps_both_sides(world, odd):
     host = world.hosts[odd]

@@ -19,6 +19,8 @@ from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.historykit import HistoryBench, written_by
 from tests.support.memberkit import member
 
+pytestmark = pytest.mark.slow
+
 ALICE, BOB = "client/alice with edgek scale", "client/bob with kubectl apply"
 
 
@@ -60,7 +62,6 @@ def types(bench):
     return [(key.kind, finding.type) for key, finding in bench.findings()]
 
 
-@pytest.mark.slow
 def test_flapping_readiness_is_unsettled_in_its_good_moments_until_it_is_quiet(bench):
     flap(bench, 2)
     assert bench.summary().state == SETTLED
@@ -164,7 +165,6 @@ def test_a_fight_names_the_field_and_both_writers(bench):
     assert bench.summary().state == SETTLED
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "steps",
     [
@@ -179,7 +179,6 @@ def test_one_writer_who_stops_and_starts_is_no_fight(bench, steps):
     assert bench.summary().state == SETTLED
 
 
-@pytest.mark.slow
 def test_two_programs_of_one_user_are_a_fight_only_if_they_go_on(bench):
     cycle = [(ALICE, 0), ("client/alice with edgek apply", 1)]
     scale(bench, cycle * (ONE_USER_CYCLES - 1))
@@ -199,7 +198,6 @@ def test_a_fight_with_a_controller_names_it(bench):
     assert finding.writers == ("alice with edgek scale", "the deployment controller")
 
 
-@pytest.mark.slow
 def test_a_fight_over_a_template_names_the_field_once(bench):
     for file, image in (("new", "img:2"), ("old", "img:1")) * 3:
         bench.advance(5)
@@ -267,7 +265,6 @@ def test_a_client_may_restart_a_pod_a_few_times_but_not_keep_deleting_it(bench):
     assert bench.findings()[0][1].writers == ("bob with kubectl apply",)
 
 
-@pytest.mark.slow
 def test_losing_every_pod_once_is_one_cycle(bench):
     scale(bench, [(ALICE, 6)])
     for pod in bench.live():

@@ -90,6 +90,7 @@ def test_gnu_tar_reads_an_export(tree, tmp_path):
     assert described(tmp_path / "out") == described(tree)
 
 
+@pytest.mark.slow
 @needs_tar
 @pytest.mark.parametrize("options", ["-z", "-J", "--format=posix", "--format=oldgnu", "-Vlabel"])
 def test_archives_of_gnu_tar_are_read(tree, tmp_path, options):

@@ -133,6 +133,7 @@ def nest(top, depth):
     os.close(fd)
 
 
+@pytest.mark.slow
 def test_du_and_rm_work_deeper_than_the_limits_of_paths_descriptors_and_the_stack(tmp_path):
     def run(verb, **request):
         job = json.dumps({"verb": verb, "root": str(tmp_path)})

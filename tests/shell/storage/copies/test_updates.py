@@ -45,6 +45,8 @@ from tests.shell.storage.volumes.conftest import node  # noqa: F401
 from tests.support.podman_rig import IMAGE, NODE, pod_document
 from tests.support.rollbackkit import rollback_policy
 
+pytestmark = pytest.mark.slow
+
 CLAIMS = ("data", "logs")
 LIMIT_S = 120  # of virtual time
 CONTROLLERS = {
@@ -288,7 +290,6 @@ async def test_a_rollback_restores_all_claims_once_and_keeps_what_it_replaces(
 STEPS = 28  # of the disk and the store, in an update and its rollback
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("cut_at", range(1, STEPS + 1))
 async def test_a_power_cut_at_any_step_leaves_each_version_on_its_own_data(
     autojump_clock, opened, cut_at

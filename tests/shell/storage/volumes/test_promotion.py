@@ -31,7 +31,7 @@ from tests.support.memberkit import node as other_node
 from tests.support.podman_rig import NODE, pod_document
 from tests.support.storagekit import storage
 
-pytestmark = pytest.mark.usefixtures("copies")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("copies")]
 
 
 @pytest.fixture
@@ -61,7 +61,6 @@ def hear(rig, *names):
     rig.cache.snapshot.copies = lambda _: Copies(confirmed=frozenset(names))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("spec", "within_s"), [({}, 65), ({"autoPromote": {"maxAge": "1h"}}, 12)])
 async def test_containers_on_a_removed_directory_stop_before_the_node_says_so(
     node, autojump_clock, fake, spec, within_s

@@ -34,7 +34,7 @@ from tests.support.memberkit import member
 from tests.support.podman_rig import NODE, pod_document
 from tests.support.storagekit import storage
 
-pytestmark = pytest.mark.usefixtures("copies")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("copies")]
 
 
 def context(rig, **more):

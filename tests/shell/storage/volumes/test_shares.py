@@ -7,6 +7,8 @@ from edgek.api.grant import Grant
 from edgek.storage.context import Context
 from tests.support.podman_rig import pod_document
 
+pytestmark = pytest.mark.slow
+
 FILMS = {"nfs": {"server": "nas", "path": "/export/films", "readOnly": True}}
 
 

@@ -12,6 +12,8 @@ from tests.support.storagekit import three_nodes
 from tests.unit.behaviours.delivered.case import WARNING, every_case
 from tests.unit.behaviours.delivered.table import NO_CASE, PAGE, render
 
+pytestmark = pytest.mark.slow
+
 CASES = every_case()
 
 

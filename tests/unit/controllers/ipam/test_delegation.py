@@ -36,6 +36,8 @@ from edgek.node.advertised_key import AdvertisedKey
 from edgek.store.api import Allocate, Create, Delete, Replace
 from tests.support.controllerkit import NODE, Bench, config, service_yaml
 
+pytestmark = pytest.mark.slow
+
 ME = MemberSelf(name=NODE, node_id="0123456789abcdef", public_key="key", first=True)
 
 

@@ -144,6 +144,7 @@ def test_a_small_step_back_repeats_nothing():
     assert runs(bench) == [1, 2, 3, 4]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ttl_s", "kinds"), [(None, {"CronJob", "Job"}), (0, {"CronJob"})])
 def test_a_failed_run_is_unsettled_until_a_later_one_succeeds(ttl_s, kinds):
     bench = scheduled(job={"backoffLimit": 0, "ttlSecondsAfterFinished": ttl_s})

@@ -10,6 +10,8 @@ from edgek.controllers.lifecycle.namespace import CONTENT_STAYS_S
 from edgek.store.api import Bind, Create, Delete
 from tests.support.controllerkit import Bench, deployment_yaml, service_yaml
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def bench():

@@ -23,6 +23,8 @@ from edgek.store.api import Bind, Create, Delete
 from tests.support.clusterkit import Cluster
 from tests.support.controllerkit import deployment_yaml, service_yaml
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def cluster():

@@ -14,6 +14,8 @@ from tests.support.apikit import pod as document
 from tests.support.controllerkit import Bench, deployment_yaml, facts
 from tests.support.memberkit import node
 
+pytestmark = pytest.mark.slow
+
 
 def hungry(name, *, cpu="1", replicas=1, of=None, extra=""):
     text = deployment_yaml(name, replicas=replicas)

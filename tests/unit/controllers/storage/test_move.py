@@ -32,6 +32,8 @@ from tests.support.storagekit import (
     workload_yaml,
 )
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("data", "logs")
 
 
@@ -175,7 +177,6 @@ async def _nothing():
     yield
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n2", "n3"])
 async def test_a_power_cut_at_any_step_loses_no_write(node, autojump_clock):
     calm = World()
@@ -209,7 +210,6 @@ async def test_the_pod_runs_again_while_the_target_is_gone(autojump_clock):
     )
 
 
-@pytest.mark.slow
 async def test_a_move_that_keeps_failing_is_given_up(autojump_clock):
     world = World()
     world.broken = "the disk is full"

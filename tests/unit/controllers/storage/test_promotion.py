@@ -104,6 +104,7 @@ def test_a_final_copy_needs_no_force_and_reports_nothing():
     assert (current(bench).node(), losses.of(claim(bench))) == ("n3", [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("doubt", ["an earlier pass", "the stop ended", "a minority", "copied"])
 def test_a_copy_is_not_final_if_its_source_may_have_written_since(doubt):
     bench = running()

@@ -34,6 +34,8 @@ from tests.support.storagekit import (
     workload_yaml,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def bench():

@@ -37,6 +37,8 @@ from tests.support.storagekit import (
 )
 from tests.unit.controllers.storage.test_switch import WORKLOADS
 
+pytestmark = pytest.mark.slow
+
 LEASE_S = 12.0
 WITNESS = manifest(
     "WorkloadPolicy", "once", "edgek.dev/v1",
@@ -124,7 +126,6 @@ def test_a_chosen_node_is_kept_until_its_copy_is_stale():
     assert target(bench) == (first, "")
 
 
-@pytest.mark.slow
 def test_a_named_node_is_used_unless_it_has_the_volume():
     assert target(running(nodeName="n1")) == ("n1", "")
     assert target(running(nodeName="n2"))[0] in ("n1", "n3")

@@ -26,6 +26,8 @@ from tests.unit.controllers.storage.test_switch import (
     switch_to,
 )
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def bench():

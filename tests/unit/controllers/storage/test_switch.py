@@ -23,6 +23,8 @@ from tests.support.storagekit import (
     workload_yaml,
 )
 
+pytestmark = pytest.mark.slow
+
 TEMPLATE = {"metadata": {"labels": {"app": "a"}}, "spec": pod_spec("data")}
 ONCE = {"spec": pod_spec("data", restartPolicy="Never")}
 WORKLOADS = {

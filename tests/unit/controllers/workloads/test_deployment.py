@@ -17,6 +17,8 @@ from edgek.controllers.workloads.deployment import (
 from edgek.store.api import Apply, Create, PutStatus
 from tests.support.controllerkit import Bench, deployment_yaml
 
+pytestmark = pytest.mark.slow
+
 TRANSCRIPTS = Path(__file__).parents[2] / "transcripts"
 CONTROLLERS = ["deployment", "replicaset", "scheduler"]
 
@@ -126,7 +128,6 @@ def test_a_new_image_that_never_runs_stops_at_the_deadline_and_keeps_the_old_pod
     assert reason(bench) == ("True", "NewReplicaSetAvailable")
 
 
-@pytest.mark.slow
 def test_a_rollback_takes_the_old_set_up_again_with_the_next_revision(bench):
     for image in ("img:1", "img:2", "img:1"):
         bench.apply(deployment_yaml(image=image))
@@ -160,7 +161,6 @@ def test_change_cause_is_copied_and_what_is_ours_is_not(bench):
     assert rs.metadata.annotations["kubernetes.io/change-cause"] == "because"
 
 
-@pytest.mark.slow
 def test_history_is_cut_to_its_limit_oldest_first(bench):
     extra = "  revisionHistoryLimit: 2\n"
     for number in range(1, 6):
@@ -169,7 +169,6 @@ def test_history_is_cut_to_its_limit_oldest_first(bench):
     assert bench.sizes() == {"3": 0, "4": 0, "5": 3}
 
 
-@pytest.mark.slow
 def test_no_history_at_all(bench):
     for number in (1, 2):
         bench.apply(deployment_yaml(image=f"img:{number}", extra="  revisionHistoryLimit: 0\n"))
@@ -177,7 +176,6 @@ def test_no_history_at_all(bench):
     assert bench.sizes() == {"2": 3}
 
 
-@pytest.mark.slow
 def test_paused_scales_but_does_not_roll(bench):
     bench.apply(deployment_yaml())
     bench.run_all()

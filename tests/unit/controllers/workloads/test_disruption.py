@@ -42,6 +42,7 @@ def numbers(status):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "desired", "allowed"),
     [

@@ -29,6 +29,8 @@ from tests.support.rollbackkit import (
     wait_for,
 )
 
+pytestmark = pytest.mark.slow
+
 RECREATE = {"strategy": {"type": "Recreate"}}
 EVERY_KIND = pytest.mark.parametrize(
     ("kind", "spec"),

@@ -35,6 +35,8 @@ from tests.unit.controllers.workloads.test_spread import (
     web,
 )
 
+pytestmark = pytest.mark.slow
+
 
 def policy(name="spread", selector=None, **spec):
     spec = {"targets": {"selector": selector or {}}, "rebalance": True, **spec}

@@ -22,6 +22,8 @@ from tests.support.memberkit import member
 from tests.support.rollbackkit import Rollouts
 from tests.support.storagekit import manifest
 
+pytestmark = pytest.mark.slow
+
 R = "reloader.stakater.com/"
 
 

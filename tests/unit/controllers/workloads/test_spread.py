@@ -20,6 +20,8 @@ from tests.support.historykit import HistoryBench
 from tests.support.memberkit import member, node
 from tests.support.storagekit import claim_yaml, manifest, three_nodes, workload_yaml
 
+pytestmark = pytest.mark.slow
+
 HOST = "kubernetes.io/hostname"
 WEB = {"matchLabels": {"app": "web"}}
 RULE = {"maxSkew": 1, "topologyKey": HOST, "whenUnsatisfiable": "DoNotSchedule"}

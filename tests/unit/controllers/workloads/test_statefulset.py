@@ -18,6 +18,8 @@ from edgek.store.api import PutStatus
 from tests.support.controllerkit import Bench, service_yaml
 from tests.support.storagekit import report, storage
 
+pytestmark = pytest.mark.slow
+
 CLAIM = {
     "metadata": {"name": "data"},
     "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}},
@@ -361,7 +363,6 @@ def test_a_first_pod_that_never_becomes_ready_gets_time_and_then_the_corrected_t
     assert steps(bench) == "-0 +0 +1 +2"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("spec", [{}, PARALLEL])
 def test_a_broken_template_does_not_spread_to_pods_that_become_unready(spec):
     bench = running(**spec)

@@ -148,6 +148,7 @@ def edit_claim(cluster, **metadata):
     cluster.edit(PersistentVolumeClaim, "data-db-1", lambda doc: doc["metadata"].update(metadata))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("saved", [True, False])
 @pytest.mark.parametrize("owner", [(Pod, "db-1"), (StatefulSet, "db")])
 def test_a_node_that_catches_up_deletes_no_claim_that_another_may_have_saved(owner, saved):

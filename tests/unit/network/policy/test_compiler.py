@@ -206,6 +206,7 @@ def test_what_a_pod_sends_by_ipv6_under_anothers_address_is_dropped():
         assert not host.ask6(DB, to, forged=True, state=ESTABLISHED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ports", "tcp", "udp"),
     [
