@@ -40,14 +40,14 @@ def test_clusters_keep_their_promises_through_storms(first, record_property):
     assert told["simulated_hours"] >= float(HOURS) * told["runs"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_seed_replays_exactly():
     one, other = (sim("--nodes", "3", "--seeds", "7..8", "--hours", "0.02") for _ in range(2))
     assert one["hashes"] == other["hashes"]
     assert one["hashes"]["7"] != one["hashes"]["8"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name",
     [
@@ -68,14 +68,14 @@ def test_a_single_accident_ends_well(trial, seed):
     assert trials.run(seed, [trial]) == ""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [2, 5, 10])
 def test_hosts_behind_a_gateway_stay_in_step(seed):
     """Seeds in which the ring of all members leaves one of them without a stream."""
     trials.behind_a_gateway(seed)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "trial"),
     [

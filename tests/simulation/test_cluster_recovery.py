@@ -16,6 +16,7 @@ def test_a_single_accident_ends_well(trial):
         assert run(seed, [trial]) == "", seed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "trial", "checker"),
     [

@@ -23,6 +23,7 @@ def test_a_single_accident_ends_well(trial):
         assert trials.run(seed, [trial]) == "", seed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "trial", "checker"),
     [

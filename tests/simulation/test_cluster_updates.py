@@ -61,6 +61,7 @@ def test_updates_survive_a_storm(shape):
         assert trials.run(seed, shape, trials.storm) == "", seed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", BUGS)
 def test_the_right_checker_finds_a_planted_bug(name):
     checker, *trial = BUGS[name][1]

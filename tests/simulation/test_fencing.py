@@ -22,6 +22,7 @@ def test_no_order_of_messages_makes_it_run_twice():
     assert sum(max(game.bag.epochs) > 1 for game in games) > 30
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("game", [world.run, bag.run], ids=["world", "bag"])
 def test_a_seed_replays_exactly(game):
     def trace(seed: int) -> object:
@@ -33,6 +34,7 @@ def test_a_seed_replays_exactly(game):
     assert trace(7) == trace(7)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", mutants.NAMES)
 def test_a_planted_bug_is_caught(name: str):
     assert mutants.hunt(name)

@@ -530,7 +530,7 @@ def test_when_both_boot_at_once_the_one_at_the_old_place_stays(seed):
 # --- size, traffic, replay -------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_hundred_and_fifty_members_agree_and_notice_a_death():
     world = GossipWorld(1, Weather(loss=0.01))
     hosts = world.cluster(150, settle_s=60)

@@ -12,6 +12,7 @@ pytestmark = pytest.mark.slow
 SEEDS = 25
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_planted_bug_is_found(name, monkeypatch, caplog):
     for place, attribute, replacement in MUTANTS[name]:
@@ -22,6 +23,7 @@ def test_a_planted_bug_is_found(name, monkeypatch, caplog):
     raise AssertionError(f"{SEEDS} seeds live with this bug: {name}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_without_a_bug_nothing_breaks(seed):
     assert not breaks(seed)

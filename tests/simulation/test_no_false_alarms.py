@@ -232,6 +232,7 @@ class Day(HistoryBench):
         self.see_away()
 
 
+@pytest.mark.long
 def test_a_day_of_ordinary_work_raises_no_alarm():
     day = Day()
     chores = {

@@ -16,6 +16,7 @@ from edgek.replication.registers import Tombstone, WriteStamp, decode, seen
 from edgek.store.api import Apply, Create, Delete, PutStatus, Replace, Scale
 from edgek.store.layout import decode_key
 from tests.simulation.replicas import Host, World
+from tests.simulation.seeds import seeds
 from tests.support.replicas import dump
 
 pytestmark = pytest.mark.slow
@@ -212,7 +213,7 @@ def _back(world: World, host: Host) -> None:
         world.restart(host, disk=host.store.disk)
 
 
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.parametrize("seed", seeds(24))
 def test_a_storm_ends_in_equality_and_nothing_is_lost(seed):
     try:
         storm(seed, 2 + seed % 4, 40.0)
@@ -231,6 +232,7 @@ def test_a_mesh_of_five_gets_each_entry_about_once():
     assert world.ratio() <= 1.2
 
 
+@pytest.mark.long
 def test_a_sparse_graph_of_twenty_gets_each_entry_about_once():
     world = World(2, [f"n{i}" for i in range(20)])
     world.run(2)

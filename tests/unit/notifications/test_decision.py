@@ -19,6 +19,7 @@ from edgek.api.records import PREFIX
 from edgek.notifications import record as records
 from edgek.notifications.decision import CALM_S, GAP_S, HANDOVER_S, RELEARN_S, Decider, Moment
 from edgek.notifications.record import Record
+from tests.simulation.seeds import seeds
 from tests.support import release
 from tests.support.webhook import cause
 
@@ -456,7 +457,7 @@ def test_an_upgraded_owner_goes_on_from_what_the_release_said(causes, said):
 @pytest.mark.parametrize(
     "older", ["", pytest.param("a", marks=MIXED), pytest.param("b", marks=MIXED)]
 )
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", seeds(60))
 def test_after_any_storm_the_receiver_knows_the_truth_and_all_is_quiet(seed, older):
     world = World(seed, older)
     rng = world.rng
