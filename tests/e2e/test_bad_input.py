@@ -39,7 +39,7 @@ AGENT_USER = "edgek"
 QUICK_S = 15  # an answer takes a tenth of a second; a loaded machine may take this long
 IMAGE = "localhost/edgek-hello:1"
 
-pytestmark = pytest.mark.timeout(120)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(120)]
 
 
 class Host(Node):

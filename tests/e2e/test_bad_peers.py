@@ -50,7 +50,7 @@ spec:
       containers: [{name: web, image: "localhost/edgek-hello:1", imagePullPolicy: Never}]
 """
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(180)]
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ from tests.e2e.conftest import Node
 
 KILLS = int(os.environ.get("EDGEK_CHAOS_KILLS", "20"))
 SEED = int(os.environ.get("EDGEK_CHAOS_SEED", str(random.randrange(1 << 32))))
-pytestmark = pytest.mark.timeout(300 + KILLS * 8)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300 + KILLS * 8)]
 
 CHURN = """
 apiVersion: apps/v1

@@ -104,6 +104,7 @@ VIEWS = {
     "conflicts": "Conflicts",
 }
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.skipif(not CHROMIUM, reason="needs chromium (scripts/test installs it)"),
 ]

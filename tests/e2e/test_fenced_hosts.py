@@ -37,7 +37,7 @@ spec:
     command: [sleep, "86399"]
 """
 PROCESS = "sleep 86399"  # nothing else on this machine is called so
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 Trio = tuple[Node, Node, Node]
 

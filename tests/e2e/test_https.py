@@ -75,6 +75,7 @@ spec:
             backend: {{service: {{name: nginx, port: {{number: 80}}}}}}
 """
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(900),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),
     pytest.mark.skipif(not shutil.which("haproxy", path="/usr/sbin"), reason="needs haproxy"),

@@ -86,6 +86,7 @@ WRITER = (
 )
 WHOLE = "select sum(n) = 0 and count(*) = 2 * max(n) from pairs"
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(1500),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),
     pytest.mark.skipif(not shutil.which("rsync"), reason="needs rsync"),

@@ -5,9 +5,13 @@ import subprocess
 import sys
 from contextlib import ExitStack
 
+import pytest
+
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.test_many_hosts import everywhere, until
 from tests.support.webhook import PATH, notifier, secret
+
+pytestmark = pytest.mark.long
 
 NAME = "notify"
 # Each host has one on its own loopback address, and all of them append to one file.

@@ -13,7 +13,7 @@ from edgek.images.architectures import OWN
 from tests.e2e.conftest import NAME, cluster, hosts
 from tests.support import archives
 
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 APP = "docker.io/library/app:1"
 OTHER = "riscv64"
 

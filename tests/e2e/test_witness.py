@@ -52,7 +52,7 @@ kind: Service
 metadata: {name: spread}
 spec: {selector: {app: spread}, ports: [{port: 80, targetPort: 8080}]}
 """
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 Trio = tuple[Node, Node, Node]
 

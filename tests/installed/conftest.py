@@ -32,10 +32,11 @@ def pytest_runtest_makereport(item):
 def wheel(tmp_path_factory) -> Path:
     if reason := rig.lacking():
         pytest.skip(reason)
-    for left in rig.RUNNING.glob("test*-*"):  # by a run that was killed
-        pid = left.name.removeprefix("test").partition("-")[0]
-        if pid.isdigit() and not Path("/proc", pid).exists():
-            Host(left.name).down()
+    with cache.locked("leftovers"):  # Every worker comes here.
+        for left in list(rig.RUNNING.glob("test*-*")):  # by a run that was killed
+            pid = left.name.removeprefix("test").partition("-")[0]
+            if pid.isdigit() and not Path("/proc", pid).exists():
+                Host(left.name).down()
     folder = tmp_path_factory.mktemp("wheel")
     cache.build_wheel(folder)
     return next(folder.glob("edgek-*.whl"))

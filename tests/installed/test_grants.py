@@ -12,6 +12,8 @@ from tests.installed.host import AS_EDGEK, eventually
 from tests.support import cdi
 from tests.support.netns import Namespace
 
+pytestmark = pytest.mark.long
+
 IMAGE = "localhost/edgek-hello:1"
 # What a grant could leave behind.
 TRACES = """
@@ -322,7 +324,6 @@ def test_a_folder_grant_leaves_later_disks_and_the_shares_alone(host):
     assert "is for `edgek host share`" in refused.stderr
 
 
-@pytest.mark.long
 def test_dnsmasq_in_a_pod_gives_a_lease_also_after_its_host_has_lost_power(host, boot):
     guide = (cache.ROOT / "edgek/docs/lan.md").read_text()
     doomed, client = boot("doomed"), Namespace("client")

@@ -7,6 +7,8 @@ import pytest
 
 from tests.installed import cache, rig
 
+pytestmark = pytest.mark.long
+
 IN_NAMESPACES = """
 ip link set lo up
 mount --bind "$0" /usr/sbin/haproxy

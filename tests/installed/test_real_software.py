@@ -11,6 +11,8 @@ import pytest
 from tests.installed.cache import IMAGES, PYTHON
 from tests.installed.host import Host, eventually
 
+pytestmark = pytest.mark.long
+
 MANIFESTS = sorted((Path(__file__).parent / "manifests").glob("*.yaml"))
 APPS = [manifest.stem for manifest in MANIFESTS]
 KINDS = "nodes,namespaces,deployments,replicasets,services,configmaps,secrets"

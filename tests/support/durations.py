@@ -1,7 +1,8 @@
 """A pytest plugin that writes a line of JSON for each test to the file that `--record` names.
 
-A line has the test, whether it failed, its seconds with set-up and tear-down, and the evidence that
-one of its hosts was starved (tests/support/starvation.py). scripts/lib/report.py reads them."""
+A line has the test, whether and how it failed, its seconds with set-up and tear-down, and the
+evidence that one of its hosts was starved (tests/support/starvation.py). scripts/lib/report.py
+reads them."""
 
 import json
 from collections import defaultdict
@@ -28,6 +29,7 @@ class Recorder:
             "failed": any(report.failed for report in reports),
             "seconds": round(sum(getattr(report, "duration", 0) for report in reports), 3),
             "starved": [each for report in reports for each in getattr(report, "starved", ())],
+            "errors": [report.longreprtext for report in reports if report.failed],
         }
         with self.path.open("a") as file:
             print(json.dumps(line), file=file)

@@ -5,5 +5,5 @@ import time
 
 def pause(waiting_since: float) -> None:
     """Each question starts a command, which takes processor time from the hosts that are to
-    answer. So the pause grows with the wait, from a fifth of a second to one second."""
-    time.sleep(min(1.0, max(0.2, (time.monotonic() - waiting_since) / 5)))
+    answer. So the pause grows with the wait, from 0.4 to 1.5 seconds."""
+    time.sleep(min(1.5, max(0.4, (time.monotonic() - waiting_since) / 5)))

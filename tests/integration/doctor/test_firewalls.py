@@ -28,7 +28,7 @@ from tests.integration.network.test_packets import (
 from tests.support import firewalls
 from tests.support.netns import Echo, ask, skip_unless_possible, topology
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.long, pytest.mark.netns]
 
 BETWEEN, OUT, DNS = "traffic between pods", "traffic from pods to the outside", "pods' DNS queries"
 IPV6, NODE_PORTS, INGRESS = "IPv6 traffic between pods", "NodePorts", "Ingress traffic"
