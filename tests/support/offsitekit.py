@@ -14,6 +14,15 @@ def backup_schedule(**spec):
     return {**head, "metadata": {"name": "nightly"}, "spec": spec}
 
 
+def writer(*paths, namespace="default", **spec):
+    """A pod that writes to these folders of its host."""
+    volumes = [{"name": f"v{n}", "hostPath": {"path": path}} for n, path in enumerate(paths)]
+    mounts = [{"name": each["name"], "mountPath": f"/{each['name']}"} for each in volumes]
+    containers = [{"name": "c", "image": "img:1", "volumeMounts": mounts}]
+    head = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "app", "namespace": namespace}}
+    return {**head, "spec": {"containers": containers, "volumes": volumes, **spec}}
+
+
 class Repository:
     """`failing` has an error by command or by source. `volumes` has each claim's node."""
 

@@ -1,0 +1,191 @@
+"""Lists every place where a workload's writes should last, and what protects each. It is pure.
+
+`edgek data`, `edgek status` and all that a backup or a restore says it has left out take their
+facts from here. Paths are compared as they are written, so a symbolic link is not followed.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+
+from attrs import evolve, frozen
+
+from edgek.api import selectors
+from edgek.api.core import Node
+from edgek.api.grant import Grant
+from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
+from edgek.api.kinds.cronjob import CronJob
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.pod import VOLUMES_KEPT, Pod
+from edgek.api.meta import ObjectKey, StrMap
+from edgek.api.podspec.spec import PodSpec
+from edgek.api.share import nfs_path
+from edgek.api.workload import WORKLOADS
+from edgek.cache import claims
+from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.controllers.storage import known_copies
+from edgek.controllers.storage.space import report_on
+
+CLAIM, STATIC, SHARE, FOLDER, IMAGE = "claim", "static volume", "share", "folder", "image volume"
+_NOT_FILES = ("Socket", "CharDevice", "BlockDevice")
+_SYSTEM = re.compile(
+    r"/|/tmp|/etc|/var/log|.*\.sock(et)?|/(dev|proc|sys|boot|(var/)?run(?!/media/)|tmp/\.X11-unix"
+    r"|(usr/)?(s?bin|lib(64)?)|usr/share/zoneinfo|var/log/(pods|containers|journal)"
+    r"|etc/(localtime|timezone|hosts|hostname|resolv\.conf|machine-id|os-release))(/.*)?"
+)
+_UNKEPT = re.compile(r"""writes to ['"](.*?)['"], a VOLUME""")  # in the message of VOLUMES_KEPT
+
+
+@frozen(kw_only=True)
+class Place:
+    namespace: str
+    kind: str
+    name: str  # of a claim; or a path on the host, SERVER:PATH, or a path in the container
+    node: str = ""  # "" for a share, and while it is not known
+    path: str = ""  # on the host
+    claim: PersistentVolumeClaim | None = None
+    volume: str = ""  # the name of the claim's volume, once it has one
+    users: tuple[ObjectKey, ...] = ()  # the workloads that write to it
+    size_bytes: int | None = None
+    replicated_at: float | None = None  # the time of the data in its newest usable replica
+    schedules: tuple[str, ...] = ()  # the BackupSchedules that save it, unless suspended
+
+    def title(self) -> str:
+        if self.claim is not None:
+            what = "claim" if self.kind == CLAIM else f"{self.kind} of the claim"
+            return f"the {what} {self.namespace}/{self.name}"
+        where = f" on node {self.node}" if self.node and self.kind == FOLDER else ""
+        return f"the {self.kind} {self.name}{where} of namespace {self.namespace}"
+
+    def is_within(self, paths: Iterable[BackupPath]) -> bool:
+        """Return whether it is at or below one of the paths. Any node can read a share."""
+        near = (each.path for each in paths if each.node == self.node or self.kind == SHARE)
+        tops = (_clean(path).rstrip("/") for path in near if self.path)
+        return any(f"{self.path}/".startswith(f"{top}/") for top in tops)
+
+    def is_saved_by(self, schedule: BackupSchedule) -> bool:
+        if self.kind == CLAIM and self.claim is not None:
+            return selects(schedule, self.namespace, self.claim.metadata.labels)
+        return self.is_within(schedule.spec.paths)
+
+
+def of(snapshot: Snapshot) -> list[Place]:
+    """Return the places, ordered by namespace. Read-only mounts, sockets, devices, the system's own
+    paths and volumes that end with their pod are not among them."""
+    users = defaultdict[Place, set[ObjectKey]](set)
+    writers = defaultdict[tuple[str, str], set[ObjectKey]](set)  # by namespace and claim
+    grants = [grant for each in snapshot.list(Node) for grant in each.status.grants]
+    for user, spec, node, unkept in _specs(snapshot):
+        for place in (*_written(user.namespace, spec, node, grants), *unkept):
+            is_claim = place.kind == CLAIM
+            (writers[place.namespace, place.name] if is_claim else users[place]).add(user)
+    placed = {(place.namespace, place.name) for place in users if place.node}
+    found = [
+        evolve(place, users=tuple(sorted(keys)))
+        for place, keys in users.items()
+        if place.node or (place.namespace, place.name) not in placed
+    ]
+    for claim in snapshot.list(PersistentVolumeClaim):
+        place, owner = _of_claim(claim, snapshot), claim.metadata.controller_ref()
+        keys = writers[place.namespace, place.name]
+        is_only_read = place.kind != CLAIM and not keys and claims.users_of(claim, snapshot)
+        if not is_only_read and not (owner and owner.kind == Pod.KIND):
+            found.append(evolve(place, users=tuple(sorted(keys))))
+    active = [each for each in snapshot.list(BackupSchedule) if not each.spec.suspend]
+    return [
+        evolve(place, schedules=tuple(s.key.name for s in active if place.is_saved_by(s)))
+        for place in sorted(found, key=lambda p: (p.namespace, p.kind, p.name, p.node))
+    ]
+
+
+def selects(schedule: BackupSchedule, namespace: str, labels: StrMap) -> bool:
+    """Return whether the schedule asks for the volume of such a claim."""
+    names, selector = schedule.spec.namespaces, schedule.spec.selector
+    labelled = selector is None or selectors.matches(selector, labels)
+    return labelled and (not names or namespace in names)
+
+
+def gaps(
+    every: Iterable[Place], volumes: Collection[str], paths: Collection[BackupPath]
+) -> list[tuple[Place, bool]]:
+    """Return the places of which a backup with these volumes and paths has no consistent copy, and
+    for each whether it has the files as a path. A claim without a volume has no data yet."""
+    filled = (place for place in every if place.volume or place.claim is None)
+    return [
+        (place, place.kind != CLAIM and place.is_within(paths))
+        for place in filled
+        if place.volume not in volumes
+    ]
+
+
+def gaps_of(schedule: BackupSchedule, snapshot: Snapshot) -> list[tuple[Place, bool]]:
+    """Return the `gaps` of a run that would begin now."""
+    every = of(snapshot)
+    saved = {p.volume for p in every if p.kind == CLAIM and p.volume and p.is_saved_by(schedule)}
+    return gaps(every, saved, schedule.spec.paths)
+
+
+def sentence(place: Place, as_path: bool) -> str:
+    how = "saved as a path, which is not crash-consistent" if as_path else "left out"
+    return f"{place.title()} is {how}"
+
+
+def _specs(snapshot: Snapshot) -> Iterator[tuple[ObjectKey, PodSpec, str, list[Place]]]:
+    """Yield the workload, spec, node and image volumes of each pod, and of each template. A
+    workload that has no pod at present still has its data."""
+    for pod in snapshot.list(Pod):
+        said = "".join(c.message or "" for c in pod.status.conditions if c.type == VOLUMES_KEPT)
+        if pod.spec.volumes or said:
+            owner, node = workload_of(pod, snapshot), pod.spec.node_name or ""
+            top = (owner and workload_of(owner, snapshot)) or owner or pod
+            paths = (path for listed in _UNKEPT.findall(said) for path in listed.split(", "))
+            here = Place(namespace=pod.key.namespace, kind=IMAGE, name="", node=node)
+            yield top.key, pod.spec, node, [evolve(here, name=path) for path in paths]
+    workloads = (each for cls in WORKLOADS.values() for each in snapshot.list(cls))
+    templates = [(w.key, w.template()) for w in workloads if not w.metadata.controller_ref()]
+    templates += ((c.key, c.spec.job_template.spec.template) for c in snapshot.list(CronJob))
+    for key, template in templates:
+        spec = template.spec
+        yield key, spec, spec.node_name or spec.node_selector.get("kubernetes.io/hostname", ""), []
+
+
+def _written(namespace: str, spec: PodSpec, node: str, grants: list[Grant]) -> Iterator[Place]:
+    volumes = {volume.name: volume for volume in spec.volumes}
+    for mount in (m for container in spec.every_container for m in container.volume_mounts):
+        if mount.read_only or (volume := volumes.get(mount.name)) is None:
+            continue
+        if (claim := volume.persistent_volume_claim) and not claim.read_only:
+            yield Place(namespace=namespace, kind=CLAIM, name=claim.claim_name)
+        elif (nfs := volume.nfs) and not nfs.read_only:
+            name, path = f"{nfs.server}:{nfs.path}", nfs_path(grants, nfs.server, nfs.path)
+            yield Place(namespace=namespace, kind=SHARE, name=name, path=path)
+        elif (host := volume.host_path) and host.type not in _NOT_FILES:
+            path = _clean(f"{host.path}/{mount.sub_path or ''}")
+            if not _SYSTEM.fullmatch(path):
+                yield Place(namespace=namespace, kind=FOLDER, name=path, node=node, path=path)
+
+
+def _of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Place:
+    place = Place(namespace=claim.key.namespace, kind=CLAIM, name=claim.key.name, claim=claim)
+    copies = (c for c in known_copies.of(claim, snapshot) if c.kind == known_copies.REPLICA)
+    newest = max((c.time for c in copies if c.time and c.is_usable()), default=None)
+    place = evolve(place, volume=claim.spec.volume_name or "", replicated_at=newest)
+    if (volume := snapshot.get(PersistentVolume, "", place.volume)) is None:
+        return place
+    nodes = (node for node in snapshot.list(Node) if volume.node() in ("", node.key.name))
+    report = next(filter(None, (report_on(node, volume) for node in nodes)), None)
+    source = volume.spec.host_path or volume.spec.local
+    path = source.path if source else report and report.path
+    return evolve(
+        place, kind=SHARE if volume.is_shared() else CLAIM if volume.is_provisioned() else STATIC,
+        node=volume.node(), path=_clean(path) if path else "",
+        size_bytes=report.used_bytes if report else None,
+    )  # fmt: skip
+
+
+def _clean(path: str) -> str:
+    return posixpath.normpath(f"/{path.lstrip('/')}")
