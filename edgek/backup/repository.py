@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from urllib.parse import unquote
+
 from edgek.api.machinery import times
 from edgek.backup import volumes
 from edgek.backup.context import Context, cluster_of
@@ -44,6 +46,9 @@ def _described(cluster: str, schedule: str | None, point: layout.Point) -> Docum
         "id": saved.id, "time": times.epoch_to_wire(saved.time), "cluster": saved.get("cluster"),
         "schedule": saved.get("schedule"), "complete": point.complete,
         "own": saved.get("cluster") == cluster and schedule in (None, saved.get("schedule")),
+        "leftOut": [*map(unquote, saved.all("without"))],
+        "notCrashConsistent": [*map(unquote, saved.all("inconsistent"))],
+        "gaps": int(count) if (count := saved.get("gaps")).isdecimal() else 0,
         **{
             f"{tag}s": [{tag: p.get(tag), "snapshot": p.id} for p in point.parts if p.get(tag)]
             for tag in ("claim", "image", "path")

@@ -18,7 +18,6 @@ import orjson
 import trio
 from attrs import asdict, evolve
 
-from edgek.api import selectors
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Secret
 from edgek.api.home import HOME
@@ -30,6 +29,7 @@ from edgek.backup.contents import contents
 from edgek.backup.context import Context, Job, Members
 from edgek.cache.cache import Cache
 from edgek.controllers.partition.home import may_act
+from edgek.controllers.storage import places
 from edgek.errors import EdgekError, Unavailable
 from edgek.storage.offsite import layout, restic, sender
 from edgek.storage.offsite.layout import Saved
@@ -43,6 +43,7 @@ RETRY_S_MIN, RETRY_S_MAX = 30.0, 3 * 3600.0
 RECHECK_S = 300.0  # A change of the wall clock is noticed within this time.
 ATTEMPT_S = 86400.0  # after which a run that may hang is interrupted, and then continued
 LISTED_MAX = 20  # problems and warnings in the status
+GAPS_MAX = 10  # of those warnings, about places without a consistent copy
 
 
 class Hosts:
@@ -157,6 +158,7 @@ class _Leader:
         await self._until_allowed()
         saved = await self._open()
         about, *docs = await hosts.contents()
+        gaps = places.gaps_of(schedule, self._cache.snapshot)
         own = f"cluster={about['header']['cluster']}", f"schedule={schedule.key.name}"
         saved = [each for each in saved if set(own) <= set(each.tags)]
         tags, points = ("edgek", *own, f"run={os.urandom(6).hex()}"), layout.points(saved)
@@ -175,12 +177,17 @@ class _Leader:
                 missing.append(f"{source.title} on node {source.item['node']}: {error}")
         named = {f"part={item['snapshot']}": None for items in parts.values() for item in items}
         marks = [layout.POINT, *named, *[layout.PARTIAL] * bool(missing)]
+        marks += layout.gap_tags([(place.title(), as_path) for place, as_path in gaps])
         same = (p.saved for p in points if p.saved.id == schedule.status.point)
         if not any(set(marks) == set(each.tags[len(tags) :]) for each in same):  # of a retry
             header = {**about["header"], "format": layout.FORMAT, "withVolumes": True}
             lines = [{"header": header, **parts, "missing": missing}, *docs]
             point = await hosts.put(schedule, ",".join((*tags, *marks)), lines)
-            warnings = [*about["warnings"], *about["volumeWarnings"]]
+            warnings = [places.sentence(*gap) for gap in gaps[:GAPS_MAX]]
+            if more := len(gaps[GAPS_MAX:]):
+                warnings.append(f"{more} more have no consistent copy; see `edgek data -A`")
+            told = {place.volume for place, _ in gaps}
+            warnings += (*about["warnings"], *layout.other_notes(about["volumeWarnings"], told))
             if schedule.spec.selector is not None and not _claims(schedule, docs[1:]):
                 warnings.insert(0, "no claim matches spec.selector")
             await self._report(point=point, warnings=_listed(warnings))
@@ -271,9 +278,7 @@ def _claims(schedule: BackupSchedule, docs: Sequence[Document]) -> dict[str, Doc
 
 
 def _selects(schedule: BackupSchedule, meta: Document) -> bool:
-    names, selector = schedule.spec.namespaces, schedule.spec.selector
-    labelled = selector is None or selectors.matches(selector, meta.get("labels", {}))
-    return labelled and (not names or meta["namespace"] in names)
+    return places.selects(schedule, meta["namespace"], meta.get("labels", {}))
 
 
 def _absent(schedule: BackupSchedule, docs: Sequence[Document]) -> Iterator[str]:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from edgek.api.advice import command
 from edgek.api.kinds.backupschedule import NO_FILES, RUN, RUNNING, BackupSchedule
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.behaviours.base import Behaviour
 from edgek.cache.snapshot import Snapshot
@@ -39,6 +40,13 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
     if is_stopped or schedule.is_requested() or (status.phase == RUNNING and status.requested):
         return Settled(SETTLING, waiting or "a run is in progress", changes_in_s=left_s)
+    if (selector := schedule.spec.selector) is not None and not any(
+        snapshot.list(PersistentVolumeClaim, namespace, selector)
+        for namespace in schedule.spec.namespaces or (None,)
+    ):
+        remedy = "label the claims that `edgek get pvc -A` lists, or correct or remove the selector"
+        reason = "no claim matches spec.selector, so it saves no volume"
+        return Settled(UNSETTLED, reason, remedy=remedy)
     remedy = "mount its disk; if it is meant to be empty, create any file in it"
     cautions = [Caution(text, remedy) for text in status.warnings if text.endswith(NO_FILES)]
     cautions += [Caution(f"its next run is {waiting}", _BRING_BACK)] * bool(waiting)
@@ -46,6 +54,8 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
 
 
 def _why(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Iterator[str]:
+    from edgek.controllers.storage import places
+
     spec, status = schedule.spec, schedule.status
     if not spec.suspend:
         node, due = home.home_of(schedule, snapshot), times.epoch_to_wire(schedule.next_run(now))
@@ -53,7 +63,8 @@ def _why(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Iterator[s
     success, check = status.last_success_time, status.last_check_time
     yield f"last complete backup: {times.to_wire(success) if success else 'none'}"
     yield f"data last read back: {times.to_wire(check) if check else 'never'}"
-    yield from (*status.problems[1:], *status.warnings)
+    gaps = (places.sentence(*gap) for gap in places.gaps_of(schedule, snapshot))
+    yield from dict.fromkeys((*status.problems[1:], *gaps, *status.warnings))
 
 
 def _loop(schedule: BackupSchedule, _snapshot: Snapshot, _now: float) -> ControlLoop:

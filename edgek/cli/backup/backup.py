@@ -24,6 +24,7 @@ from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
 from edgek.document import Doc
+from edgek.storage.offsite import layout
 from edgek.util.atomic import draft
 from edgek.util.humanize import binary_size, counted
 
@@ -65,18 +66,22 @@ def backup(
     if verb not in ([], ["verify"]) or words == ("verify",):
         raise click.UsageError("expected FILE, verify FILE or list")
     passphrase = common.passphrase(passphrase_file)
+    notes = list[str]()
     if verb:
         with common.opened(path) as file:
             found = common.verified(file, passphrase, path)
     else:
         sys.stderr.write(age.warning(passphrase))
-        found = _create(path, passphrase, volumes, partial, bytes_per_s)
+        found = _create(path, passphrase, volumes, partial, bytes_per_s, notes)
+    left_out = common.left_out(found)
     if form != "text":
-        cluster.show(_summary(found), form)
+        cluster.show({**_summary(found), "leftOut": left_out}, form)
     else:
         output.write(printable(_listing(found) if verb else ""))
-        output.write(f"{path} {'is intact' if verb else 'written'}: {_totals(found)}\n")
-    for gap in common.gaps(found).values():
+        but = f"; {counted(len(left_out), 'place')} with data left out" * bool(left_out)
+        output.write(f"{path} {'is intact' if verb else 'written'}: {_totals(found)}{but}\n")
+    notes = layout.other_notes(notes, {place["volume"] for place in left_out})
+    for gap in (*notes, *(place["message"] for place in left_out), *common.gaps(found).values()):
         sys.stderr.write(printable(f"Warning: {gap}\n"))
     for problem in found.missing:
         sys.stderr.write(printable(f"edgek: the backup lacks {problem}\n"))
@@ -84,11 +89,13 @@ def backup(
         raise SystemExit(common.PARTIAL)
 
 
-def _create(path: str, passphrase: bytes, volumes: bool, partial: bool, bytes_per_s: int) -> Backup:
+def _create(
+    path: str, passphrase: bytes, volumes: bool, partial: bool, bytes_per_s: int, notes: list[str]
+) -> Backup:
     _check_target(path)
     with draft(Path(path), shared=True) as file:
         with age.encrypting(file, passphrase, path) as plain:
-            _write(archive.Writer(plain), volumes, partial, bytes_per_s)
+            notes += _write(archive.Writer(plain), volumes, partial, bytes_per_s)
         os.fsync(file.fileno())
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # Verify what the disk has.
         found = common.verified(file, passphrase, path)
@@ -118,7 +125,8 @@ def _check_target(path: str) -> None:
             raise Failure(f"write {path}: it exists and is not a backup", hint)
 
 
-def _write(writer: archive.Writer, volumes: bool, partial: bool, bytes_per_s: int) -> None:
+def _write(writer: archive.Writer, volumes: bool, partial: bool, bytes_per_s: int) -> list[str]:
+    """Return the agent's warnings."""
     with closing(Client()) as client:
         lines = client.stream(f"{common.PATH}/cluster").lines()
         about = json.loads(next(lines))
@@ -152,8 +160,7 @@ def _write(writer: archive.Writer, volumes: bool, partial: bool, bytes_per_s: in
         query = {"id": item["id"], "node": item["node"]}
         add("images", f"images/{number}", f"image {item['name']}", item, **query)
     writer.finish(contents)
-    for note in about["warnings"] + (about["volumeWarnings"] if volumes else []):
-        sys.stderr.write(printable(f"Warning: {note}\n"))
+    return [*about["warnings"], *(about["volumeWarnings"] if volumes else ())]
 
 
 def _open(client: Client, group: str, query: str) -> tuple[Iterator[bytes], Doc]:

@@ -25,6 +25,7 @@ from edgek.cli.volumes.places import one_line
 from edgek.cli.volumes.snapshots import records
 from edgek.document import Doc
 from edgek.storage.offsite import layout
+from edgek.util.humanize import counted
 
 _VARIABLES = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
 _FILES = (*_VARIABLES, "identity", "known_hosts", "ca.crt")
@@ -156,6 +157,7 @@ def show(schedule: str | None, address: str | None, credentials: str | None, for
     elif items:
         head = ("POINT", "TIME", "SCHEDULE", "CLUSTER", "VOLUMES", "IMAGES", "PATHS", "STATE")
         output.write(output.table([head, *map(_row, items)]))
+        output.write(printable("".join(_gaps(items))))
     elif not failures:
         sys.stderr.write("No backups found.\n")
     if failures:
@@ -165,4 +167,22 @@ def show(schedule: str | None, address: str | None, credentials: str | None, for
 def _row(point: Doc) -> tuple[str, ...]:
     names = (one_line(point[key]) for key in ("id", "time", "schedule", "cluster"))
     counts = (str(len(point[key])) for key in ("claims", "images", "paths"))
-    return (*names, *counts, "complete" if point["complete"] else "partial")
+    state = "complete" if point["complete"] else "partial"
+    if left_out := point.get("gaps", 0) - len(point.get("notCrashConsistent", ())):
+        state += f", but {counted(left_out, 'place')} left out"
+    return (*names, *counts, state)
+
+
+def _gaps(points: list[Doc]) -> Iterator[str]:
+    """Name each place once, with the newest point that has no consistent copy of it."""
+    found = dict[tuple[str, str], list[str]]()
+    for point in points:
+        for key, how in (
+            ("leftOut", "Left out of"),
+            ("notCrashConsistent", "Not crash-consistent in"),
+        ):
+            for title in point.get(key, ()):
+                found.setdefault((how, title), []).append(point["id"])
+    for (how, title), (*earlier, last) in sorted(found.items()):
+        more = f" and {counted(len(earlier), 'earlier point')}" * bool(earlier)
+        yield f"{how} {last}{more}: {one_line(title)}\n"

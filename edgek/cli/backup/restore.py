@@ -121,6 +121,8 @@ def _report(
     found: Backup, plan: Doc, namespace: str | None, unread: list[str], *, dry_run: bool
 ) -> None:
     gaps = [gap for name, gap in common.gaps(found).items() if name in plan["volumes"]]
+    left_out = common.left_out(found, namespace)
+    gaps += (f"in this backup, {place['message']}" for place in left_out)
     for warning in (*plan["warnings"], *gaps, *common.lacks(found, namespace), *unread):
         sys.stderr.write(printable(f"Warning: {warning}\n"))
     lines = [f"{name} exists and is left as it is" for name in plan["kept"]]
@@ -128,12 +130,15 @@ def _report(
         f"{'would restore' if dry_run else 'restored'} {counted(plan['created'], 'object')}, "
         f"{counted(len(plan['images']), 'image')} and {counted(len(plan['volumes']), 'volume')} "
         f"of {found.header['created']} on node {plan['node']}"
+        + f", without the data of {counted(len(left_out), 'place')}"
+        * bool(left_out)
     )
     lines += [*plan.get("notes", ()), *_access(plan, namespace)]
     lines += (
         f"the path {item['path']} of node {item['node']} is left to you: "
         f"`restic restore {item['snapshot']} --target DIR` fetches it"
-        for item in (() if namespace else found.header.get("paths", ()))
+        for item in found.header.get("paths", ())
+        if not namespace or any(place["savedAsPath"] for place in left_out)
     )
     if namespace is None and not dry_run:
         lines.append(

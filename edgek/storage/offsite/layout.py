@@ -9,7 +9,9 @@ other tags and files:
     point part=ID... [partial]                         /cluster.jsonl: parts, CA and objects
 
 A point in time is written after its parts. A snapshot that no point names is a draft, and may be
-inconsistent. A volume or path without files also has the tag `empty`.
+inconsistent. A volume or path without files also has the tag `empty`. A point that lacks a
+consistent copy of some places has `gaps=COUNT`, and names them with `without=` or `inconsistent=`.
+It is still complete, which means that it has all that its schedule asked for.
 """
 
 from __future__ import annotations
@@ -18,12 +20,14 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
+from urllib.parse import quote
 
 FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
 POINT, PARTIAL, EMPTY = "point", "partial", "empty"
 ID_CHARS = 8  # restic 0.14 reports no more of a new snapshot's id.
 DRAFT_S = 86400.0  # A younger draft may belong to a run on the other side of a partition.
+NAMED_MAX, NAME_CHARS_MAX = 50, 200  # of a point's gaps, since its tags are one argument
 _PERIODS = {"daily": "%F", "weekly": "%G-%V", "monthly": "%Y-%m"}
 
 
@@ -63,6 +67,21 @@ def parse(listing: bytes) -> list[Saved]:
 def new_id(output: bytes) -> str:
     """Return the snapshot's id in the output of `restic backup --json`."""
     return str(json.loads(output.splitlines()[-1])["snapshot_id"][:ID_CHARS])
+
+
+def gap_tags(gaps: Sequence[tuple[str, bool]]) -> list[str]:
+    """Each gap is a place's title, and whether the point has its files as a path."""
+    named = (
+        f"{'inconsistent' if as_path else 'without'}="
+        + quote(title, safe="/:", errors="replace")[:NAME_CHARS_MAX]
+        for title, as_path in sorted(gaps, key=lambda gap: gap[1])[:NAMED_MAX]
+    )
+    return [f"gaps={len(gaps)}", *dict.fromkeys(named)] if gaps else []
+
+
+def other_notes(notes: Sequence[str], volumes: Collection[str]) -> list[str]:
+    """Return those of a backup's `volumeWarnings` that are not about one of these volumes."""
+    return [note for note in notes if not any(f"volume {name} " in note for name in volumes)]
 
 
 def points(saved: Sequence[Saved]) -> list[Point]:

@@ -10,14 +10,15 @@ from edgek.admission.batch import Batch
 from edgek.api.kinds.backupschedule import RUN
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
-from edgek.backup import schedules
-from edgek.behaviours.registry import settled
+from edgek.backup import repository, schedules
+from edgek.behaviours.registry import explain, settled
 from edgek.cache.cache import Cache
+from edgek.cli.backup.repository import _gaps, _row
 from edgek.config import Config
 from edgek.errors import Invalid
 from edgek.store.api import Apply
 from tests.fakes.store import MemoryStore
-from tests.support.offsitekit import ONLY_ONE, FakeHosts, Repository, backup_schedule
+from tests.support.offsitekit import ONLY_ONE, FakeHosts, Repository, backup_schedule, writer
 
 KEY, DAY = ObjectKey("BackupSchedule", "", "nightly"), 86400
 
@@ -145,11 +146,34 @@ async def test_an_empty_path_and_a_selector_without_claims_are_told(it):
     it.repository.empty = {"/mnt/my nas"}
     paths = [{"node": "n", "path": path} for path in ("/mnt/my nas", "/srv")]
     await it.apply(paths=paths, selector={"matchLabels": {"typo": "yes"}})
-    assert [each.text for each in it.verdict().warnings] == ["path n:/mnt/my nas has no files"]
+    assert it.verdict().state == "Unsettled"
+    assert "no claim matches spec.selector" in it.verdict().reason
     assert "no claim matches spec.selector" in it.cache.snapshot.find(KEY).status.warnings
+    await it.apply(paths=paths)
+    assert [each.text for each in it.verdict().warnings] == ["path n:/mnt/my nas has no files"]
     it.repository.empty = set()
     await trio.sleep(DAY)
     assert (it.verdict().state, it.verdict().warnings) == ("Settled", ())
+
+
+async def test_a_run_names_the_folders_that_it_lacks_and_stays_complete(it):
+    pod = writer("/srv/a, b", "/srv/listed/db", *(f"/srv/z{n}" for n in range(10)), nodeName="n")
+    await it.store.commit([Apply(ObjectKey("Pod", "default", "app"), pod)])
+    await it.apply(paths=[{"node": "n", "path": "/srv/listed"}], keep=ONLY_ONE)
+    await trio.sleep(2 * DAY)
+    assert (it.complete(), it.verdict().state) == ([True], "Settled"), "retention still works"
+    schedule, where = it.cache.snapshot.find(KEY), "on node n of namespace default"
+    lacking, listed = f"the folder /srv/a, b {where}", f"the folder /srv/listed/db {where}"
+    assert schedule.status.warnings[:2] == (
+        f"{lacking} is left out", f"{listed} is saved as a path, which is not crash-consistent",
+    )  # fmt: skip
+    assert schedule.status.warnings[-1].startswith("2 more have no consistent copy")
+    lines = explain(schedule, it.cache.snapshot, it.wall())
+    assert sum(line.startswith("the folder") for line in lines) == 12
+    point = repository._described("one", None, it.repository.points()[0])
+    assert (point["leftOut"][0], point["notCrashConsistent"]) == (lacking, [listed])
+    assert _row(point)[-1] == "complete, but 11 places left out"
+    assert f"Left out of {point['id']}: {lacking}\n" in _gaps([point])
 
 
 async def test_a_new_repository_does_not_get_the_times_of_the_former_one(it):

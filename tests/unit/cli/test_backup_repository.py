@@ -8,6 +8,7 @@ from edgek.cli.backup import repository, restore
 from edgek.cli.backup.archive import Backup
 from edgek.cli.failure import Failure
 from edgek.cli.root import run
+from tests.support.offsitekit import writer
 
 
 def point(id_, **fields):
@@ -93,3 +94,17 @@ def test_only_a_damaged_volume_is_left_out_and_on_request(monkeypatch, capsys, p
 def test_options_that_do_not_go_together(capsys, words, said):
     assert run(words.split()) == 2
     assert said in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_a_restore_names_the_places_that_it_leaves_empty(capsys):
+    pods = [writer("/srv/a", "/srv/b", nodeName="n"), writer("/srv/c", namespace="shop")]
+    header = {"created": "T", "paths": [{"node": "n", "path": "/srv/b", "snapshot": "5ce1e573"}]}
+    plan = {"volumes": {}, "images": [], "kept": [], "warnings": [], "created": 1, "node": "n"}
+    restore._report(Backup(header, {}, pods, [], [], []), plan, "default", [], dry_run=False)
+    out, err = capsys.readouterr()
+    assert "without the data of 2 places" in out
+    assert "restic restore 5ce1e573" in out
+    assert "/srv/a on node n of namespace default is left out" in err
+    assert "/srv/b on node n of namespace default is saved as a path" in err
+    assert "/srv/c" not in err

@@ -60,6 +60,10 @@ CASES = (
         broken=_ran(warnings=["path n1:/mnt has no files"]), words="/mnt", remedy="mount its disk",
     ),
     Case(
+        **_OF_ALL, field="`selector`", when="It matches no claim.", words="no claim matches",
+        broken=_ran(selector={"matchLabels": {"typo": "yes"}}), remedy="label the claims",
+    ),
+    Case(
         **_OF_ALL, field="`suspend`", when="It is suspended.", broken=_ran(suspend=True),
         state=WARNING, words="saves nothing", remedy="edgek patch",
     ),
