@@ -53,6 +53,7 @@ SECTIONS = {
         "attach": ("containers.attach:attach", "Connect to a container's input and output"),
         "cp": ("containers.cp:cp", "Copy files into and out of containers"),
         "volume": ("volumes.group:volume", "Inspect, copy and restore the data of volumes"),
+        "data": ("inspect.data:data", "List where workloads keep data, and what protects it"),
         "port-forward": ("containers.portforward:port_forward", "Forward local ports to a pod"),
         "debug": ("containers.debug:debug", "Add a container with debugging tools to a pod"),
     },

@@ -181,6 +181,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.native.rebalance import serve
         case "devices":
             from edgek.server.native.devices import serve
+        case "data":
+            from edgek.server.native.data import serve
         case "autoscaling":
             from edgek.server.native.autoscaling import serve
         case "loops":

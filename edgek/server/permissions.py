@@ -181,6 +181,7 @@ RULES: dict[str, Rule] = {
     "autoscaling": _autoscaling,
     "images": _images,
     "devices": _devices,
+    "data": _for_each_object,
     "volumes": _volumes,
     "backup": _administrator,
     "rebalance": _administrator,

@@ -83,6 +83,12 @@ def _health(part: Part) -> list[str]:
     return "\n".join(bad).replace(" To fix it, run: ", " To fix it, run:\n  ").splitlines()
 
 
+def _data(part: Part) -> list[str]:
+    bare = part["unscheduled"]
+    saved = f"{bare} in no BackupSchedule" if bare else "all in a BackupSchedule"
+    return [f"{counted(part['places'], 'place')}, {saved}; see `edgek data -A`"]
+
+
 def _role(part: Part) -> list[str]:
     if part != "witness":
         return _plain(part)
@@ -286,6 +292,7 @@ def _plain(part: Part) -> list[str]:
 
 
 _PARTS: dict[str, Callable[[Part], list[str]]] = {
+    "data": _data,
     "health": _health,
     "store": _store,
     "runtime": _runtime,

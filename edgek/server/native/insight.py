@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import groupby
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import trio
 from attrs import evolve
@@ -26,6 +26,10 @@ from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
 from edgek.store.api import Document
 
+if TYPE_CHECKING:
+    from edgek.controllers.storage.places import Place
+
+DATA_KINDS = ("Pod", "PersistentVolumeClaim")  # Who may list both sees a namespace's data.
 CATCH_UP_S = 0.5  # the cache follows within milliseconds; a status must come even if it cannot
 # These sections hold counters. Their changes do not wake a watcher.
 COUNTING = frozenset({"api", "cache", "store", "controllers", "dns"})
@@ -57,8 +61,26 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
         "unsettled": entries,
         "unsettledCount": len(whole.objects),
         "causes": [_cause(cause) for cause in whole.causes],
+        **_data(context),
         **_host_status(context),
     }
+
+
+def visible_places(context: Context) -> list[Place]:
+    """The places with data in the namespaces that the client's roles cover."""
+    from edgek.controllers.storage import places
+
+    return [
+        place
+        for place in places.of(context.cache.snapshot)
+        if all(context.may("list", ObjectKey(kind, place.namespace, "")) for kind in DATA_KINDS)
+    ]
+
+
+def _data(context: Context) -> Document:
+    found = visible_places(context)
+    counts = {"places": len(found), "unscheduled": sum(not place.schedules for place in found)}
+    return {"data": counts} if found else {}
 
 
 def _visible(context: Context, whole: Summary) -> Summary:

@@ -24,6 +24,7 @@ from edgek.server.http.messages import Peer, Query, Request
 from edgek.server.rest.selection import continue_token
 from edgek.store.api import Apply, PutStatus
 from tests.fakes.store import MemoryStore
+from tests.support.offsitekit import writer
 from tests.support.serverkit import serving, websocket_headers
 
 NATIVE = "/apis/edgek.dev/v1"
@@ -159,6 +160,20 @@ async def test_administration_is_refused_even_with_admin_in_every_namespace():
         await it.put(binding("all", "admin", ""))
         for method, target in ADMINISTRATION:
             assert await it.code("all", method, target) == 403, target
+
+
+@pytest.mark.slow
+async def test_a_role_sees_only_the_data_of_its_namespaces():
+    async with cluster() as it:
+        await it.put(*(writer(f"/srv/{name}", namespace=name) for name in ("shop", "bank")))
+        for user, names in (("", ["bank", "shop"]), ("vera", ["shop"]), ("nobody", [])):
+            answer = await it.ask(user, "GET", f"{NATIVE}/data")
+            assert [item["namespace"] for item in answer.json()["items"]] == names
+            assert (b"bank" in answer.body) == ("bank" in names)
+            status = (await it.ask(user, "GET", f"{NATIVE}/status")).json()
+            assert status.get("data", {}).get("places", 0) == len(names)
+        assert await it.code("vera", "GET", f"{NATIVE}/data?namespace=shop") == 200
+        assert await it.code("ada", "GET", f"{NATIVE}/data?namespace=bank") == 403
 
 
 async def test_a_route_without_a_rule_is_for_administrators(monkeypatch):

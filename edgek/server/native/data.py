@@ -1,0 +1,162 @@
+"""GET /apis/edgek.dev/v1/data[?namespace=]: the places where workloads keep data, for `edgek data`.
+
+The hosts are asked for their snapshots, and the repositories for their backups, so an age is that
+of a copy that exists. As for `volume recover`, only an administrator's request reads a repository.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from functools import partial
+from urllib.parse import unquote
+
+import orjson
+import trio
+from attrs import evolve
+
+from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place
+from edgek.errors import Conflict, EdgekError
+from edgek.printers.ages import human
+from edgek.server.context import Context
+from edgek.server.http.messages import Answer, Call, Query, Reply, Request
+from edgek.server.native.insight import DATA_KINDS, caught_up, visible_places
+from edgek.server.rest.events import cluster_events
+from edgek.server.routes import Route
+from edgek.server.streams import forward
+from edgek.storage.offsite import layout, sender
+from edgek.storage.operations import snapshots
+from edgek.storage.operations.context import Items, is_administrator
+from edgek.store.api import Document
+from edgek.util.humanize import binary_size
+
+LISTING_S = 20.0  # for the repositories; with the wait for the hosts, less than a client's minute
+ANSWER_BYTES_MAX = 4 << 20
+_HEAD = ("NAMESPACE", "KIND", "PLACE", "USED BY", "NODE", "SIZE", "SNAPSHOT", "REPLICA", "BACKUP")
+
+
+async def serve(context: Context, _route: Route, request: Request) -> Answer:
+    if namespace := request.query.get("namespace"):
+        for kind in DATA_KINDS:
+            context.require("list", ObjectKey(kind, namespace, ""))
+    await caught_up(context)
+    found = [place for place in visible_places(context) if namespace in ("", place.namespace)]
+    taken, silent = await _snapshots(context, request, namespace) if found else ({}, [])
+    is_read = bool(found) and is_administrator(context)
+    parts, unread = await _backups(context) if is_read else ([], [])
+    items = [
+        _item(context, place, taken, parts, is_known=is_read and not unread) for place in found
+    ]
+    rows = [_HEAD, *(_row(item, context.now()) for item in items)] if items else []
+    table = [row[bool(namespace) :] for row in rows]
+    notes = [*silent, *unread, *_advice(items)]
+    return Reply.json({"items": items, "warnings": silent + unread, "table": table, "notes": notes})
+
+
+async def _snapshots(
+    context: Context, request: Request, namespace: str
+) -> tuple[dict[tuple[str, str], str], list[str]]:
+    """Return the time of each claim's last snapshot, and a sentence for each silent node."""
+    call = Call("GET", "/apis/edgek.dev/v1/volumes/snapshots", Query((("namespace", namespace),)))
+    as_agent = evolve(context, rights=None)  # Only the times of the client's places are shown.
+
+    async def ask(node: str) -> Items:
+        answer = orjson.loads(await forward.fetch(as_agent, call, node, ANSWER_BYTES_MAX))
+        if answer["silent"]:
+            raise Conflict(answer["silent"][0]["message"])
+        return list(answer["items"])
+
+    others = {node: partial(ask, node) for node in cluster_events.others(context, request)}
+    found = await snapshots.listing(context, others, namespace, "")
+    silent = [
+        f"The snapshots of node {s['node']} are unknown: {s['message']}" for s in found["silent"]
+    ]
+    return {(i["namespace"], i["claim"]): i["takenAt"] for i in found["items"]}, silent
+
+
+async def _backups(context: Context) -> tuple[list[layout.Saved], list[str]]:
+    """Return the parts of this cluster's points, and a sentence for each unread repository."""
+    snapshot, parts = context.cache.snapshot, list[layout.Saved]()
+    schedules = {each.spec.repository: each for each in snapshot.list(BackupSchedule)}.values()
+    unread = {each.key.name: "its repository did not answer" for each in schedules}
+    cluster = context.cluster.describe()["cluster"] if context.cluster else ""
+
+    async def read(schedule: BackupSchedule) -> None:
+        try:
+            access = sender.Access.of(schedule, snapshot)
+            saved = await sender.listing(context.pod_io.start_as_root, access)
+        except EdgekError as error:
+            unread[schedule.key.name] = error.message
+            return
+        del unread[schedule.key.name]
+        own = (point for point in layout.points(saved) if point.saved.get("cluster") == cluster)
+        parts.extend(part for point in own for part in point.parts)
+
+    with trio.move_on_after(LISTING_S):
+        async with trio.open_nursery() as nursery:
+            for schedule in schedules:
+                nursery.start_soon(read, schedule)
+    problems = (f"The backups of backupschedule/{n} are unknown: {e}" for n, e in unread.items())
+    return parts, sorted(problems)
+
+
+def _holds(part: layout.Saved, place: Place) -> bool:
+    """The backup of an earlier claim of the same name does not count."""
+    if place.kind == CLAIM and place.claim is not None:
+        return part.get("origin").partition(":")[0] == place.claim.metadata.uid
+    node, _, path = part.get("path").partition(":")
+    return bool(path) and place.is_within([BackupPath(node=node, path=unquote(path))])
+
+
+def _item(
+    context: Context, place: Place, taken: dict[tuple[str, str], str],
+    parts: Sequence[layout.Saved], *, is_known: bool,
+) -> Document:  # fmt: skip
+    saved = max((part.time for part in parts if _holds(part, place)), default=None)
+    may_see_path = not place.claim or context.may("get", ObjectKey("PersistentVolume", "", ""))
+    return {
+        "namespace": place.namespace, "kind": place.kind, "name": place.name, "node": place.node,
+        "path": place.path if may_see_path else "", "sizeBytes": place.size_bytes,
+        "usedBy": [f"{key.kind.lower()}/{key.name}" for key in place.users],
+        "lastSnapshot": taken.get((place.namespace, place.name)) if place.claim else None,
+        "lastReplica": place.replicated_at and times.epoch_to_wire(place.replicated_at),
+        "lastBackup": saved and times.epoch_to_wire(saved), "lastBackupKnown": is_known,
+        "scheduled": bool(place.schedules),
+    }  # fmt: skip
+
+
+def _row(item: Document, now: float) -> tuple[str, ...]:
+    def age(key: str, otherwise: str = "none") -> str:
+        time = item[key] and datetime.fromisoformat(item[key]).timestamp()
+        return human(max(0, int(now - time))) if time else otherwise
+
+    awaited = "not yet" if item["lastBackupKnown"] else "scheduled"
+    backup = age("lastBackup", awaited if item["scheduled"] else "none")
+    if item["lastBackup"] and not item["scheduled"]:
+        backup += " (no longer scheduled)"
+    elif item["scheduled"] and item["kind"] != CLAIM:
+        backup += " (not crash-consistent)"
+    size = "-" if item["sizeBytes"] is None else binary_size(item["sizeBytes"])
+    return (
+        item["namespace"], item["kind"], item["name"], ",".join(item["usedBy"]) or "-",
+        item["node"] or "-", size, age("lastSnapshot"), age("lastReplica"), backup,
+    )  # fmt: skip
+
+
+def _advice(items: Sequence[Document]) -> Iterator[str]:
+    bare = [item for item in items if not item["scheduled"]]
+    kinds = {item["kind"] for item in bare}
+    if CLAIM in kinds:
+        yield "To back up a claim, apply a BackupSchedule that selects it: `edgek help offsite`."
+    if kinds & {FOLDER, STATIC, SHARE}:
+        yield "To back up a folder, static volume or share, list it in a BackupSchedule's `paths`:"
+        for item in (item for item in bare if item["kind"] in (FOLDER, STATIC, SHARE)):
+            entry = {"node": item["node"] or "NODE", "path": item["path"] or "PATH"}
+            yield f"  - {json.dumps(entry, ensure_ascii=False)}"
+        yield "That is not safe for a running database: see `edgek help protecting-data`."
+    if IMAGE in kinds:
+        yield "An image volume is lost at a restart. List its path under the service's `volumes`."

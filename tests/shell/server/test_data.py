@@ -1,0 +1,75 @@
+"""`edgek data` gives the age of copies that exist, and says when it cannot know."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+import trio.testing
+
+from edgek.api.meta import ObjectKey
+from edgek.cli.output import status_page
+from edgek.errors import Unavailable
+from edgek.server.native import data
+from edgek.storage.offsite.layout import Saved
+from edgek.store.api import Create
+from tests.support.offsitekit import backup_schedule, writer
+from tests.support.serverkit import serving
+
+pytestmark = pytest.mark.slow
+NOW, HOUR = 1_800_000_000, 3600
+TAKEN = {"namespace": "default", "claim": "db", "name": "s", "takenAt": "2027-01-15T03:00:00Z"}
+
+
+def point(name, age_s, part, cluster="one"):
+    tags = "point", f"cluster={cluster}", f"part={name}"
+    return [Saved(name, NOW - age_s, "", (part,)), Saved(f"p{name}", NOW - age_s, "", tags)]
+
+
+async def remote(_node):
+    near, far = trio.testing.memory_stream_pair()
+    body = json.dumps({"items": [TAKEN], "silent": []}).encode()
+    await far.send_all(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(body), body))
+    return near
+
+
+async def test_only_copies_of_this_cluster_and_this_claim_count(monkeypatch):
+    async def listing(*_):
+        if not saved:
+            raise Unavailable("it is not mounted")
+        return saved
+
+    monkeypatch.setattr(data.sender, "listing", listing)
+    monkeypatch.setattr(data.sender.Access, "of", lambda *_: None)
+    monkeypatch.setattr(data.cluster_events, "others", lambda *_: ("n2",))
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim"}
+    claim["metadata"] = {"name": "db", "namespace": "default"}
+    schedule = backup_schedule(paths=[{"node": "n1", "path": path} for path in ("/a", "/b")])
+    options = {"remote": remote, "now": lambda: NOW, "pod_io": SimpleNamespace(start_as_root=None)}
+    cluster = SimpleNamespace(describe=lambda: {"cluster": "one"})
+    async with serving(cluster=cluster, **options) as world:
+        for doc in (claim, schedule, writer("/a/x", "/b", "/c", "/d", nodeName="n1")):
+            meta = doc["metadata"]
+            key = ObjectKey(doc["kind"], meta.get("namespace", ""), meta["name"])
+            await world.store.commit([Create(key, doc)])
+        uid = world.store.list(claim["kind"]).docs[0]["metadata"]["uid"]
+        saved = [
+            *point("1", 7 * HOUR, f"origin={uid}:1"), *point("2", HOUR, "origin=earlier:1"),
+            *point("3", 4 * HOUR, "path=n1:/a"), *point("4", HOUR, "path=n1:/b", "other"),
+            *point("5", 9 * HOUR, "path=n1:/c"), Saved("draft", NOW, "", ("path=n1:/d",)),
+        ]  # fmt: skip
+        client, path = await world.client(), "/apis/edgek.dev/v1/data?namespace=default"
+        answer = (await client.ask("GET", path)).json()
+        assert [(row[1], row[-3], row[-1]) for row in answer["table"][1:]] == [
+            ("db", "5h", "7h"),
+            ("/a/x", "none", "4h (not crash-consistent)"),
+            ("/b", "none", "not yet (not crash-consistent)"),
+            ("/c", "none", "9h (no longer scheduled)"),
+            ("/d", "none", "none"),
+        ]
+        assert '  - {"node": "n1", "path": "/d"}' in answer["notes"]
+        saved.clear()
+        answer = (await client.ask("GET", path)).json()
+        assert answer["table"][1][-1] == "scheduled"
+        assert answer["warnings"][0].endswith("nightly are unknown: it is not mounted")
+        status = (await client.ask("GET", "/apis/edgek.dev/v1/status")).json()
+    assert "5 places, 2 in no BackupSchedule" in "".join(status_page.lines(status))
