@@ -38,7 +38,7 @@ class Taken:
     at: float
     revision: str = ""  # whose last data it has; "" once that revision has run again
     attempt: int = 0  # the `Update.first` whose rollback restores it
-    served: bool = False  # a later pod has been ready, so clients may have written since
+    served: bool = False  # clients could reach a later pod, so they may have written since
 
 
 @frozen(kw_only=True)

@@ -15,11 +15,13 @@ from attrs import evolve, frozen
 from edgek.api import restarts
 from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
+from edgek.api.core import Service
 from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
+from edgek.api.podspec import hostports
 from edgek.api.podspec import state as podstate
 from edgek.api.updates import OFF, PASSED, ROLLED_BACK, Update, as_run, update_of, wanted
 from edgek.api.workload import Workload
@@ -34,6 +36,7 @@ from edgek.cache.update_marks import (
     why_not_restorable,
     written_by,
 )
+from edgek.controllers.partition.policy import lan_policy
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
 from edgek.controllers.storage import switch
@@ -94,7 +97,8 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
     if not items or not podstate.is_active(pod):
         return None
     update = update_of(top) or Update(number=0, state=OFF, since=0)
-    if step := _to_restore(revision, top, update, items):
+    exposed = is_exposed(pod, snapshot)
+    if step := _to_restore(revision, top, update, items, exposed):
         return step
     foreign = [item for item in items if item.marks.revision != revision]
     if foreign and not rules:  # Nothing keeps two revisions apart any more.
@@ -108,11 +112,19 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
         ))  # fmt: skip
     if snapshots.guarded(top, snapshot) and (step := _to_take(pod, top, update, items, foreign)):
         return step
-    if step := _note(pod, top, items, revision, update):
+    if step := _note(pod, top, items, revision, update, exposed):
         return step
     keep = rules.keep_snapshots or KEEP_SNAPSHOTS if rules else 0
     surplus = [evolve(i, taken=t) for i in items for t in i.marks.snapshots[:-keep]]
     return Step(Do.PRUNE, top, surplus) if surplus else None
+
+
+def is_exposed(pod: Pod, snapshot: Snapshot) -> bool:
+    """Return whether clients can reach the pod although it is not ready."""
+    if pod.spec.host_network or hostports.host_ports(pod) or lan_policy(pod, snapshot):
+        return True
+    services = snapshot.selecting(Service, pod.key.namespace, pod.metadata.labels)
+    return any(service.spec.publish_not_ready_addresses for service in services)
 
 
 def _top_of(pod: Pod, snapshot: Snapshot) -> Object | None:
@@ -120,13 +132,14 @@ def _top_of(pod: Pod, snapshot: Snapshot) -> Object | None:
     return workload_of(owner, snapshot) if isinstance(owner, ReplicaSet) else owner
 
 
-def _to_restore(revision: str, top: Top, update: Update, items: list[Item]) -> Step | None:
+def _to_restore(
+    revision: str, top: Top, update: Update, items: list[Item], exposed: bool
+) -> Step | None:
     """A restore comes before anything else, even if the workload has moved on since."""
     is_undone = update.state == ROLLED_BACK and update.data
+    served = exposed or (is_undone and update.was_ready)  # An older agent noted only readiness.
     owed = {
-        item.claim: evolve(
-            item, taken=evolve(t, served=t.served or (is_undone and update.was_ready))
-        )
+        item.claim: evolve(item, taken=evolve(t, served=t.served or served))
         for item in items
         for t in reversed(ordered(top, update, item.marks))
         if item.marks.has_left(t)
@@ -194,15 +207,18 @@ def _planned(item: Item, top: Top, update: Update) -> Taken:
 
 
 def _note(
-    pod: Pod, top: Top, items: list[Item], revision: str, update: Update | None = None
-) -> Step | None:
+    pod: Pod, top: Top, items: list[Item], revision: str, update: Update | None = None,
+    exposed: bool = False,
+) -> Step | None:  # fmt: skip
     """Give the volumes to a revision. The pod must wait if that changes what a restore does."""
     key, ready = f"{UPDATES_PREFIX}{top.metadata.uid}", podstate.is_ready(pod)
     changed, waits = [], False
     for item in items:
         marks = _given(item.marks, revision, ordered(top, update, item.marks) if update else ())
         waits = waits or evolve(item.marks, problem="") != marks
-        served = (evolve(t, served=t.served or ready) for t in marks.snapshots)
+        if exposed and pod.status.phase == podstate.PENDING:  # A client may come at once.
+            waits = waits or not all(t.served for t in marks.snapshots)
+        served = (evolve(t, served=t.served or ready or exposed) for t in marks.snapshots)
         marks = evolve(marks, snapshots=tuple(served))
         if marks.encoded() != item.volume.metadata.annotations.get(key):
             changed.append(evolve(item, marks=marks))

@@ -16,6 +16,7 @@ import trio
 from attrs import evolve
 
 from edgek.api.apps import Deployment, ReplicaSet
+from edgek.api.core import Service
 from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.statefulset import StatefulSet
@@ -72,7 +73,7 @@ class Updates:
                 nursery.start_soon(self._try, pod, step)
 
     async def _follow_workloads(self) -> None:
-        kinds = (Deployment, ReplicaSet, StatefulSet, ControllerRevision, WorkloadPolicy)
+        kinds = (Deployment, ReplicaSet, StatefulSet, ControllerRevision, WorkloadPolicy, Service)
         with self._context.cache.changes(kinds) as changes:
             while True:
                 self._context.pods.wake()

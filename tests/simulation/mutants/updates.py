@@ -26,8 +26,8 @@ def _waits_for_its_image(container):
     return bool(container.state.waiting) and container.state.waiting.reason == "ImagePullBackOff"
 
 
-def _only_while_rolled_back(revision, top, update, items):
-    return None if update.is_open else _to_restore(revision, top, update, items)
+def _only_while_rolled_back(revision, top, update, *rest):
+    return None if update.is_open else _to_restore(revision, top, update, *rest)
 
 
 def _only_in_the_next_update(top, update, marks):

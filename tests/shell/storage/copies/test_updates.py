@@ -38,8 +38,9 @@ from edgek.controllers.workloads.updates import with_updates
 from edgek.errors import EdgekError, Forbidden, NotFound, Unavailable
 from edgek.runtime.model import Phase
 from edgek.storage.copies.interface import Copy
+from edgek.storage.updates import steps
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Apply, Bind, Replace
+from edgek.store.api import Apply, Bind, Delete, Replace
 from edgek.util.revisions import RESTORE_DATA
 from tests.shell.storage.volumes.conftest import node  # noqa: F401
 from tests.support.podman_rig import IMAGE, NODE, pod_document
@@ -128,16 +129,17 @@ class Site:
         key = ObjectKey(doc["kind"], "default", doc["metadata"]["name"])
         self.rig.store.commit_now([Apply(key, decode.admit(doc, create=True))])
 
-    def deploy(self, version):
+    def deploy(self, version, ports=(), **more):
         container = {
             "name": "main", "image": IMAGE, "env": [{"name": "VERSION", "value": version}],
             "volumeMounts": [{"name": name, "mountPath": f"/{name}"} for name in CLAIMS],
+            **({"ports": ports} if ports else {}),
         }  # fmt: skip
         volumes = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in CLAIMS]
         pod = {"containers": [container], "volumes": volumes, "terminationGracePeriodSeconds": 1}
         spec = {
             "replicas": 1, "selector": {"matchLabels": {"app": "web"}},
-            "template": {"metadata": {"labels": {"app": "web"}}, "spec": pod},
+            "template": {"metadata": {"labels": {"app": "web"}}, "spec": pod | more},
             **({"strategy": {"type": "Recreate"}} if self.kind == "Deployment" else {}),
         }  # fmt: skip
         meta = {"name": "web"}
@@ -421,6 +423,54 @@ async def test_a_restore_is_a_loss_if_another_workload_may_have_written(
             site.apply(pod_document("other", volumes=volumes, terminationGracePeriodSeconds=1))
         await fail_an_update(site)
         assert bool(losses.of(site.claim())) == has_neighbour
+
+
+def service(app="web", **spec):
+    spec = {"clusterIP": "None", "selector": {"app": app}, **spec}
+    return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": app}, "spec": spec}
+
+
+PORTS = [{"containerPort": 80, "hostPort": 8080}]
+
+
+@pytest.mark.parametrize("way", ["port", "service"])
+async def test_a_restore_is_a_loss_if_clients_could_reach_a_pod_that_was_never_ready(
+    autojump_clock, opened, monkeypatch, way
+):
+    async with opened("Deployment") as site:
+        monkeypatch.setattr(podstate, "is_ready", lambda _: False)
+        site.deploy("v2", PORTS if way == "port" else ())
+        await site.runs("v2")
+        if way == "service":  # It is gone again before the rollback.
+            site.apply(service(publishNotReadyAddresses=True))
+            await site.wait(2)
+            site.rig.store.commit_now([Delete(ObjectKey("Service", "default", "web"))])
+        site.fail()
+        await site.runs("v1")
+        assert_undone(site)
+        assert [loss.copy for loss in losses.of(site.claim())] == ["pvc-data"]
+        assert registry.settled(site.claim(), site.snapshot, site.now).state == "Unsettled"
+
+
+async def test_which_pods_can_be_reached_before_they_are_ready(autojump_clock, opened):
+    def is_exposed(**changes):
+        return steps.is_exposed(evolve(pod, spec=evolve(pod.spec, **changes)), site.snapshot)
+
+    async with opened() as site:
+        (pod,) = site.snapshot.list(Pod)
+        site.apply(service())
+        site.apply(service("other", publishNotReadyAddresses=True))
+        await site.wait(1)
+        assert (is_exposed(), is_exposed(host_network=True)) == (False, True)
+        spec = {"targets": {"selector": {"matchLabels": {"on": "lan"}}}}
+        site.apply({
+            "apiVersion": "edgek.dev/v1", "kind": "WorkloadPolicy", "metadata": {"name": "lan"},
+            "spec": {**spec, "lan": {"address": "dhcp"}},
+        })  # fmt: skip
+        await site.wait(1)
+        assert not is_exposed()
+        pod = evolve(pod, metadata=evolve(pod.metadata, labels={"on": "lan"}))
+        assert is_exposed()
 
 
 async def test_the_last_snapshots_are_kept_and_those_of_people_stay(autojump_clock, opened):
