@@ -92,7 +92,7 @@ def _offer(listing: Item, place: Place, asks: bool) -> str:
     if listing["items"]:
         output.write(_table(listing["items"]))
     usable = [item for item in listing["items"] if not _why_unusable(item)]
-    if not usable:
+    if all(item.get("foreign") for item in usable):
         raise _no_copy(listing, name)
     if all(item["kind"] == "bound" and not item["losesSince"] for item in usable):
         output.write("The claim's volume is intact, and it has no other usable copy.\n")
@@ -111,8 +111,10 @@ def _table(items: list[Item]) -> str:
         why = _why_unusable(item)
         loss = f"writes since {item['losesSince']}" if item["losesSince"] else "nothing"
         time = item["time"] or ("now" if item["kind"] == "bound" and not why else "unknown")
+        loss = "everything" if item.get("foreign") else loss
         loss = "(unusable)" if why else loss
-        rows.append((item["id"], item["node"] or "-", time, loss, one_line(item["name"])))
+        name = one_line(item["name"] + _whose(item))
+        rows.append((item["id"], item["node"] or "-", time, loss, name))
         notes += f"{item['id']}: {one_line(why)}\n" if why else ""
         for span in () if why else item["lostWrites"]:
             notes += (
@@ -122,6 +124,13 @@ def _table(items: list[Item]) -> str:
     return output.table(rows) + notes
 
 
+def _whose(item: Item) -> str:
+    """Return the mark of a backup that this cluster has not made. An older agent does not tell."""
+    if item.get("foreign"):
+        return f" (of another cluster, {item['cluster'][:8]})"
+    return " (from before this cluster's restore)" if item.get("cluster") else ""
+
+
 def _why_unusable(item: Item) -> str:
     return str(item["problem"] if item["reachable"] else f"node {item['node']} did not answer")
 
@@ -129,6 +138,9 @@ def _why_unusable(item: Item) -> str:
 def _no_copy(listing: Item, name: str) -> Failure:
     where = " on the nodes that answered" if listing["silent"] else ""
     ways = "bring back the host or the disk, " if listing["items"] or where else ""
+    if any(item.get("foreign") for item in listing["items"]):
+        where = f" of its own{where}"
+        ways += "take another cluster's data with --from COPY, "
     ways += "restore a backup (see `edgek help recovery`), or "
     if not listing["exists"]:
         message = f"the claim {name} does not exist, and it has left no usable copy{where}"
@@ -144,11 +156,14 @@ def _choose(listing: Item, source: str, node: str) -> Item:
     found = [item for item in items if source == item["id"]] or [
         item for item in items if source.removeprefix("pv/") in (item["kind"], item["name"])
     ]
+    if source == BACKUP:  # Another cluster's is taken only by its own name.
+        found = [item for item in found if not item.get("foreign")]
     volumes = [item for item in found if not item["covered"]]
     if source != BACKUP and len(volumes) == 1 and len({item["epoch"] for item in found}) == 1:
         found = volumes  # The others are replicas and snapshots that went to the trash with it.
     if len(found) != 1:
-        names = ", ".join(f"{item['id']} on {item['node']}" for item in found or listing["items"])
+        shown = found or listing["items"]
+        names = ", ".join(one_line(f"{i['id']} on {i['node']}{_whose(i)}") for i in shown)
         what = "several copies match" if found else "no copy matches"
         raise Failure(f"{what} {one_line(source)}", f"the claim has: {names or 'none'}")
     if why := _why_unusable(found[0]):
@@ -170,7 +185,7 @@ def _report(done: Item, place: Place, form: str) -> None:
     elif not done["changed"]:
         output.write(f"{claim} unchanged: {copy['id']} is its volume already\n")
     else:
-        source = "an empty volume" if copy["kind"] == EMPTY else copy["id"]
+        source = "an empty volume" if copy["kind"] == EMPTY else one_line(copy["id"] + _whose(copy))
         data = f", with the data of {copy['time']}" if copy["time"] else ""
         output.write(f"{claim} recovered on node {copy['node']} from {source}{data}\n")
         for kept in done["kept"]:

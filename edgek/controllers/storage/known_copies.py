@@ -39,6 +39,8 @@ class KnownCopy:
     problem: str = ""  # why its node cannot read it
     taken: bool = False  # It is a backup, or a replica or a snapshot that is in the trash.
     origin: tuple[str, int] = ("", 0)  # its claim's uid and its epoch, even if that claim is gone
+    cluster: str = ""  # the id of the cluster that made this backup, unless that is this one
+    foreign: bool = False  # This cluster was not restored from that one, so the data is not its.
 
     def is_usable(self) -> bool:
         return self.reachable and not self.problem
@@ -47,7 +49,8 @@ class KnownCopy:
 def of(
     claim: PersistentVolumeClaim, snapshot: Snapshot, on_disk: Iterable[KnownCopy] = ()
 ) -> list[KnownCopy]:
-    """Return the copies, best first: the usable ones, then by epoch, then by time."""
+    """Return the copies, best first: the usable ones, then by epoch, then by time. Foreign
+    backups come last, even after the unusable copies."""
     return ranked([*_volumes(claim, snapshot), *_replicas(claim, snapshot), *on_disk])
 
 
@@ -56,8 +59,8 @@ def ranked(found: Iterable[KnownCopy]) -> list[KnownCopy]:
     return sorted(
         every,
         key=lambda c: (
-            not c.is_usable(), -c.epoch, c.kind != BOUND, is_covered(c, every), -(c.time or 0),
-            c.name,
+            c.foreign, not c.is_usable(), -c.epoch, c.kind != BOUND, is_covered(c, every),
+            -(c.time or 0), c.name,
         ),
     )  # fmt: skip
 

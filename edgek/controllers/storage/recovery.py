@@ -81,7 +81,8 @@ def lost_since(
         return None
     if not bound and BIND_COMPLETED not in claim.metadata.annotations:
         # Of what a deleted claim has left, only the volume that was written last is complete.
-        last = max((each.time or 0 for each in among if not is_covered(each, among)), default=0)
+        own_copies = (each for each in among if not (each.foreign or is_covered(each, among)))
+        last = max((each.time or 0 for each in own_copies), default=0)
         return copy.time if copy.taken or (copy.time or 0) < last else None
     replica = promotable(claim, copy, snapshot)
     shown = replica.status.copy if replica is not None else None
@@ -100,7 +101,7 @@ def lost_since(
     own = snapshot.get(PersistentVolume, "", copy.name)
     replaced_at = own.time(pv.ACCOUNTED_UNTIL) if own is not None else None
     first = min(map(times.to_epoch, filter(None, starts)), default=now)
-    starts += [claim.metadata.creation_timestamp] if copy.kind == EMPTY else []
+    starts += [claim.metadata.creation_timestamp] if copy.kind == EMPTY or copy.foreign else []
     # One that had a rival also lacks what the rival's side wrote before it made its own switch.
     if own is not None and (copy.kind == BOUND or first < (replaced_at or 0)):
         starts.append(own.metadata.creation_timestamp)
@@ -124,6 +125,7 @@ def _began(volume: PersistentVolume) -> float:
 
 def gap(claim: PersistentVolumeClaim, copy: KnownCopy, snapshot: Snapshot, now: float) -> Gap:
     source = "an empty volume" if copy.kind == EMPTY else f"the copy {short_name(copy)}"
+    source += " of another cluster" if copy.foreign else ""
     since = lost_since(claim, copy, snapshot, now)
     return Gap(f"it was recovered from {source} on node {copy.node}", since or now, now)
 

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import math
+from contextlib import suppress
 
 import trio
-from attrs import frozen
+from attrs import evolve, frozen
 
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.machinery import times
+from edgek.cache import claims
 from edgek.controllers.storage import known_copies, replicas
 from edgek.controllers.storage.known_copies import BACKUP, BOUND, KnownCopy
 from edgek.errors import EdgekError
@@ -52,10 +56,20 @@ async def of(
             return
         del unread[schedule.key.name]
         command = f"edgek restore --schedule {schedule.key.name} -n {key.namespace} --claim "
+        own = context.cluster.describe()["cluster"] if context.cluster else ""
+        began = _began(claim, [s for s in saved if s.get("cluster") == own], context)
+        earlier = dict[str, list[tuple[str, str]]]()  # by cluster: the ids of points and parts
         for point in layout.points(saved):
             for part in (p for p in point.parts if p.get("claim") == f"{key.namespace}/{key.name}"):
                 restore = f"{command}{key.name} --point {point.saved.id}"
-                found[part.id] = Backup(_copy(part, claim, node), access, part.id, restore)
+                copy = _copy(part, claim, node, own)
+                found[part.id] = Backup(copy, access, part.id, restore)
+                if copy.foreign and part.time < began:
+                    earlier.setdefault(copy.cluster, []).append((point.saved.id, part.id))
+        for ids in earlier.values():
+            if await _has_own_authority(context, access, ids[-1][0]):
+                for each in (found[part_id] for _, part_id in ids):
+                    found[each.snapshot] = evolve(each, copy=evolve(each.copy, foreign=False))
 
     with trio.move_on_after(limit_s):
         async with trio.open_nursery() as nursery:
@@ -65,11 +79,37 @@ async def of(
     return list(found.values()), sorted(problems)
 
 
-def _copy(part: layout.Saved, claim: PersistentVolumeClaim, node: str) -> KnownCopy:
+def _began(claim: PersistentVolumeClaim, own: list[layout.Saved], context: Context) -> float:
+    """Return when this cluster is first known to have had the claim's data or made a backup. The
+    cluster that it was restored from may have gone on since, with other data."""
+    volumes = claims.every_volume_of(claim, context.cache.snapshot)
+    made = filter(None, (volume.metadata.creation_timestamp for volume in volumes))
+    return min((*map(times.to_epoch, made), *(each.time for each in own)), default=math.inf)
+
+
+async def _has_own_authority(context: Context, access: Access, point: str) -> bool:
+    """A restored cluster has a new id, but the CA of its backup. That is in the second line."""
+    head = bytearray()
+
+    async def keep(data: bytes) -> None:
+        if head.count(b"\n") < 2:
+            head.extend(data)
+
+    with suppress(EdgekError, IndexError, KeyError, TypeError, ValueError):
+        dump = "dump", "--no-lock", point, f"/{layout.OBJECTS}"
+        await sender.run(context.pod_io.start_as_root, access, *dump, output=keep)
+        saved = json.loads(head.split(b"\n")[1])["authority"]["certificate"]
+        return bool(context.cluster and context.cluster.authority().certificate.decode() == saved)
+    return False
+
+
+def _copy(part: layout.Saved, claim: PersistentVolumeClaim, node: str, own: str) -> KnownCopy:
     """The epochs of an earlier claim of this name, or of an earlier cluster, mean nothing."""
     uid, _, text = part.get("origin").partition(":")
     epoch = int(text) if text.isdecimal() else 0
+    other = "" if part.get("cluster") == own else part.get("cluster")
     return KnownCopy(
         kind=BACKUP, name=f"{part.get('schedule')}/{part.id}", node=node, time=part.time,
-        epoch=epoch if uid == claim.metadata.uid else 0, taken=True, origin=(uid, epoch),
+        epoch=epoch if uid == claim.metadata.uid and not other else 0, taken=True,
+        origin=(uid, epoch), cluster=other, foreign=bool(other),
     )  # fmt: skip

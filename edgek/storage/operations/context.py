@@ -17,6 +17,7 @@ from edgek.store.api import Document, Store
 
 if TYPE_CHECKING:
     from edgek.access.authorizer import Rights
+    from edgek.security.authority import Authority
     from edgek.storage.replicas.task import Replicas
 
 ANSWER_S = 25.0  # A node measures its entries, and a sleeping disk must spin up.
@@ -32,6 +33,11 @@ class Programs(Protocol):
     def start_as_root(self) -> Start: ...
 
 
+class Cluster(Protocol):
+    def describe(self) -> Document: ...
+    def authority(self) -> Authority: ...
+
+
 class Context(Protocol):
     """The part of `edgek.server.context.Context` that operations use."""
 
@@ -41,6 +47,8 @@ class Context(Protocol):
     def store(self) -> Store: ...
     @property
     def cache(self) -> Cache: ...
+    @property
+    def cluster(self) -> Cluster | None: ...
     @property
     def pod_io(self) -> Programs: ...
     @property

@@ -203,7 +203,7 @@ def _described(copy: KnownCopy) -> Document:
         "id": recovery.short_name(copy), "kind": copy.kind, "name": copy.name, "node": copy.node,
         "time": copy.time and times.epoch_to_wire(copy.time), "epoch": copy.epoch,
         "reachable": copy.reachable, "problem": copy.problem, "taken": copy.taken,
-        "origin": copy.origin,
+        "origin": copy.origin, "cluster": copy.cluster, "foreign": copy.foreign,
     }  # fmt: skip
 
 

@@ -8,11 +8,13 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from attrs import evolve
 
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
+from edgek.controllers.storage import known_copies
 from edgek.errors import Unavailable
-from edgek.storage.offsite import reader
+from edgek.storage.offsite import layout, reader, sender
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations import backups
 from edgek.storage.volumes import room
@@ -25,6 +27,7 @@ FIXTURE = Path(__file__).parents[3] / "fixtures" / "backup" / "repository"
 PASSWORD = "correct horse"
 VOLUME, POINT = "5ce1e573", "2c4be562"  # two snapshots of the fixture
 UID = "4e16fd15-8d53-5800-b457-438cbebcfd94"  # of its claim
+CLUSTER = "ad42aee3-2c23-4737-bcc3-fdf6791048eb"  # that made it
 
 
 @pytest.fixture
@@ -69,7 +72,9 @@ async def test_what_cannot_be_opened_is_explained(place, tmp_path):
         assert "does not open with this password" in await edgek(*restore, code=1)
 
 
-async def test_recover_offers_backups_only_to_administrators(place):
+@asynccontextmanager
+async def scheduled(place):
+    """Yield the context of an agent with two schedules, and the repository's claim."""
     secret = {"data": {"RESTIC_PASSWORD": base64.b64encode(PASSWORD.encode()).decode()}}
     docs = [("v1", ObjectKey("Secret", "kube-system", "keys"), secret)] + [
         ("edgek.dev/v1", ObjectKey("BackupSchedule", "", name),
@@ -87,15 +92,52 @@ async def test_recover_offers_backups_only_to_administrators(place):
             doc = {"apiVersion": version, "kind": key.kind, "metadata": named, **rest}
             await world.store.commit([Create(key, doc)])
         await world.cache.wait_revision(world.store.revision())
-        context = SimpleNamespace(
+        yield SimpleNamespace(
             cache=world.cache, config=world.config, pod_io=world.pod_io, rights=None
-        )
+        ), claim  # fmt: skip
+
+
+def cluster(name, certificate=""):
+    authority = SimpleNamespace(certificate=certificate.encode())
+    return SimpleNamespace(describe=lambda: {"cluster": name}, authority=lambda: authority)
+
+
+async def test_recover_offers_backups_only_to_administrators(place):
+    async with scheduled(place) as (context, claim):
+        context.cluster = cluster(CLUSTER)
         (backup,), (problem,) = await backups.of(context, claim)
         context.rights = SimpleNamespace(is_administrator=False)
         assert await backups.of(context, claim) == ([], [backups.HIDDEN])
     assert (backup.copy.name, backup.copy.epoch) == (f"offsite/{VOLUME}", 1)
+    assert (backup.copy.cluster, backup.copy.foreign) == ("", False)
     assert backup.command.endswith(f"--schedule disk -n default --claim notes --point {POINT}")
     assert problem.startswith("backupschedule/gone is left out: the repository")
+
+
+async def test_recover_tells_a_former_clusters_backups_from_another_clusters(place, monkeypatch):
+    async def listing(_start, access):
+        return saved if access == own else []
+
+    async def offered(certificate):
+        context.cluster = cluster("new", certificate)
+        (backup,), _ = await backups.of(context, claim)
+        assert (backup.copy.cluster, backup.copy.epoch) == (CLUSTER, 0)
+        return backup.copy
+
+    async with scheduled(place) as (context, claim):
+        snapshot = context.cache.snapshot
+        own = Access.of(snapshot.find(ObjectKey("BackupSchedule", "", "disk")), snapshot)
+        saved = await sender.listing(start_here, own)
+        monkeypatch.setattr(sender, "listing", listing)
+        text = await sender.run(start_here, own, "dump", "--no-lock", POINT, f"/{layout.OBJECTS}")
+        certificate = json.loads(text.splitlines()[1])["authority"]["certificate"]
+        former, other = await offered(certificate), await offered("another CA")
+        saved.insert(0, layout.Saved("0" * 8, former.time - 1, "", ("edgek", "cluster=new")))
+        after_parting = await offered(certificate)
+    assert (former.foreign, other.foreign, after_parting.foreign) == (False, True, True)
+    dead = evolve(former, kind="bound", time=0, reachable=False)
+    older = evolve(former, time=former.time - 9)
+    assert known_copies.ranked([other, dead, older]) == [older, dead, other]
 
 
 async def test_only_a_whole_volume_with_room_is_fetched(place, tmp_path, monkeypatch):

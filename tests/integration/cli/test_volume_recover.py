@@ -81,6 +81,25 @@ def test_a_terminal_is_asked(posted, monkeypatch, answers, paths):
     assert (posted, list(left)) == (paths, [])
 
 
+def test_another_clusters_backup_is_marked_and_taken_only_by_name(posted, monkeypatch, capsys):
+    def said(words, code):
+        assert run(["volume", "recover", "data", *words.split()]) == code
+        return "".join(capsys.readouterr())
+
+    items = [ITEMS[3], {**BACKUPS[1], "cluster": "0123456789", "foreign": True}]
+    listing = {"items": items, "silent": [], "exists": True, "risk": ""}
+    monkeypatch.setattr(recover, "_listing", lambda *_: listing)
+    listed = said("", 1)
+    assert "everything   daily/1 (of another cluster, 01234567)" in listed
+    assert "no usable copy of its own" in listed
+    assert "backup-1 on a (of another cluster" in said("--from backup", 1)
+    items.insert(0, {**BACKUPS[0], "cluster": "former", "foreign": False})
+    assert "daily/0 (from before this cluster's restore)" in said("", 0)
+    said("--from backup", 0)
+    said("--from backup-1", 0)
+    assert [path.partition("&")[0] for path in posted] == ["backup-0", "backup-1"]
+
+
 async def test_without_a_copy_it_says_how_to_go_on(tmp_path):
     async with serving() as world:
         edgek = Edgek(world, tmp_path)

@@ -265,6 +265,14 @@ def test_a_volume_that_was_written_late_lacks_the_writes_of_every_successor(benc
     assert recovery.lost_since(claim(bench), copy, bench.snapshot, bench.now) == replaced_at
 
 
+def test_another_clusters_backup_lacks_all_writes(bench):
+    bench.advance(100)
+    copy = KnownCopy(kind="backup", name="a/1", node="n1", time=bench.now, epoch=0, foreign=True)
+    gap = recovery.gap(claim(bench), copy, bench.snapshot, bench.now)
+    assert gap.cause == "it was recovered from the copy backup-1 of another cluster on node n1"
+    assert gap.since == claim(bench).metadata.creation_timestamp.timestamp()
+
+
 def test_after_recoveries_on_both_sides_a_volume_lacks_what_its_own_left_out(bench):
     bench.advance(1000)
     now, old, snapshot = int(bench.now), current(bench), bench.snapshot
