@@ -25,6 +25,7 @@ from edgek.replication.copies import Copies
 from edgek.store.api import Write
 
 SETTLE_S = 1.0
+BEGINNING = 1.0  # of time; 0 would pass for no time
 CLOCK_SLACK_S = 5.0  # A copy from further in the future shows that a clock is wrong.
 
 
@@ -113,10 +114,10 @@ def plan(
 
 def complete_until(claim: PersistentVolumeClaim, taken: float, now: float) -> float:
     """Return the time up to which a copy is known to have the writes. A wrong clock has dated one
-    from the future, which may therefore be of any age."""
+    from the future, which may therefore be of any age. That clock may have dated the claim too."""
     created = claim.metadata.creation_timestamp
-    is_misdated = taken > now + CLOCK_SLACK_S
-    return min(taken, times.to_epoch(created)) if is_misdated and created else taken
+    dates = (taken, times.to_epoch(created) if created else taken)
+    return next((date for date in dates if date <= now + CLOCK_SLACK_S), BEGINNING)
 
 
 def is_final(replica: VolumeReplica, copy: ReplicaCopy, snapshot: Snapshot) -> bool:

@@ -105,15 +105,14 @@ def lost_since(
     # One that had a rival also lacks what the rival's side wrote before it made its own switch.
     if own is not None and (copy.kind == BOUND or first < (replaced_at or 0)):
         starts.append(own.metadata.creation_timestamp)
-    complete = promotion.complete_until(claim, copy.time or now, now)
-    ends = [complete, replaced_at or now, *map(times.to_epoch, filter(None, starts))]
+    ends = [copy.time or now, replaced_at or now, *map(times.to_epoch, filter(None, starts))]
     if not is_taken:
         # The copy also lacks what its own recovery left out, and the other side of a partition may
         # have gone on with that.
         began = _began(own) if own is not None else copy.time or now
         before = (loss for loss in losses.of(claim) if int(loss.until) <= began)
         ends += [loss.since for loss in before if loss.copy != copy.name]
-    return min(now - 1, *ends)
+    return min(now - 1, *(promotion.complete_until(claim, end, now) for end in ends))
 
 
 def _began(volume: PersistentVolume) -> float:

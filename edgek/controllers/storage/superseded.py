@@ -15,7 +15,7 @@ from edgek.api.machinery import times
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
-from edgek.controllers.storage import losses, switch
+from edgek.controllers.storage import losses, promotion, switch
 from edgek.controllers.storage.losses import Gap, Loss
 from edgek.store.api import Write
 
@@ -39,7 +39,7 @@ def dispose(volume: PersistentVolume, snapshot: Snapshot, now: float) -> tuple[W
         return (edit(volume, doomed) or (delete(volume, expected=True),)) if confirmed else ()
     if confirmed:  # It is too late to go back without a person's choice.
         return edit(volume, with_annotations(volume, {pv.DISCARD: None}), expected=True)
-    since = min(_created(current), now - 1)
+    since = min(promotion.complete_until(claim, _created(current), now), now - 1)
     gap = Gap(f"its move to node {current.node()} was undone", since, now)
     return switch.reinstate(volume, snapshot, gap)
 

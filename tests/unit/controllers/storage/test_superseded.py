@@ -265,6 +265,21 @@ def test_a_volume_that_was_written_late_lacks_the_writes_of_every_successor(benc
     assert recovery.lost_since(claim(bench), copy, bench.snapshot, bench.now) == replaced_at
 
 
+@pytest.mark.parametrize("kind", [recovery.EMPTY, "replica"])
+def test_a_loss_has_no_beginning_if_a_fast_clock_has_dated_the_claim(bench, kind):
+    time, epoch = (None, 0) if kind == recovery.EMPTY else (bench.now, 1)
+    copy = KnownCopy(kind=kind, name=kind, node="n1", time=time, epoch=epoch)
+    corrected = claim(bench).metadata.creation_timestamp.timestamp() - 3000
+    assert recovery.gap(claim(bench), copy, bench.snapshot, corrected).since == 1
+
+
+def test_a_volume_from_the_future_may_have_any_of_the_claims_writes(bench):
+    bench.advance(3600)
+    first, created = promote(bench), claim(bench).metadata.creation_timestamp.timestamp()
+    copy = KnownCopy(kind="released", name=first.key.name, node="n2", time=None, epoch=1)
+    assert recovery.lost_since(claim(bench), copy, bench.snapshot, bench.now - 3000) == created
+
+
 def test_another_clusters_backup_lacks_all_writes(bench):
     bench.advance(100)
     copy = KnownCopy(kind="backup", name="a/1", node="n1", time=bench.now, epoch=0, foreign=True)
