@@ -2,10 +2,13 @@
 
 import pytest
 
-from tests.simulation.cluster_stateful_trials import run
+from edgek.errors import Unavailable
+from tests.simulation.cluster_stateful_trials import fair, run
+from tests.simulation.cluster_world import small_limits
+from tests.simulation.host import Broken
 from tests.simulation.mutants.cluster import planted
 from tests.simulation.seeds import seeds
-from tests.simulation.storage import keepers, trials
+from tests.simulation.storage import keepers, terminal, trials
 
 pytestmark = pytest.mark.slow
 
@@ -32,6 +35,18 @@ def test_a_single_accident_ends_well(trial):
 def test_the_right_checker_finds_a_planted_bug(name, trial, checker):
     with planted(name):
         assert run(0, [trial]).startswith(f"{trial.__name__}: {checker}: ")
+
+
+@pytest.mark.parametrize("error", [FileNotFoundError, Unavailable])
+def test_an_error_that_ends_an_agent_is_not_swallowed_by_a_waiting_command(error):
+    async def fail():
+        raise error("planted")
+
+    with small_limits():
+        _, (asked, other, _) = fair(0)
+        other.volumes.tasks.start(fail)
+        with pytest.raises(Broken, match="planted"):
+            terminal.run(asked, "edgek volume trash")
 
 
 @pytest.mark.parametrize("command", ["edgek delete pvc notes", "edgek volume recover --all"])

@@ -6,6 +6,9 @@ import io
 import shlex
 import sys
 import time
+import traceback
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -15,6 +18,7 @@ from edgek.cli.client import destination
 from edgek.cli.client.http import ANSWER_TIMEOUT_S, Client
 from edgek.cli.failure import Failure
 from edgek.cli.root import edgek
+from edgek.errors import EdgekError
 from edgek.server.http.messages import Peer
 from tests.simulation.host import Broken
 from tests.simulation.storage.streams import End
@@ -39,12 +43,19 @@ class _Socket(End):
     def recv(self, most: int) -> bytes:
         agent = self.agent
         if not self.received:
-            agent.world.net.run(
-                ANSWER_TIMEOUT_S, until=lambda: bool(self.received or self.ended or agent.gone)
-            )
+            _wait(agent, ANSWER_TIMEOUT_S, lambda: bool(self.received or self.ended or agent.gone))
         if not (self.received or self.ended or agent.gone):
             raise TimeoutError
         return self.take(most)
+
+
+def _wait(agent: Agent, seconds: float, until: Callable[[], bool] | None = None) -> None:
+    """An error that ends any agent meanwhile must not pass for a failure of the command."""
+    try:
+        agent.world.net.run(seconds, until)
+    except (EdgekError, OSError) as error:
+        where = "".join(traceback.format_tb(error.__traceback__)[-4:])
+        raise Broken(f"bug: {error!r} ends an agent: {where}") from error
 
 
 def run(agent: Agent, command: str) -> Result:
@@ -61,8 +72,8 @@ def run(agent: Agent, command: str) -> Result:
     world.note(f"{agent.name} $ {command}")
     surroundings = Patched((
         (Client, "_connect", connect), (destination, "remote", lambda: None),
-        (time, "sleep", world.net.run), (time, "monotonic", lambda: world.net.now),
-        (time, "time", agent.wall),
+        (time, "sleep", partial(_wait, agent)), (time, "time", agent.wall),
+        (time, "monotonic", lambda: world.net.now),
         (sys, "stdin", io.StringIO()), (sys, "stdout", output), (sys, "stderr", io.StringIO()),
     ))  # fmt: skip
     failure = ""
