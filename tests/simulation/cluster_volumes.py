@@ -148,7 +148,11 @@ class Volumes:
             return SimpleNamespace(check=bool)
 
         async def prepare() -> None:
-            sources = await self.storage.sources(pod, unprotected, first=True)
+            try:
+                sources = await self.storage.sources(pod, unprotected, first=True)
+            except EdgekError:  # A pod's worker tries again too.
+                agent.world.net.after(0.0, lambda: agent.gone or then(None), agent.place)
+                return
             paths = {
                 pod.claim_name(entry): getattr(sources[entry.name], "path", None)
                 for entry in pod.spec.volumes

@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.errors import Unavailable
+from edgek.errors import NotFound, Unavailable
 from tests.simulation.cluster_stateful_trials import fair, run
 from tests.simulation.cluster_world import small_limits
 from tests.simulation.host import Broken
@@ -47,6 +47,19 @@ def test_an_error_that_ends_an_agent_is_not_swallowed_by_a_waiting_command(error
         other.volumes.tasks.start(fail)
         with pytest.raises(Broken, match="planted"):
             terminal.run(asked, "edgek volume trash")
+
+
+def test_a_volume_that_is_deleted_while_it_is_prepared_fails_only_the_pod(monkeypatch):
+    async def sources(*_, **__):
+        raise NotFound("replace PersistentVolume: not found")
+
+    with small_limits():
+        world, (agent, _, _) = fair(0)
+        monkeypatch.setattr(agent.volumes.storage, "sources", sources)
+        mounts = []
+        agent.volumes.prepare(None, mounts.append)
+        world.net.run(1.0)
+    assert mounts == [None]
 
 
 @pytest.mark.parametrize("command", ["edgek delete pvc notes", "edgek volume recover --all"])
