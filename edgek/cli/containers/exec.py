@@ -183,7 +183,9 @@ def _send_stdin(socket: WebSocket) -> bool:
 
 
 def _send_size(socket: WebSocket) -> None:
-    width, height = shutil.get_terminal_size()
+    """The terminal's own size counts, because COLUMNS and LINES do not follow a resize."""
+    size = os.get_terminal_size(0) if os.isatty(0) else (0, 0)
+    width, height = size if all(size) else shutil.get_terminal_size()
     socket.post(bytes([RESIZE]) + json.dumps({"Width": width, "Height": height}).encode())
 
 

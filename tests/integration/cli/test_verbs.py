@@ -455,9 +455,8 @@ async def test_exec_with_a_terminal_sends_its_size_and_puts_it_back(edgek):
         fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 33, 101, 0, 0))
         before = termios.tcgetattr(slave)
         words = [*COMMAND, "exec", "-it", "pod", "--", "size"]
-        with subprocess.Popen(
-            words, stdin=slave, stdout=slave, stderr=slave, env=edgek.environment
-        ) as process:
+        stale = {**edgek.environment, "COLUMNS": "80", "LINES": "24"}
+        with subprocess.Popen(words, stdin=slave, stdout=slave, stderr=slave, env=stale) as process:
             code = process.wait(30)
         out = os.read(master, 10_000)
         after = termios.tcgetattr(slave)
