@@ -328,6 +328,7 @@ def start_empty(database: Database, home: Node, path: Path) -> None:
     rows = set(database.acknowledged) - database.excused
     database.page(home, "--from empty")
     assert database.missing(home) >= rows
+    assert_reported(database, home, path.name)
     assert (path / "PG_VERSION").exists()
     database.accept(home)
 
@@ -361,7 +362,8 @@ def assert_reported(database: Database, home: Node, volume: str) -> None:
 
 
 def assert_within_spans(database: Database, rows: set[int], said: str) -> None:
-    spans = [tuple(map(seconds, span)) for span in re.findall(r"from (\S+Z) to (\S+Z)", said)]
+    found = re.findall(r"writes (?:from (\S+Z) to|until) (\S+Z)", said)
+    spans = [(seconds(first) if first else 0, seconds(last)) for first, last in found]
     assert spans, said
     for row in rows:
         at = database.acknowledged[row][0]  # The times in the message are rounded down.

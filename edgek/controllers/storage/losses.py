@@ -23,6 +23,7 @@ from edgek.controllers.storage.known_copies import problem_of, recover_command
 from edgek.store.api import Write
 
 SHOWN_MAX = 3
+BEGINNING = 1.0  # of time; 0 would pass for no time
 
 
 @frozen
@@ -80,7 +81,8 @@ def describe(claim: PersistentVolumeClaim, snapshot: Snapshot, said: str = "") -
 
 def sentence(loss: Loss, snapshot: Snapshot) -> str:
     since, until = times.epoch_to_wire(loss.since), times.epoch_to_wire(loss.until)
-    return f"{loss.cause}, so it lacks any writes from {since} to {until}, {_place(loss, snapshot)}"
+    span = f"until {until}" if loss.since <= BEGINNING else f"from {since} to {until}"
+    return f"{loss.cause}, so it lacks any writes {span}, {_place(loss, snapshot)}"
 
 
 def _place(loss: Loss, snapshot: Snapshot) -> str:

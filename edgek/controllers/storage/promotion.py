@@ -18,14 +18,13 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.policy import LOST_AFTER_S, ends_by_itself
 from edgek.controllers.storage import known_copies, replicas, stops, switch
-from edgek.controllers.storage.losses import Gap
+from edgek.controllers.storage.losses import BEGINNING, Gap
 from edgek.controllers.storage.protection import consumers
 from edgek.errors import Conflict
 from edgek.replication.copies import Copies
 from edgek.store.api import Write
 
 SETTLE_S = 1.0
-BEGINNING = 1.0  # of time; 0 would pass for no time
 CLOCK_SLACK_S = 5.0  # A copy from further in the future shows that a clock is wrong.
 
 

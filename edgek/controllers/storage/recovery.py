@@ -84,6 +84,8 @@ def lost_since(
         own_copies = (each for each in among if not (each.foreign or is_covered(each, among)))
         last = max((each.time or 0 for each in own_copies), default=0)
         return copy.time if copy.taken or (copy.time or 0) < last else None
+    if copy.kind == EMPTY or copy.foreign:
+        return losses.BEGINNING  # A restored, cloned or imported claim has data from before it.
     replica = promotable(claim, copy, snapshot)
     shown = replica.status.copy if replica is not None else None
     if (
@@ -101,7 +103,6 @@ def lost_since(
     own = snapshot.get(PersistentVolume, "", copy.name)
     replaced_at = own.time(pv.ACCOUNTED_UNTIL) if own is not None else None
     first = min(map(times.to_epoch, filter(None, starts)), default=now)
-    starts += [claim.metadata.creation_timestamp] if copy.kind == EMPTY or copy.foreign else []
     # One that had a rival also lacks what the rival's side wrote before it made its own switch.
     if own is not None and (copy.kind == BOUND or first < (replaced_at or 0)):
         starts.append(own.metadata.creation_timestamp)

@@ -7,6 +7,7 @@ import re
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,8 @@ import trio
 from attrs import evolve, fields_dict
 
 import edgek
-from edgek.api.kinds.persistentvolume import FROM_COPY, MOVED, PersistentVolume
+from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, MOVED, PersistentVolume
+from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import replicas
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, PeerUnavailable, Unavailable
 from edgek.mounts.cleanup import pause_pid
@@ -71,9 +73,10 @@ class NodeCopies:
         try:
             source = str(await self._volumes.ensure(volume))
             target = self._here(offer, volume, source) if local else self._there(offer, node)
+            check = partial(self._volumes.ensure, with_annotations(volume, {CREATED: "true"}))
             async with target as receiver, await self._start("send", source=source) as sender:
                 record = await relay.send(
-                    relay.Worker(sender), receiver, what, pause, pacer, progress
+                    relay.Worker(sender), receiver, what, pause, pacer, progress, check
                 )
         finally:
             self._sending.remove((node, name))

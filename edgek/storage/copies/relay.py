@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 
 import trio
@@ -96,8 +96,10 @@ async def send(
     pause: Pause | None,
     pacer: Pacer,
     progress: Callable[[Progress], None],
+    check_source: Callable[[], Awaitable[object]],
 ) -> Message:
-    """Return the record of the complete copy."""
+    """Return the record of the complete copy. The worker keeps reading a directory that was taken
+    away, so `check_source` must raise if that has happened."""
     frames = Frames(receiver, what)
 
     async def pass_on(frame: bytes) -> None:
@@ -130,6 +132,7 @@ async def send(
             async with pause() if pause else nullcontext():
                 await pass_on(frame)
                 _, frame = await until(lambda message: message.get("do") == "commit")
+            await check_source()
             await pass_on(frame)  # Only now is it known that the pause lasted.
             done, _ = await until(lambda message: message.get("do") == "done")
             nursery.cancel_scope.cancel()

@@ -84,9 +84,9 @@ class Trash:
                 continue
             if claim := retention.claim_with(copy["claim_uid"], context.snapshot):
                 cause = f"most of its data was removed before {times.epoch_to_wire(until)}"
-                created = claim.metadata.creation_timestamp
-                since = min(times.to_epoch(created) if created else 0.0, copy["taken_at"])
-                loss = losses.Loss(cause, since, copy["taken_at"], context.config.node_name, name)
+                # A claim that was restored, cloned or imported has data that is older than it is.
+                span = losses.BEGINNING, copy["taken_at"]
+                loss = losses.Loss(cause, *span, context.config.node_name, name)
                 if writes := losses.report(claim, loss):
                     await context.store.commit(writes)
                     await context.cache.wait_revision(context.store.revision())

@@ -81,8 +81,23 @@ async def test_a_pass_that_removes_most_keeps_the_previous_generation(pair, remo
         (loss,) = reported()
         assert (loss.copy, loss.node) == (trash[0].name, NODE)
         assert loss.until == pytest.approx(first.taken_at, abs=1)
+        assert "lacks any writes until 20" in losses.sentence(loss, near.rig.cache.snapshot)
         record = trash[0].path.with_name(f"{trash[0].name}.json")
         await near.rig.until(lambda: "unreported" not in record.read_text())
+
+
+async def test_a_pass_is_void_if_its_volume_is_taken_away_meanwhile(pair):
+    await replicated(pair)
+    before = await pair.copied()
+
+    def destroy():
+        for path in pair.source.rename(pair.source.with_name(".dead")).iterdir():
+            path.unlink()
+
+    with pytest.raises(Unavailable, match="is missing"):
+        await pair.send(destroy)
+    assert await pair.copied() == before
+    assert await pair.far.volumes.trash() == []
 
 
 @pytest.mark.parametrize(("moved", "kept"), [("", 1), ("0-2", 1), ("1-2", 0)])

@@ -265,6 +265,11 @@ def test_a_volume_that_was_written_late_lacks_the_writes_of_every_successor(benc
     assert recovery.lost_since(claim(bench), copy, bench.snapshot, bench.now) == replaced_at
 
 
+def test_an_empty_volume_also_lacks_what_the_claim_was_created_with(bench):
+    copy = KnownCopy(kind=recovery.EMPTY, name="", node="n1", time=None, epoch=0)
+    assert recovery.gap(claim(bench), copy, bench.snapshot, bench.now + 60).since == 1
+
+
 @pytest.mark.parametrize("kind", [recovery.EMPTY, "replica"])
 def test_a_loss_has_no_beginning_if_a_fast_clock_has_dated_the_claim(bench, kind):
     time, epoch = (None, 0) if kind == recovery.EMPTY else (bench.now, 1)
