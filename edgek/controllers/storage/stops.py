@@ -94,4 +94,5 @@ def give_up_in_s(
         r.spec.auto_promote and r.status.copy for r in replicas.replicas_of(claim.key, snapshot)
     ):
         return None
-    return max(0.0, patience_s(claim, snapshot, DISK_S) - for_s)
+    # A rounding error would be too short a wait to move the clock.
+    return max(0.0, round(patience_s(claim, snapshot, DISK_S) - for_s, 3))

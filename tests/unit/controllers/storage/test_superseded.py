@@ -290,7 +290,7 @@ def test_another_clusters_backup_lacks_all_writes(bench):
     copy = KnownCopy(kind="backup", name="a/1", node="n1", time=bench.now, epoch=0, foreign=True)
     gap = recovery.gap(claim(bench), copy, bench.snapshot, bench.now)
     assert gap.cause == "it was recovered from the copy backup-1 of another cluster on node n1"
-    assert gap.since == claim(bench).metadata.creation_timestamp.timestamp()
+    assert gap.since == 1
 
 
 def test_after_recoveries_on_both_sides_a_volume_lacks_what_its_own_left_out(bench):
