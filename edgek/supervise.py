@@ -48,6 +48,7 @@ MESSAGES_PER_WAKE_MAX = 64  # a child that talks without end does not keep us fr
 
 FDS_START = 3  # SD_LISTEN_FDS_START
 PR_SET_PDEATHSIG = 1
+_HANDLED = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1)
 _CREDENTIALS = struct.Struct("iII")  # pid, uid, gid: unix(7), SCM_CREDENTIALS
 
 
@@ -82,7 +83,7 @@ class Supervisor:
         """Until the child is stopped on purpose; returns its exit code (128 + signal)."""
         wake_r, wake_w = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         signal.set_wakeup_fd(wake_w, warn_on_full_buffer=False)
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1):
+        for number in _HANDLED:
             signal.signal(number, lambda got, _frame: self._signals.append(got))
         signal.signal(signal.SIGCHLD, lambda _got, _frame: None)  # only to wake us
         poll = select.poll()
@@ -139,9 +140,12 @@ class Supervisor:
         self._kill_at = self._alive_until = 0.0
         self._restart_asked = False
         parent = os.getpid()
+        # The child has our handlers at first, and they would swallow a signal that is meant for it.
+        signal.pthread_sigmask(signal.SIG_BLOCK, _HANDLED)
         pid = os.fork()
         if pid == 0:
             self._exec(parent)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _HANDLED)
         self._pid = pid
         self._write("agent.pid", f"{pid}\n")
         self._enter("starting")
@@ -155,8 +159,9 @@ class Supervisor:
             if os.getppid() != parent:
                 os._exit(1)  # the supervisor died meanwhile
             signal.set_wakeup_fd(-1)
-            for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores these
+            for number in (*_HANDLED, signal.SIGPIPE, signal.SIGXFSZ):  # handled or ignored here
                 signal.signal(number, signal.SIG_DFL)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, _HANDLED)
             # Ctrl-C goes to the supervisor alone. Not a session of its own: the kernel weighs
             # sessions against each other, and who started us may have given ours more weight.
             os.setpgid(0, 0)

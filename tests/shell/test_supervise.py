@@ -243,6 +243,22 @@ def test_strangers_are_not_heard(supervised, tmp_path: Path):
     assert run.status()["state"] != "ready"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("before", ["getppid", "setpgid"])
+def test_a_child_that_is_stopped_before_its_command_begins_ends(tmp_path: Path, before: str):
+    script = f"""
+        import os, signal, sys, time
+        from edgek import supervise
+        real, parent = os.{before}, os.getpid()
+        os.{before} = lambda *args: (os.kill(parent, signal.SIGTERM), time.sleep(1), real(*args))[2]
+        supervise.STOP_TIMEOUT_S = 10
+        sys.exit(supervise.main(["--dir", sys.argv[1], "--", "sleep", "20"]))
+    """
+    command = [sys.executable, "-c", textwrap.dedent(script), tmp_path]
+    done = subprocess.run(command, cwd=Path(__file__).parents[2], check=False)
+    assert done.returncode == 128 + signal.SIGTERM
+
+
 def test_a_wrong_command_line_says_how():
     done = subprocess.run(
         [sys.executable, "-m", "edgek.supervise", "sleep", "1"],
