@@ -17,13 +17,16 @@ from typing import Any
 import pytest
 import trio
 from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 from trio.testing import MockClock
 
 from tests.support.durations import Recorder
 
 EXAMPLES = int(os.environ.get("EDGEK_EXAMPLES", "100"))
-settings.register_profile("edgek", deadline=None, max_examples=EXAMPLES)
+settings.register_profile("edgek", deadline=None, max_examples=EXAMPLES, derandomize=True)
 settings.load_profile("edgek")
+# Hypothesis also draws the constants of the modules imported so far, which differ from run to run.
+providers._get_local_constants = lambda: providers._local_constants
 TESTS = Path(__file__).parent
 SLOW_S = 1.0
 

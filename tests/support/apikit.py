@@ -57,7 +57,10 @@ def instance(cls: type) -> st.SearchStrategy[Any]:
     assert attrs.has(cls)
     required, optional = {}, {}
     for field in fields.table(cls):
-        (required if field.required else optional)[field.name] = value(field.type)
+        values, default = value(field.type), attrs.fields_dict(cls)[field.name].default
+        if isinstance(default, str) and default:  # As in Kubernetes, "" stands for the default.
+            values = values.filter(bool)
+        (required if field.required else optional)[field.name] = values
     return st.fixed_dictionaries(required, optional=optional).map(lambda said: cls(**said))
 
 
