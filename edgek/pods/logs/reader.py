@@ -183,9 +183,8 @@ class _LogFile:
         """Return the next new chunk and whether it begins a new file, or None if there is none. New
         data is in the page cache, so this does not block."""
         while not (data := os.pread(self._fd, CHUNK_BYTES, self.at - self._base)):
-            if not self._replaced():
+            if not self._go_on():
                 return None
-            self._fresh = True
         self.at += len(data)
         fresh, self._fresh = self._fresh, False
         return data, fresh
@@ -194,20 +193,25 @@ class _LogFile:
         """Return whether the file was deleted and not replaced."""
         return os.fstat(self._fd).st_nlink == 0 and not os.path.lexists(self._path)
 
-    def _replaced(self) -> bool:
-        """Move to the next file, or to the start of this one if it was truncated."""
-        next_fd = self._next()
-        if next_fd is not None:
+    def _go_on(self) -> bool:
+        """Move to the next file, or to the start of this one if it was truncated. Return whether
+        there may be more to read."""
+        following = self._next()
+        unread = self.size() - self.at  # Only a file that was already replaced grows no more.
+        if unread > 0:
+            if following is not None:
+                os.close(following[1])
+            return True
+        if following is not None:
             os.close(self._fd)
-            self._fd, self.at = next_fd, self._base
-            return True
-        if os.fstat(self._fd).st_size < self.at - self._base:
-            self.at = self._base
-            return True
-        return False
+            self._number, self._fd = following
+        elif unread == 0:
+            return False
+        self.at, self._fresh = self._base, True
+        return True
 
-    def _next(self) -> int | None:
-        """Open the file that replaced this one, if there is one."""
+    def _next(self) -> tuple[int, int] | None:
+        """Open the file that replaced this one, if any. Return its number and descriptor."""
         for number, path in (*numbered(self._path), (self._number + 1, self._path)):
             if number <= self._number:
                 continue
@@ -216,8 +220,7 @@ class _LogFile:
             except NotFound:  # between conmon's two steps, or removed
                 continue
             if not os.path.sameopenfile(fd, self._fd):
-                self._number = number
-                return fd
+                return number, fd
             os.close(fd)
         return None
 

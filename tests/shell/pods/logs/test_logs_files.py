@@ -238,3 +238,20 @@ def test_attempts_are_those_on_the_disk(path, tmp_path):
         (path.parent / name).touch()
     assert attempts(tmp_path, "u-1", "web") == (0, 2, 11)
     assert attempts(tmp_path, "u-1", "other") == ()
+
+
+def test_lines_that_are_written_just_before_a_rotation_are_followed(tmp_path, monkeypatch):
+    path, pread = tmp_path / "0.log", os.pread
+    path.touch()
+
+    def then_rotate(*args):
+        monkeypatch.undo()
+        data = pread(*args)
+        path.write_bytes(b"last\n")
+        (tmp_path / "new").write_bytes(b"first\n")
+        (tmp_path / "new").replace(path)
+        return data
+
+    with logs._LogFile(path) as file:
+        monkeypatch.setattr(os, "pread", then_rotate)
+        assert list(iter(file.news, None)) == [(b"last\n", False), (b"first\n", True)]
