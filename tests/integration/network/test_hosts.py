@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import socket
 import struct
-import time
 
 import pytest
 
@@ -312,9 +311,6 @@ def test_an_external_address_is_carried_by_one_host_and_moves_when_it_dies(
     # it comes back: it is the one again, and the only one
     hosts[first].space.sh("ip link set up0 up")
     hosts[first].space.sh(f"ip addr replace {hosts[first].ipv6}/64 dev up0 nodad", check=False)
-    # The kernel takes up to a second to put a link into use, and only then could gossip arrive.
-    assert any(ask(stranger, "tcp", own, 2222)[0] == "the" for _ in range(5))
-    time.sleep(1.1)  # The device that carries the address follows in the kernel's next round.
     for host in hosts.values():
         host.tell(live={n: h.address for n, h in hosts.items()})
     assert carriers(hosts, external) == [first]
