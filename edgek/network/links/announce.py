@@ -40,7 +40,7 @@ def lifetime_s(restart_believed_s: float) -> int:
 class Announcer:
     def __init__(self, links: Links) -> None:
         self._links = links
-        self._cut: set[str] = set()  # devices that had no connection when last looked at
+        self._due: set[str] = set()  # devices whose notification must still be repeated
 
     def apply(
         self,
@@ -69,6 +69,9 @@ class Announcer:
             f"{a} is not announced: it is not in this host's lb_pool or in an IPAddressPool"
             for a in addresses - allowed
         ]
+        # A reconnected host gets its IPv6 network only some time after its link. The notification
+        # stays due until it could be sent.
+        due = set(wanted) if again else self._due & wanted.keys()
         for name, address in sorted(wanted.items()):
             on = uplink(address, uplinks)
             if on is None:
@@ -77,11 +80,12 @@ class Announcer:
                 )
                 continue
             try:
-                repeat = again or name in self._cut
-                self._carry(name, address, on, standing.get(name), repeat, lifetime_s)
+                self._carry(name, address, on, standing.get(name), name in due, lifetime_s)
+                due.discard(name)
             except NetworkUnavailable as e:
                 problems.append(f"{address} is not announced: {e}")
-        self._cut = {name for name, link in standing.items() if not link["flags"] & IFF_LOWER_UP}
+        cut = {name for name, link in standing.items() if not link["flags"] & IFF_LOWER_UP}
+        self._due = due | cut
         return tuple(problems)
 
     def standing(self) -> dict[str, bool]:

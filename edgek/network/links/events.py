@@ -58,7 +58,7 @@ class LinkEvents:
             if type_ not in (RTM_NEWLINK, RTM_DELLINK) and data[16] == socket.AF_INET6:
                 if _concerns_ipv6(type_, data):
                     lost = freed = True
-                moved = moved or (self.ipv6_matters and type_ == RTM_NEWROUTE and data[17] < 128)
+                moved = moved or (self.ipv6_matters and _is_new_network(type_, data))
                 continue
             ours = _NODE_DEVICE_NAME in data
             lost = lost or type_ in (RTM_DELADDR, RTM_DELROUTE) or ours
@@ -85,3 +85,8 @@ def _concerns_ipv6(type_: int, data: bytes) -> bool:
     if type_ == RTM_DELADDR:
         return data[17] == 128
     return type_ == RTM_DELROUTE and data[17] < 128 and data[21] in (RTPROT_EDGEK, RTPROT_PEER)
+
+
+def _is_new_network(type_: int, data: bytes) -> bool:
+    """Our own routes do not count, or every pass that replaces one would cause the next."""
+    return type_ == RTM_NEWROUTE and data[17] < 128 and data[21] not in (RTPROT_EDGEK, RTPROT_PEER)

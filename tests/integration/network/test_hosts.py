@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import socket
 import struct
+import time
 
 import pytest
 
@@ -309,7 +310,12 @@ def test_an_external_address_is_carried_by_one_host_and_moves_when_it_dies(
     (second,) = carriers(rest, external)
     assert ask(stranger, "tcp", external, 80)[0] in rest
     # it comes back: it is the one again, and the only one
+    hosts[first].tell(live={first: hosts[first].address})
     hosts[first].space.sh("ip link set up0 up")
+    while "LOWER_UP" not in hosts[first].space.sh(f"ip link show {device_of(external)}"):
+        time.sleep(0.01)
+    # It meets the others before it has its IPv6 address again, which a router gives out later.
+    hosts[first].tell(live={n: h.address for n, h in hosts.items()})
     hosts[first].space.sh(f"ip addr replace {hosts[first].ipv6}/64 dev up0 nodad", check=False)
     for host in hosts.values():
         host.tell(live={n: h.address for n, h in hosts.items()})
