@@ -18,7 +18,7 @@ from edgek.api.meta import DISMISSED, ObjectKey
 from edgek.errors import FieldError
 
 FINALIZERS = {PersistentVolume.KIND: pv.PROTECTION, PersistentVolumeClaim.KIND: pvc.PROTECTION}
-_VOLUME_MARKS = (pv.NODE, pv.PROVISIONED_BY, pv.SHARED, pv.CREATED, pv.EPOCH, pv.FROM_COPY)
+_VOLUME_MARKS = (pv.NODE, pv.PROVISIONED_BY, pv.SHARED, pv.CREATED, pv.EPOCH, pv.FROM_COPY, pv.ONLY)
 _CLAIM_MARKS = (pvc.BIND_COMPLETED, pvc.BOUND_BY_CONTROLLER, pvc.SELECTED_NODE, pvc.BOUND_CLASS)
 
 

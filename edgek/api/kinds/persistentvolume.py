@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Iterator
 from datetime import datetime
 
@@ -45,6 +46,9 @@ MOVE = "edgek.dev/move"  # the request to move it, as JSON
 MOVED = "edgek.dev/moved"  # "2-3": the last move made the epoch 3 from all the data of the epoch 2
 MOVE_CANCELLED = "edgek.dev/move-cancelled"  # the id of a move that a user has cancelled
 MOVE_FAILED = "edgek.dev/move-failed"  # why its last move was given up
+ONLY = "edgek.dev/only"  # the one file in a static volume's directory that belongs to the volume
+INTO_FOLDER = "edgek.dev/into-folder"  # the path at which its node still has to put its data
+IN_DIRECTORY = "in-directory"  # the FROM_COPY of such a volume if its directory is filled already
 UPDATES_PREFIX = "edgek.dev/updates-"  # and a workload's uid: see `cache/update_marks.py`
 RESTORED_WITHOUT_DATA = "edgek.dev/restored-without-data"  # "true" if its backup lacked its files
 
@@ -106,8 +110,25 @@ class PersistentVolume(Object):
         """Return whether edgek made it for a claim. `spec.hostPath` then names its directory."""
         return PROVISIONED_BY in self.metadata.annotations and EPOCH in self.metadata.annotations
 
+    def is_folder(self) -> bool:
+        """Return whether it is a static local volume. edgek never deletes such a directory."""
+        return not self.is_provisioned() and not self.is_shared()
+
+    def path(self) -> str:
+        """Return its directory on the host, or "" for NFS."""
+        source = self.spec.host_path or self.spec.local
+        return posixpath.normpath(f"/{source.path.lstrip('/')}") if source is not None else ""
+
+    def only(self) -> str:
+        """Return the name of its one file, or "" if the whole directory belongs to it."""
+        return self.metadata.annotations.get(ONLY, "") if self.is_folder() else ""
+
+    def data_path(self) -> str:
+        """Return the directory or the file that belongs to it."""
+        return posixpath.join(self.path(), self.only()) if self.only() else self.path()
+
     def epoch(self) -> int:
-        """Return the epoch of its binding. A static volume is in the first one."""
+        """Return the epoch of its binding. A new static volume is in the first one."""
         text = self.metadata.annotations.get(EPOCH, "")
         return int(text) if text.isdecimal() and len(text) < 19 else 1
 
@@ -165,6 +186,11 @@ def _validate(found: Findings, volume: PersistentVolume) -> None:
             if not value:
                 found.missing(f"spec.claimRef.{wire}")
     _validate_source(found, spec)
+    only, into = (volume.metadata.annotations.get(key) for key in (ONLY, INTO_FOLDER))
+    if only is not None and (only in ("", ".", "..") or "/" in only or "\0" in only):
+        found.bad(f"metadata.annotations[{ONLY}]", "expected the name of a file")
+    if into is not None:
+        directory(found, f"metadata.annotations[{INTO_FOLDER}]", into)
     if spec.node_affinity is not None and spec.node_affinity.required is not None:
         node_selector(found, "spec.nodeAffinity.required", spec.node_affinity.required)
     elif spec.node_affinity is not None or spec.local is not None:
