@@ -12,6 +12,7 @@ HOST_NETWORK, PRIVILEGED = "host-network", "privileged"
 HOST_PID, HOST_MOUNTS, LOGS = "host-pid", "host-mounts", "logs"
 LOG_LINKS = "pods/by-name"  # in the state directory: where the links of LOGS lead
 LOWEST_PORT = "lowestPort"  # an option of HOST_NETWORK
+KEEPS = "keeps"  # the option of a folder grant that was given with --keep-owners
 
 
 @frozen(kw_only=True)

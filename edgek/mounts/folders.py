@@ -21,7 +21,7 @@ from pathlib import Path
 from attrs import evolve, frozen
 
 from edgek.api import share
-from edgek.api.grant import Grant, host_command
+from edgek.api.grant import KEEPS, Grant, host_command
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.mounts.model import Mount, PathRefused
 
@@ -40,18 +40,23 @@ class Folder:
     uids: tuple[int, ...]  # of containers; the first is for those that do not say who they will be
     disk: str  # the mount point of its file system
     trusts_edgek: bool = False  # Root accepts that the user edgek could act as the owner.
+    # Containers see the owners that the disk has. Root is then the owner, and 0 the only uid.
+    keeps_owners: bool = False
 
     @classmethod
     def of(cls, grant: Grant) -> Folder:
+        path, disk, trusts = Path(grant.name), grant.options["disk"], "trusts" in grant.options
+        if KEEPS in grant.options:
+            return cls(path, 0, (0,), (0,), disk, trusts, keeps_owners=True)
         owner, groups, uids = (
             tuple(map(int, grant.options[key].split(","))) for key in ("owner", "groups", "uids")
         )
-        trusts = "trusts" in grant.options
-        return cls(Path(grant.name), owner[0], groups, uids, grant.options["disk"], trusts)
+        return cls(path, owner[0], groups, uids, disk, trusts)
 
     def grant(self) -> Grant:
         ids = {"owner": (self.owner,), "groups": self.groups, "uids": self.uids}
         options = {key: ",".join(map(str, value)) for key, value in ids.items()}
+        options = {KEEPS: "owners"} if self.keeps_owners else options
         options |= {"trusts": "edgek"} if self.trusts_edgek else {}
         return Grant(type=FOLDER, name=str(self.path), options={**options, "disk": self.disk})
 
@@ -71,15 +76,18 @@ class Folder:
         except OSError as error:  # The agent cannot look into a private home.
             return isinstance(error, FileNotFoundError)
 
+    def command(self) -> str:
+        return command(self.path, keep_owners=self.keeps_owners)
+
     def renewal(self) -> str:
         revoke = host_command("revoke", FOLDER, str(self.path))
-        return f"Run `{revoke}`, and then `{command(self.path)}`"
+        return f"Run `{revoke}`, and then `{self.command()}`"
 
     def in_view(self, path: Path, uid: int) -> Path:
         if not self.is_mounted(uid):
             raise PathRefused(
                 f"hostPath {path} is in the granted folder {self.path}, which is not mounted for "
-                f"pods. Mount its disk, and run `{command(self.path)}`"
+                f"pods. Mount its disk, and run `{self.command()}`"
             )
         return self.view(uid) / path.relative_to(self.path)
 
@@ -92,6 +100,9 @@ class Folders:
 
     def holding(self, path: Path) -> Folder | None:
         return next((each for each in self._all if path.is_relative_to(each.path)), None)
+
+    def keeps_owners(self, path: Path) -> bool:
+        return (folder := self.holding(path)) is not None and folder.keeps_owners
 
     def disk(self, point: str) -> str:
         """Return the mount point that `point` would be if nothing were granted."""
@@ -126,6 +137,8 @@ class Folders:
             raise PathRefused(
                 f"{folder.path} is not the folder that was granted. {folder.renewal()}"
             )
+        if folder.keeps_owners:
+            return evolve(mount, source=as_owner, part=inner, maker=as_owner)
         with suppress(OSError):
             found = (folder.view(0) / (mount.source / part).relative_to(folder.path)).lstat()
             if found.st_uid >= HIDDEN_IDS and found.st_uid != HIDDEN_IDS + os.geteuid():
@@ -168,5 +181,6 @@ def remedy(volume: PersistentVolume, problem: str) -> str:
     return f"on node {volume.node()}, run `{command(path)}`" if is_personal(path) else ""
 
 
-def command(path: Path, uid: int | None = None) -> str:
-    return host_command(FOLDER, str(path), *(("--uid", str(uid)) if uid else ()))
+def command(path: Path, uid: int | None = None, *, keep_owners: bool = False) -> str:
+    flags = ("--keep-owners",) if keep_owners else ("--uid", str(uid)) if uid else ()
+    return host_command(FOLDER, str(path), *flags)

@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from edgek.api.core import Node
+from edgek.api.grant import KEEPS, Grant
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
@@ -56,6 +57,10 @@ def _directory(volume: Volume, pod: Pod, snapshot: Snapshot) -> str:
 def _has(path: Path, uid: int | None, node: Node) -> bool:
     return any(
         path.is_relative_to(grant.name)
-        and (uid is None or str(uid) in grant.options.get("uids", "").split(","))
+        and (uid is None or KEEPS in grant.options or str(uid) in _uids(grant))
         for grant in node.grants(FOLDER)
     )
+
+
+def _uids(grant: Grant) -> list[str]:
+    return grant.options.get("uids", "").split(",")
