@@ -120,7 +120,9 @@ class Programs(Pods):
             return run.down_until
         ahead = [run.began + each for each in program.probes if run.began + each > now]
         run.box.ready = (len(program.probes) - len(ahead)) % 2 == 1
-        run.has_served |= run.box.ready
+        if run.box.ready and not run.has_served:  # A client writes at once, not only by chance.
+            run.has_served = True
+            self.agent.world.data.write(self.agent.machine, run.box)
         return min([ends, *ahead[:1]])
 
     def _exited(self, run: Run, reason: str) -> None:
