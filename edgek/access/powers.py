@@ -21,9 +21,10 @@ from edgek.api.kinds.gitsource import GitSource
 from edgek.api.kinds.issuer import ClusterIssuer, Issuer
 from edgek.api.kinds.notifier import Notifier
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, PersistentVolumeClaim
 from edgek.api.kinds.service import NETWORKS, held_addresses, requested_addresses, sharing_key
 from edgek.api.kinds.statefulset import StatefulSet
+from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import RESTORE, WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
@@ -78,6 +79,8 @@ def of_object(obj: Object, rights: Rights) -> Powers:
             yield "spec", f"it scales {obj.target_key()}, which has {path}: {reason}"
     elif isinstance(obj, PersistentVolumeClaim):
         yield from _of_claim(obj, rights)
+    elif isinstance(obj, VolumeReplica):
+        yield from of_folder(obj, snapshot)
     elif isinstance(obj, Service):
         if obj.spec.external_ips:
             yield "spec.externalIPs", "it takes over the traffic to any address"
@@ -102,6 +105,17 @@ def of_object(obj: Object, rights: Rights) -> Powers:
         yield "spec.acme", "it makes the agent connect to any address"
     elif obj.KIND in ("ConfigMap", "Secret"):
         yield from _of_input(obj.key, rights)
+
+
+def of_folder(obj: Object | None, snapshot: Snapshot) -> Powers:
+    """A claim on a folder has powers wherever its data is, and so has its replica, which can move
+    the data. Unlike other powers, these also keep a client from deleting the object."""
+    at = f"metadata.annotations[{FOLDER}]"
+    if isinstance(obj, VolumeReplica):
+        at = "spec.claimName"
+        obj = snapshot.get(PersistentVolumeClaim, obj.key.namespace, obj.spec.claim_name)
+    if isinstance(obj, PersistentVolumeClaim) and obj.folder():
+        yield at, f"it holds the files of {obj.folder()} on a host"
 
 
 def of_account(namespace: str, name: str, rights: Rights) -> str:
@@ -353,6 +367,7 @@ def _of_reserved(
 
 def _of_claim(claim: PersistentVolumeClaim, rights: Rights) -> Powers:
     snapshot = rights.snapshot
+    yield from of_folder(claim, snapshot)
     yield from _of_input(claim.key, rights)
     yield from _of_reserved("metadata.name", claim.key.namespace, claim.key.name.__eq__, snapshot)
     own = [volume.key.name for volume in claims.volumes_of(claim, snapshot)]

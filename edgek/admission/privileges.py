@@ -71,6 +71,8 @@ def _refusals(request: Request, rights: Rights) -> Refusals:
     if kind in ("Node", "Pod", "Service") and request.subresource == "status":
         yield _reserved("status", "write this", "it holds the addresses that traffic is sent to")
     if request.delete:
+        for path, reason in powers.of_folder(request.view.find(request.key), rights.snapshot):
+            yield _reserved(path, "delete an object that has this", reason)
         return
     new = structure_lenient(request.doc)
     old = None if request.old is None else structure_lenient(request.old)

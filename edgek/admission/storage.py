@@ -20,6 +20,7 @@ from edgek.errors import FieldError
 FINALIZERS = {PersistentVolume.KIND: pv.PROTECTION, PersistentVolumeClaim.KIND: pvc.PROTECTION}
 _VOLUME_MARKS = (pv.NODE, pv.PROVISIONED_BY, pv.SHARED, pv.CREATED, pv.EPOCH, pv.FROM_COPY, pv.ONLY)
 _CLAIM_MARKS = (pvc.BIND_COMPLETED, pvc.BOUND_BY_CONTROLLER, pvc.SELECTED_NODE, pvc.BOUND_CLASS)
+_CLAIM_FOLDER = (pvc.FOLDER, pvc.FOLDER_NODE, pv.ONLY)
 
 
 def protect(request: Request) -> Request:
@@ -45,7 +46,8 @@ def keep_binding(request: Request) -> Request:
     old, new = structure_lenient(request.old), structure_lenient(request.doc)
     if isinstance(old, PersistentVolumeClaim) and isinstance(new, PersistentVolumeClaim):
         _check_size(request, old, new)
-        return _keep(_keep_history(request, old, new), old.metadata.annotations, _CLAIM_MARKS)
+        marks = (*_CLAIM_MARKS, *(_CLAIM_FOLDER if old.folder() else ()))
+        return _keep(_keep_history(request, old, new), old.metadata.annotations, marks)
     assert isinstance(old, PersistentVolume)
     assert isinstance(new, PersistentVolume)
     if old.claim_uid() or old.is_provisioned():

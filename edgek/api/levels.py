@@ -71,6 +71,7 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
     "Autoscaler": {"autoscaling.keda.sh/paused": 3},
     "HorizontalPodAutoscaler": {"autoscaling.keda.sh/paused": 3},
     "Ingress": dict.fromkeys(RESTRICTING, 3),
+    "PersistentVolumeClaim": {"edgek.dev/folder": 4},
     "Pod": dict.fromkeys(options.FORMS, 3),
     "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3),
 }

@@ -186,15 +186,18 @@ def _validate(found: Findings, volume: PersistentVolume) -> None:
             if not value:
                 found.missing(f"spec.claimRef.{wire}")
     _validate_source(found, spec)
-    only, into = (volume.metadata.annotations.get(key) for key in (ONLY, INTO_FOLDER))
-    if only is not None and (only in ("", ".", "..") or "/" in only or "\0" in only):
-        found.bad(f"metadata.annotations[{ONLY}]", "expected the name of a file")
-    if into is not None:
+    file_name(found, volume.metadata.annotations.get(ONLY))
+    if (into := volume.metadata.annotations.get(INTO_FOLDER)) is not None:
         directory(found, f"metadata.annotations[{INTO_FOLDER}]", into)
     if spec.node_affinity is not None and spec.node_affinity.required is not None:
         node_selector(found, "spec.nodeAffinity.required", spec.node_affinity.required)
     elif spec.node_affinity is not None or spec.local is not None:
         found.missing("spec.nodeAffinity.required", "say which node has the volume's directory")
+
+
+def file_name(found: Findings, only: str | None) -> None:
+    if only is not None and (only in ("", ".", "..") or "/" in only or "\0" in only):
+        found.bad(f"metadata.annotations[{ONLY}]", "expected the name of a file")
 
 
 def _validate_source(found: Findings, spec: PersistentVolumeSpec) -> None:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import posixpath
+
 from attrs import evolve, field, frozen
 
 from edgek.api.claimspec import PersistentVolumeClaimSpec
+from edgek.api.kinds.persistentvolume import ONLY, file_name
+from edgek.api.kinds.storageclass import directory
 from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, Object, ObjectReference
@@ -23,6 +27,11 @@ BOUND_CLASS = "edgek.dev/storage-class"  # the class of its volume, if its spec 
 ANY_SIZE = "edgek.dev/any-size"  # if "true", it may hold more than it asks for
 EPOCH_PREFIX = "edgek.dev/epoch-"
 LOSS_PREFIX = "edgek.dev/loss-"  # writes that it lacks, as JSON; see controllers/storage/losses.py
+
+# A claim with these annotations first gets a static volume in that directory of that node, or with
+# ONLY, for one file there. Its class provisions nothing, so no agent ever gives it an empty volume.
+FOLDER, FOLDER_NODE = "edgek.dev/folder", "edgek.dev/folder-node"
+FOLDER_CLASS = "edgek-folder"
 
 
 @frozen(kw_only=True)
@@ -46,6 +55,13 @@ class PersistentVolumeClaim(Object):
 
     def requested_bytes(self) -> int:
         return int(self.spec.resources.requests.get("storage", 0))
+
+    def folder(self) -> str:
+        """Return the directory or file that it was made for, or "". Its data may be elsewhere."""
+        marks = self.metadata.annotations
+        if FOLDER not in marks or self.spec.storage_class_name != FOLDER_CLASS:
+            return ""
+        return posixpath.normpath(f"/{marks[FOLDER]}/{marks.get(ONLY, '')}".replace("//", "/"))
 
     def is_decided(self) -> bool:
         """Return whether its volume and that volume's node have been chosen."""
@@ -73,11 +89,19 @@ class PersistentVolumeClaim(Object):
 
 
 def _default(claim: PersistentVolumeClaim) -> PersistentVolumeClaim:
-    return evolve(claim, spec=fill(claim.spec, volume_mode="Filesystem"))
+    named = {"storage_class_name": FOLDER_CLASS} if FOLDER in claim.metadata.annotations else {}
+    return evolve(claim, spec=fill(claim.spec, volume_mode="Filesystem", **named))
 
 
 def _validate(found: Findings, claim: PersistentVolumeClaim) -> None:
     claim_spec(found, "spec", claim.spec)
+    if FOLDER in (marks := claim.metadata.annotations):
+        directory(found, f"metadata.annotations[{FOLDER}]", marks[FOLDER])
+        file_name(found, marks.get(ONLY))
+        if not marks.get(FOLDER_NODE):
+            found.missing(f"metadata.annotations[{FOLDER_NODE}]", "say which node has the folder")
+        if claim.spec.storage_class_name != FOLDER_CLASS:
+            found.bad("spec.storageClassName", f"a claim on a folder has the class {FOLDER_CLASS}")
 
 
 def _validate_update(
@@ -94,6 +118,7 @@ def _validate_update(
         "selector": old.is_decided() and now.selector != was.selector,
         "storageClassName": old.is_decided() and len(classes) > 1,
     }
+    changed["storageClassName"] |= bool(new.folder()) and not old.folder()
     for name in (name for name, differs in changed.items() if differs):
         message = f"cannot be changed, because the claim has the volume {was.volume_name}"
         found.forbidden(f"spec.{name}", message, "create another claim")

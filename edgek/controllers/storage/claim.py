@@ -136,7 +136,7 @@ def immediate_choice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Choice
     """Choose a volume if that needs no decision of the scheduler."""
     nodes, planner = snapshot.list(Node), VolumePlanner(snapshot)
     placed = [pod.spec.node_name for pod in consumers(claim, snapshot) if pod.spec.node_name]
-    if placed:
+    if placed and not claim.folder():
         nodes = tuple(node for node in nodes if node.metadata.name == placed[0])
     else:
         of_class = claims.storage_class(claims.class_name(claim, snapshot), snapshot)
@@ -145,7 +145,7 @@ def immediate_choice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Choice
             if delayed and not claim.spec.volume_name and volume.spec.claim_ref is None:
                 return None
             return _without_pod(claim, volume, nodes)
-        if delayed or of_class is None or not of_class.is_shared():
+        if not claim.folder() and (delayed or of_class is None or not of_class.is_shared()):
             return None
     found = (planner.choose((claim,), node) for node in nodes)
     return next((chosen[0] for chosen in found if not isinstance(chosen, str)), None)

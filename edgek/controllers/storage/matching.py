@@ -12,6 +12,7 @@ from edgek.api.kinds.storageclass import PROVISIONER, StorageClass
 from edgek.api.selectors import matches
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
+from edgek.controllers.storage import folder_claims
 from edgek.controllers.storage.space import report_on
 from edgek.scheduling.affinity import selects
 
@@ -45,6 +46,8 @@ def why_unmatched(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     """Explain why no volume exists or can be made for an unbound claim, or return ""."""
     if provisioner(claim, snapshot) is not None or candidates(claim, snapshot):
         return ""
+    if folder_claims.is_new(claim):
+        return folder_claims.obstacle(claim, snapshot)
     designated = _designated(claim, snapshot)
     if designated:
         return f"volume {designated[0].metadata.name} {mismatch(designated[0], claim)}"
@@ -132,11 +135,12 @@ def _designated(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[Persis
         named = snapshot.get(PersistentVolume, "", claim.spec.volume_name)
         return [named] if named is not None else []
     name = f"{claim.metadata.namespace}/{claim.metadata.name}"
-    return [
+    found = [
         volume
         for volume in snapshot.indexed(PersistentVolume, "claim", name)
         if not volume.claim_uid() or not volume.is_provisioned()
-    ] or None
+    ]
+    return found if found or claim.folder() else None
 
 
 def _is_selected(

@@ -19,6 +19,7 @@ from edgek.api.kinds.persistentvolumeclaim import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
     BOUND_CLASS,
+    FOLDER_NODE,
     SELECTED_NODE,
     PersistentVolumeClaim,
 )
@@ -31,8 +32,8 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.policy import ends_by_itself
 from edgek.controllers.runtime.types import Notice, Result
-from edgek.controllers.runtime.writes import create, edit, with_annotations
-from edgek.controllers.storage import ephemeral, matching
+from edgek.controllers.runtime.writes import create, delete, edit, with_annotations
+from edgek.controllers.storage import ephemeral, folder_claims, matching
 from edgek.controllers.storage.problems import why_unusable
 from edgek.controllers.storage.space import room_bytes, storage_on
 from edgek.scheduling.demand import NodeUsage
@@ -43,11 +44,13 @@ NAME_CHARS_MAX = 253
 
 @frozen
 class Choice:
-    """A volume for an unbound claim. `room_bytes` is set only if the volume is a new one."""
+    """A volume for an unbound claim. `room_bytes` is set only if the volume is a new, empty one."""
 
     claim: PersistentVolumeClaim
     volume: PersistentVolume  # as it will be once it is bound
     room_bytes: int | None = None  # what its file system has left afterwards
+    # Set if the volume is a new one in a folder: the released volumes that it takes the place of.
+    replaces: tuple[PersistentVolume, ...] | None = None
 
     def result(self, home: Mapping[str, str]) -> Result:
         """Return the writes, which fail if the claim has changed since it was read.
@@ -61,12 +64,13 @@ class Choice:
         if claim.spec.storage_class_name is None:
             marks[BOUND_CLASS] = self.volume.spec.storage_class_name or None
         named = evolve(claim, spec=evolve(claim.spec, volume_name=name))
-        if self.room_bytes is None:
+        if self.room_bytes is None and self.replaces is None:
             return Result(edit(claim, with_annotations(named, marks), expected=True))
         bound = with_annotations(named, {**marks, BIND_COMPLETED: "yes"})
         message = f"Provisioned volume {name}" + (f" on node {node}" if node else "")
+        made = create(with_annotations(self.volume, {**home}))
         return Result(
-            (*edit(claim, bound, expected=True), create(with_annotations(self.volume, {**home}))),
+            (*edit(claim, bound, expected=True), made, *map(delete, self.replaces or ())),
             (Notice(claim, "Normal", "ProvisioningSucceeded", message),),
         )
 
@@ -145,6 +149,8 @@ class VolumePlanner:
             claim = self._snapshot.get(PersistentVolumeClaim, namespace, name)
             if claim is not None and (volume := self._volume(claim)) is not None:
                 yield volume.node()
+            elif claim is not None and claim.folder():
+                yield claim.metadata.annotations.get(FOLDER_NODE, "")
 
     def choose(
         self, unbound: Sequence[PersistentVolumeClaim], node: Node
@@ -203,6 +209,10 @@ class VolumePlanner:
         for volume in free:
             if not matching.refusal(volume, node):
                 return Choice(claim, pinned(volume, name))
+        if not free and folder_claims.is_new(claim):
+            volume, replaced = folder_claims.volume(claim), folder_claims.replaced(claim, snapshot)
+            why = folder_claims.obstacle(claim, snapshot) or matching.refusal(volume, node)
+            return why or Choice(claim, volume, replaces=replaced)
         storage_class = matching.provisioner(claim, snapshot)
         if storage_class is None:
             if len(free) == 1:
