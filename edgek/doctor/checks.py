@@ -18,10 +18,12 @@ from edgek.doctor.programs import broken_python
 from edgek.install.packages import Package
 from edgek.network import firewall, lan
 from edgek.node.findings import CHECKS, ERROR, WARNING, Finding
+from edgek.util.safe_text import shown
 
 KERNEL_MIN = (5, 8)  # setns(2) takes a pidfd since then.
 PODMAN_MIN = (4, 3)
 CLOCK_MIN = datetime(2026, 1, 1, tzinfo=UTC).timestamp()  # No edgek is older.
+_FILES_MAX = 10
 _INSTALL = ("sudo edgek install",)
 _LIMITS = ("cpu", "memory", "pids")
 _NETWORK_MODULES = (
@@ -81,6 +83,8 @@ class Facts:
     now: float
     synchronized: bool | None
     peer_ports: tuple[PeerPort, ...]
+    # For each granted folder that keeps owners, its files that are setuid or setgid.
+    armed: tuple[tuple[Path, tuple[str, ...]], ...] = ()
     unchecked: tuple[tuple[str, str], ...]  # A check's name, and why it was not done.
 
 
@@ -93,6 +97,7 @@ def findings(facts: Facts) -> list[Finding]:
         *_directories(facts),
         *_ports(facts),
         *firewall.check(facts.config, facts.blocks),
+        *_folders(facts),
         *_clock(facts),
         *_peers(facts),
     ]
@@ -175,6 +180,18 @@ def _directories(facts: Facts) -> Iterator[Finding]:
             yield start.wrong_directory(path, user, f"it belongs to uid {owner}")
         elif owner == uid and mode & stat.S_IRWXU != stat.S_IRWXU:
             yield start.wrong_directory(path, user, f"its mode is {stat.S_IMODE(mode):04o}")
+
+
+def _folders(facts: Facts) -> Iterator[Finding]:
+    for folder, files in facts.armed:
+        more = f" and {len(files) - _FILES_MAX} more" if len(files) > _FILES_MAX else ""
+        message = (
+            f"The granted folder {folder} has files that are setuid or setgid: "
+            f"{', '.join(map(shown, files[:_FILES_MAX]))}{more}. A pod may have made them, and a "
+            f"copy outside the folder would run with their owner's privileges."
+        )
+        find = f"sudo find {shlex.quote(str(folder))} -xdev -type f"
+        yield Finding("folders", WARNING, message, (f"{find} -perm /6000 -exec chmod ug-s {{}} +",))
 
 
 def _controllers(facts: Facts) -> Iterator[Finding]:

@@ -8,6 +8,7 @@ import os
 import pwd
 import re
 import socket
+import stat
 import tempfile
 import time
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ from typing import Any
 
 from attrs import evolve
 
+from edgek.api.grant import KEEPS
 from edgek.config import Config
 from edgek.configload import FILE_DEFAULT, load
 from edgek.doctor import rootless, start
@@ -26,16 +28,19 @@ from edgek.doctor.programs import read_python, run
 from edgek.doctor.rootless import text
 from edgek.errors import BadRequest, Invalid, NetworkUnavailable
 from edgek.install import packages
+from edgek.install.grants.folder_files import survey
 from edgek.install.system import USER, has_systemd
 from edgek.network import firewall, lan
 from edgek.network.foreign import filter_chains
 from edgek.network.links.host import Links
 from edgek.network.nftables.nfnl import Netfilter
+from edgek.node import grant_file
 from edgek.node.ipv6 import ipv6_missing
 from edgek.security.identity import is_new
 from edgek.security.joining import Seed, read_seed
 
 CONNECT_TIMEOUT_S = 2.0
+SURVEY_S = 5.0  # for the search of all granted folders
 _CONNECTIONS_MAX = 32
 _LISTENING = {"tcp": "0A", "udp": "07"}
 _NEEDS_ROOT = "Run `sudo edgek doctor` to check it."
@@ -92,8 +97,31 @@ def gather(file: Path | None) -> Facts:
         now=time.time(),
         synchronized=_synchronized(unchecked),
         peer_ports=_peer_ports(peers),
+        armed=tuple(_armed(config, unchecked)),
         unchecked=tuple(unchecked),
     )
+
+
+def _armed(
+    config: Config, unchecked: list[tuple[str, str]]
+) -> Iterator[tuple[Path, tuple[str, ...]]]:
+    try:
+        grants = [entry.grant for entry in grant_file.read(config.grants_file)]
+    except (OSError, ValueError) as error:
+        unchecked.append(("folders", str(error)))
+        return
+    folders = [Path(grant.name) for grant in grants if KEEPS in grant.options]
+    for folder in folders:
+        files = []
+        try:
+            for file, found in survey(folder, time.monotonic() + SURVEY_S / len(folders)):
+                if stat.S_ISREG(found.st_mode) and found.st_mode & 0o6000:
+                    files.append(os.path.relpath(file, folder))
+        except OSError as error:
+            why = _NEEDS_ROOT if isinstance(error, PermissionError) else f"{error.strerror}."
+            unchecked.append(("folders", f"Not all of {folder} was searched. {why}"))
+        if files:
+            yield folder, tuple(sorted(files))
 
 
 def _settings(

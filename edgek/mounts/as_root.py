@@ -41,16 +41,18 @@ class Refused(Exception):
     """Carries (errno, message), which are returned to the agent unchanged."""
 
 
-def bind(volume: str, path: str, target: str, make: bool, exact: bool = False) -> None:
+def bind(
+    volume: str, path: str, target: str, make: bool, exact: bool = False, mode: int = 0
+) -> None:
     """Bind-mount `path` inside `volume` on `target`, creating `target` as a file or directory. With
-    `make`, a missing `path` is created as a directory with the volume's mode.
+    `make`, a missing `path` is created as a directory with `mode`, or else the volume's.
 
     An empty `path` means the volume itself. With `exact`, `volume` must contain no symbolic link,
     because the agent has checked it by name."""
     root = _open(AT_FDCWD, volume, RESOLVE_NO_SYMLINKS if exact else 0, "has become a link")
     try:
         if make:
-            _make_dirs(root, path)
+            _make_dirs(root, path, mode or stat.S_IMODE(os.fstat(root).st_mode) & 0o777)
         found = _beneath(root, path) if path else os.dup(root)
         try:
             _make_mount_point(target, folder=stat.S_ISDIR(os.fstat(found).st_mode))
@@ -59,6 +61,22 @@ def bind(volume: str, path: str, target: str, make: bool, exact: bool = False) -
             os.close(found)
     finally:
         os.close(root)
+
+
+def host_path(view: str, path: str, kind: str) -> int:
+    """Return the mode of `path` in the view of a granted folder. If it is missing, create what the
+    hostPath type `kind` asks for."""
+    with contextlib.ExitStack() as stack:
+        stack.callback(os.close, root := _open(AT_FDCWD, view, 0, ""))
+        if kind in ("", "DirectoryOrCreate"):
+            _make_dirs(root, path, 0o755)
+        elif kind == "FileOrCreate":
+            stack.callback(os.close, parent := _beneath(root, os.path.dirname(path) or "."))
+            with contextlib.suppress(FileExistsError):
+                os.mknod(os.path.basename(path), stat.S_IFREG | 0o644, dir_fd=parent)
+        links = "has a symbolic link in it. Name where that leads"
+        stack.callback(os.close, found := _open(root, path, RESOLVE_NO_SYMLINKS, links))
+        return os.fstat(found).st_mode
 
 
 def own(path: str, gid: int, mode: int | None) -> None:
@@ -93,9 +111,8 @@ def read_only(pid: int, paths: list[str], but: list[str]) -> None:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), path)
 
 
-def _make_dirs(root: int, path: str) -> None:
+def _make_dirs(root: int, path: str, mode: int) -> None:
     """Create each component relative to the descriptor of its parent."""
-    mode = stat.S_IMODE(os.fstat(root).st_mode) & 0o777
     parts = path.split("/")
     for depth in range(1, len(parts) + 1):
         try:
@@ -165,6 +182,7 @@ def _mount(source: str, target: str, kind: str | None, flags: int, options: str 
 
 VERBS: Mapping[str, Callable[..., Any]] = {
     "bind": bind,
+    "host_path": host_path,
     "memory": memory,
     "own": own,
     "read_only": read_only,

@@ -3,7 +3,8 @@
 For each uid of a grant, root keeps a view of the folder: an id-mapped mount in which the owner's
 files belong to that uid of containers (see `install/grants/folder.py`). A host path in the folder
 is mounted from the view for the container's user. In the view for uid 0 the agent is the owner, so
-paths are checked and created there.
+paths are checked and created there. A grant that keeps owners has only that view, in which every
+id on the disk is the same id in containers. The agent is root there, but without its privileges.
 
 `Folders.reach` and `Folders.share` do file I/O, so call them in a worker thread.
 """
@@ -23,13 +24,16 @@ from attrs import evolve, frozen
 from edgek.api import share
 from edgek.api.grant import KEEPS, Grant, host_command
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.mounts.model import Mount, PathRefused
 
 FOLDER = "folder"
 VIEWS = Path("/var/lib/edgek-folders")
 HIDDEN_IDS = 1 << 31  # A view adds this to the ids on disk that containers must not give files to.
+DOCKER_MODE = 0o755  # of a missing bind source that Docker creates
 _DATA = ("/var/www", "/run/media")
-_SYSTEM = "bin boot dev etc lib lib64 proc root run sbin sys usr var"
+_SYSTEM = "bin boot dev etc lib lib64 proc run sbin sys usr var"
 
 
 @frozen
@@ -61,7 +65,8 @@ class Folder:
         return Grant(type=FOLDER, name=str(self.path), options={**options, "disk": self.disk})
 
     def view(self, uid: int) -> Path:
-        return VIEWS / f"{hashlib.sha256(bytes(self.path)).hexdigest()[:16]}-{uid}"
+        name = hashlib.sha256(bytes(self.path)).hexdigest()[:16]
+        return VIEWS / f"{name}-{'owners' if self.keeps_owners else uid}"
 
     def is_mounted(self, uid: int) -> bool:
         """The empty mount point of a view has the mode 0."""
@@ -138,6 +143,7 @@ class Folders:
                 f"{folder.path} is not the folder that was granted. {folder.renewal()}"
             )
         if folder.keeps_owners:
+            inner = inner and evolve(inner, mode=DOCKER_MODE)
             return evolve(mount, source=as_owner, part=inner, maker=as_owner)
         with suppress(OSError):
             found = (folder.view(0) / (mount.source / part).relative_to(folder.path)).lstat()
@@ -162,9 +168,10 @@ def uid_of(user: int | None, env: Mapping[str, str]) -> int | None:
 def is_personal(path: Path) -> bool:
     """Return whether it makes sense to suggest a grant for this absolute path."""
     top, *rest = path.parts[1:] or ("etc",)
-    if top == "home":
-        return len(rest) > 1 and not rest[1].startswith(".")
-    if path.is_relative_to(share.DIRECTORY):
+    if top in ("home", "root"):
+        first = next(iter(rest[top == "home" :]), ".")
+        return first != "bin" and not first.startswith(".")
+    if path.is_relative_to(share.DIRECTORY) or path.is_relative_to("/opt/edgek"):
         return False
     if top in _SYSTEM.split():
         return any(map(path.is_relative_to, _DATA))
@@ -178,7 +185,14 @@ def remedy(volume: PersistentVolume, problem: str) -> str:
         return ""
     is_file = volume.spec.host_path and (volume.spec.host_path.type or "").startswith("File")
     path = Path(source.path).parent if is_file else Path(source.path)
-    return f"on node {volume.node()}, run `{command(path)}`" if is_personal(path) else ""
+    grant = command(path, keep_owners=True)
+    return f"on node {volume.node()}, run `{grant}`" if is_personal(path) else ""
+
+
+def suggestion(path: Path, uid: int | None, pod: Pod) -> str:
+    """Return the command for a container that lacks a grant. A uid that the manifest names acts as
+    the login, unless the pod is from a Compose file, which expects what Docker does."""
+    return command(path, uid, keep_owners=not uid or COMPOSE_SERVICE in pod.metadata.labels)
 
 
 def command(path: Path, uid: int | None = None, *, keep_owners: bool = False) -> str:

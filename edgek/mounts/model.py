@@ -21,6 +21,7 @@ class SubPath:
     path: str
     expands: bool
     makes: bool
+    mode: int = 0  # of a directory that is created, if it is not to be the volume's
 
 
 @frozen(order=True)

@@ -104,7 +104,7 @@ def prepare(
                 sources[volume.name] = claimed
                 continue
             if volume.host_path is not None:
-                path, read_only = _host_path(volume.host_path, config, reach), False
+                path, read_only = _host_path(volume.host_path, config, reach, root), False
             else:
                 path, read_only = _volume(pod, volume, objects, config, root)
             sources[volume.name] = Source(path, read_only, volume.host_path is not None)
@@ -238,7 +238,9 @@ def _write(
     return place
 
 
-def _host_path(source: HostPathVolumeSource, config: Config, reach: Callable[[Path], Path]) -> Path:
+def _host_path(
+    source: HostPathVolumeSource, config: Config, reach: Callable[[Path], Path], root: Root | None
+) -> Path:
     named, kind = Path(source.path), source.type or ""
     if not named.is_absolute() or ".." in named.parts:
         raise ConfigError(f"hostPath {source.path} must be absolute and without '..'")
@@ -248,19 +250,15 @@ def _host_path(source: HostPathVolumeSource, config: Config, reach: Callable[[Pa
 
         Protected.of(config).check(named)  # before anything is created there
     try:
-        # Without a type the kubelet checks nothing, and its runtime makes a directory.
-        if kind in ("", "DirectoryOrCreate") and not path.exists():
-            path.mkdir(mode=0o755, parents=True, exist_ok=True)
-        elif kind == "FileOrCreate" and not path.exists():
-            os.close(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o644))
-        mode = path.stat().st_mode
+        mode = _mode_of(path, kind, root if path != named else None)
     except OSError as error:
         from edgek.mounts import folders
 
         hint = "the path must exist on this node and edgek's user must be able to reach it"
         folder = named.parent if kind.startswith("File") else named
         if error.errno in (errno.EACCES, errno.EROFS) and folders.is_personal(folder):
-            hint += f"; to share the folder with pods, run `{folders.command(folder)}`"
+            grant = folders.command(folder, keep_owners=True)
+            hint += f"; to share the folder with pods, run `{grant}`"
         elif kind in ("", "DirectoryOrCreate"):
             make = f"sudo mkdir -p {shlex.quote(source.path)}"
             hint += f"; edgek is not root, so for a new directory run `{make}`"
@@ -274,6 +272,29 @@ def _host_path(source: HostPathVolumeSource, config: Config, reach: Callable[[Pa
     if not test(mode):
         raise PathRefused(f"hostPath type check failed: {source.path} is not a {kind}")
     return named
+
+
+def _mode_of(path: Path, kind: str, root: Root | None) -> int:
+    """Create what the type asks for. `root` is given for a path in a view, which may belong to any
+    user of containers."""
+    try:
+        # Without a type the kubelet checks nothing, and its runtime makes a directory.
+        if kind in ("", "DirectoryOrCreate") and not path.exists():
+            path.mkdir(mode=0o755, parents=True, exist_ok=True)
+        elif kind == "FileOrCreate" and not path.exists():
+            os.close(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o644))
+        return path.stat().st_mode
+    except PermissionError:
+        if root is None:
+            raise
+    from edgek.mounts.folders import VIEWS
+
+    view = VIEWS / path.relative_to(VIEWS).parts[0]
+    inside = str(path.relative_to(view))
+    (answer,) = root([{"do": "host_path", "view": str(view), "path": inside, "kind": kind}])
+    if "error" in answer:
+        raise OSError(answer["errno"], answer["error"])
+    return int(answer["ok"])
 
 
 def _anything(mode: int) -> bool:

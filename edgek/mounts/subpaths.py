@@ -63,11 +63,13 @@ async def bind_sub_paths(
         if mount.part is not None or pin:
             makes = mount.part is not None and mount.part.makes
             # The second mount replaces the first, which only creates the subPath as the owner.
-            for volume in filter(None, (mount.maker if makes else None, mount.source)):
+            volumes = dict.fromkeys((mount.maker if makes else None, mount.source))
+            for volume in filter(None, volumes):
                 asked.append(
                     {"do": "bind", "volume": str(volume), "target": str(place / name),
                      "path": _path(mount, env) if mount.part else "", "make": makes,
-                     **({"exact": True} if pin else {})}
+                     **({"exact": True} if pin else {}),
+                     **({"mode": mount.part.mode} if mount.part and mount.part.mode else {})}
                 )  # fmt: skip
             out.append(evolve(mount, source=place / name, part=None))
         else:

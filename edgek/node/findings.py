@@ -6,7 +6,8 @@ from typing import Literal, NamedTuple
 
 CHECKS = (
     "settings", "installation", "python", "user", "ids", "capability", "directories", "cgroups",
-    "podman", "packages", "kernel", "ports", "lan", "firewall", "clock", "peers", "cluster",
+    "podman", "packages", "kernel", "ports", "lan", "firewall", "folders", "clock", "peers",
+    "cluster",
 )  # fmt: skip
 ERROR: Literal["error"] = "error"  # It keeps pods from working.
 WARNING: Literal["warning"] = "warning"  # Pods work, but something else does not.

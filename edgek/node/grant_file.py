@@ -13,10 +13,13 @@ from typing import Any
 
 from attrs import asdict, frozen
 
-from edgek.api.grant import Grant
+from edgek.api.grant import KEEPS, Grant
 from edgek.util import atomic
 
 VERSION = 1
+# The type under which a folder grant that keeps owners is stored. Older agents ignore an unknown
+# type, but would take a "folder" for a login's.
+_KEEPING = "folder-with-owners"
 
 
 @frozen
@@ -41,13 +44,15 @@ def read(path: Path) -> list[Entry]:
 
 def _entry(row: dict[str, Any]) -> Entry:
     options = {key: str(value) for key, value in dict(row["options"]).items()}
-    grant = Grant(type=str(row["type"]), name=str(row["name"]), options=options)
+    type_ = "folder" if row["type"] == _KEEPING else str(row["type"])
+    grant = Grant(type=type_, name=str(row["name"]), options=options)
     return Entry(grant, tuple(row["files"]), bool(row["pending"]))
 
 
 def write(path: Path, entries: Iterable[Entry]) -> None:
     """Replace the file. Without entries, remove it."""
     rows = [{**asdict(e.grant), "files": e.files, "pending": e.pending} for e in entries]
+    rows = [row | {"type": _KEEPING} if KEEPS in row["options"] else row for row in rows]
     if rows:
         text = json.dumps({"version": VERSION, "grants": rows}, indent=1)
         atomic.write(path, f"{text}\n".encode(), mode=0o644)

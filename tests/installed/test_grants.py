@@ -302,10 +302,10 @@ def test_a_login_and_its_pods_change_each_others_files(host):
         host.run("edgek apply -f -", json.dumps(made))
     volumes = [{"name": "v", "persistentVolumeClaim": {"claimName": "made"}}]
     apply_pod(host, "made", {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}, volumes=volumes)
-    remedy = "remedy: on node grants, run `sudo edgek host folder /home/pi/made`"
+    remedy = "remedy: on node grants, run `sudo edgek host folder /home/pi/made --keep-owners`"
     eventually(lambda: remedy in host.attempt("edgek why pvc/made").stdout, remedy)
     assert "volume recover" not in host.attempt("edgek why pvc/made").stdout
-    host.run("edgek host folder /home/pi/made")
+    host.run("edgek host folder /home/pi/made --keep-owners")
     host.run("edgek wait pod/made --for=condition=Ready --timeout=200s")
     host.run("edgek delete pod/made pvc/made pv/made")
 

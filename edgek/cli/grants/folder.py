@@ -2,47 +2,105 @@
 
 from __future__ import annotations
 
+import os
+import shlex
+import sys
 from pathlib import Path
 
 import click
 from attrs import evolve
 
+from edgek.api.grant import Grant
 from edgek.cli import options
+from edgek.cli.failure import Failure
 from edgek.cli.grants import common
+from edgek.install.grants import folder as grants
 from edgek.install.grants import ledger
-from edgek.install.grants.folder import UID_MAX, describe, share_files
 from edgek.install.system import exclusive
+from edgek.mounts.folders import Folder, Folders
 
 
 @click.command(
     epilog=options.examples("""
-sudo edgek host folder /home/pi/media       share it with containers that have pi's uid
-sudo edgek host folder ~/www --uid 33       and with those that have uid 33
+sudo edgek host folder ~/blog --keep-owners   let every image use it as under Docker
+sudo edgek host folder /home/pi/media         share it with containers that have pi's uid
+sudo edgek host folder ~/www --uid 33         and with those that have uid 33
 """)
 )
 @click.argument("path", type=click.Path(path_type=Path, readable=False))
+@click.option(
+    "--keep-owners", is_flag=True,
+    help="Containers see and set the owners that the files have on the host, as under Docker.",
+)  # fmt: skip
 @click.option(
     "--user", default="", metavar="LOGIN",
     help="Who shares it. The default is its owner or, if that is root, whoever ran sudo.",
 )  # fmt: skip
 @click.option(
-    "--uid", "uids", multiple=True, type=click.IntRange(0, UID_MAX), metavar="UID",
+    "--uid", "uids", multiple=True, type=click.IntRange(0, grants.UID_MAX), metavar="UID",
     help="A further uid of containers that acts as the owner. Can be repeated.",
 )  # fmt: skip
 @click.option(
     "--trust-edgek", is_flag=True,
-    help="Share it even if a program that runs as edgek on the host could then act as the login.",
+    help="Accept that a program that escapes from a container could act as root or the login.",
 )  # fmt: skip
-def folder(path: Path, user: str, uids: tuple[int, ...], trust_edgek: bool) -> None:
-    """Share a folder between a login and the pods that mount it.
+def folder(
+    path: Path, keep_owners: bool, user: str, uids: tuple[int, ...], trust_edgek: bool
+) -> None:
+    """Share a folder with the pods that mount it.
 
-    Both can change each other's files, and no file gets another owner. A missing folder is created.
-    Containers get the folder when they next start. `edgek help folders` has more.
+    No file gets another owner, and a missing folder is created. Without --keep-owners, containers
+    act as the login that owns it. The grant replaces those of the folders inside. Containers get
+    the folder when they next start. `edgek help folders` has more.
     """
+    if keep_owners and (user or uids):
+        raise click.UsageError("--keep-owners serves every user, so leave out --user and --uid.")
     with common.as_failure(), exclusive():
         granted = [entry.grant for entry in ledger.recorded() if not entry.pending]
-        wanted = describe(path, user, uids, granted)
-    common.give(evolve(wanted, trusts_edgek=wanted.trusts_edgek or trust_edgek).grant())
-    if any(Path(grant.name) == wanted.path for grant in granted):
+        if keep_owners:
+            wanted = grants.describe_keeping(path, granted)
+        else:
+            wanted = grants.describe(path, user, uids, granted)
+        inside = [Folder.of(each) for each in grants.TYPE.replaces(wanted.grant(), granted)]
+        uids = (*wanted.uids, *(uid for each in inside for uid in each.uids))
+        wanted = wanted if wanted.keeps_owners else evolve(wanted, uids=tuple(dict.fromkeys(uids)))
+        if wanted.path in Path(os.path.realpath(path)).parents and inside:
+            held = f"{path} is in {wanted.path}, whose containers act as a login."
+            _ask(held, "Keep the owners in all of it instead?", f"run: {wanted.command()}")
+        wanted = _guarded(evolve(wanted, trusts_edgek=wanted.trusts_edgek or trust_edgek), granted)
+    common.give(wanted.grant())
+    for each in inside:
+        click.echo(f"It replaces the earlier grant of {each.path}. Restart the pods that mount it.")
+    for disk in grants.disks_below(wanted):
+        click.echo(f"It does not cover what is mounted at {disk}. Revoke it to grant that instead.")
+    if not inside and Folders(granted).holding(wanted.path):
         with common.as_failure(), exclusive():
-            share_files(wanted)
+            grants.share_files(wanted)
+
+
+def _guarded(wanted: Folder, granted: list[Grant]) -> Folder:
+    """Return the grant once its setuid files are out of edgek's reach, or that risk is accepted."""
+    try:
+        grants.TYPE.check(wanted.grant(), granted)
+    except grants.Exposed as exposed:
+        risk, remedy = str(exposed), "to accept that, add --trust-edgek"
+        if above := exposed.closable:
+            close = f"sudo chmod o= {shlex.quote(str(above))}"
+            remedy = f"to prevent that, run `{close}` first; {remedy}"
+            offer = (
+                f"{risk}\nTo prevent that, {above} can be closed to all but its owner and group. "
+                f"Pods then need a grant for anything in it.\nClose it (chmod o=)?"
+            )
+            if sys.stdin.isatty() and click.confirm(offer, err=True):
+                grants.close(wanted, above)
+                return wanted
+        _ask("" if above and sys.stdin.isatty() else risk, "Accept the risk?", remedy)
+        return evolve(wanted, trusts_edgek=True)
+    return wanted
+
+
+def _ask(fact: str, question: str, remedy: str) -> None:
+    if not sys.stdin.isatty():
+        raise Failure(f"{fact} Nothing was changed.", remedy)
+    if not click.confirm(f"{fact}\n{question}".lstrip(), err=True):
+        raise Failure("Nothing was changed.")

@@ -14,7 +14,7 @@ from edgek.api.pod import Pod
 from edgek.api.volume import Volume
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import matching
-from edgek.mounts.folders import FOLDER, command, is_personal, uid_of
+from edgek.mounts.folders import FOLDER, is_personal, suggestion, uid_of
 from edgek.scheduling.need import Need
 
 _DIRECTORIES = (None, "", "Directory", "DirectoryOrCreate")
@@ -34,7 +34,7 @@ def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:
             path = path if is_personal(path) else part
             if is_personal(path) and (not mount.read_only or path.is_relative_to("/home")):
                 what, met = f"a grant for the folder {path}", partial(_has, part, uid)
-                yield Need(what, command(path, uid), met, required=False)
+                yield Need(what, suggestion(path, uid, pod), met, required=False)
 
 
 def _directory(volume: Volume, pod: Pod, snapshot: Snapshot) -> str:

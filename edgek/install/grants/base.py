@@ -57,6 +57,8 @@ class GrantType:
     apply: Callable[[Grant, Files], None] = _nothing
     revoke: Callable[[Grant], None] = _nothing  # The grant's files are removed afterwards.
     check_revoke: Callable[[Grant], None] = _nothing  # Only `edgek host revoke` asks.
+    # The recorded grants whose place a new one takes. They are revoked first.
+    replaces: Callable[[Grant, Sequence[Grant]], list[Grant]] = lambda *_: []
     grows: bool = False  # Other options are applied on top of the old, without a revocation.
     warning: str = ""  # What the grant exposes.
 

@@ -1,9 +1,10 @@
-"""The grant that shares a login's folder with pods.
+"""The grant that shares a folder with pods, either as a login's or with the owners that it has.
 
 One unit for each folder mounts its views (see `mounts/folders.py`), in a directory that only edgek
-can enter. Through a view, a pod can make a setuid file of the login's. So the folder itself is
-mounted again with nosuid, and such bits are removed with the grant. That mount does not hold
-against the user edgek on the host, so `_refuse_setuid` asks for more.
+can enter. Through a view, a pod can make a setuid file of the login's, or of root's if the view
+keeps owners. So the folder itself is mounted again with nosuid, and such bits are removed with the
+grant. That mount does not hold against the user edgek on the host, so `_refuse_setuid` asks for
+more.
 """
 
 from __future__ import annotations
@@ -11,7 +12,9 @@ from __future__ import annotations
 import contextlib
 import os
 import pwd
+import shlex
 import sys
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -27,10 +30,12 @@ from edgek.install.grants.idmap import Extent, opened
 from edgek.install.grants.refusals import safe_folder
 from edgek.install.grants.text import unit_name, unit_word
 from edgek.install.system import USER, VENV, InstallError, has_systemd, run
-from edgek.mounts.folders import FOLDER, HIDDEN_IDS, VIEWS, Folder, Folders
+from edgek.mounts.folders import FOLDER, HIDDEN_IDS, VIEWS, Folder, Folders, command
 from edgek.node import grant_file
+from edgek.util.safe_text import shown
 
 UID_MAX, USUAL_UID = 65535, 1000
+SURVEY_S = 5.0
 FSTAB = Path("/etc/fstab")
 _UNIT = """\
 # Made by `edgek host folder`.
@@ -63,14 +68,34 @@ class _Mount(NamedTuple):
     options: str
 
 
+class Exposed(InstallError):
+    """The user edgek could run the folder's setuid files, unless `closable` is closed."""
+
+    def __init__(self, message: str, closable: Path | None) -> None:
+        super().__init__(message)
+        self.closable = closable
+
+
+def describe_keeping(path: Path, recorded: Sequence[Grant]) -> Folder:
+    """Return the grant that keeps owners. If one already holds the path, it is for that folder."""
+    path = safe_folder(path)
+    folder = Folders(recorded).holding(path)
+    if folder is not None and folder.keeps_owners:
+        return folder
+    path = folder.path if folder else path
+    return Folder(path, 0, (0,), (0,), _disk(path), keeps_owners=True)
+
+
 def describe(path: Path, user: str, uids: Sequence[int], recorded: Sequence[Grant]) -> Folder:
     """Return the grant that a command asks for. It adds to one that already holds the path."""
     path = safe_folder(path)
     folder = Folders(recorded).holding(path)
+    if folder is not None and folder.keeps_owners:
+        return folder
     if folder is None:
         nearest = next(each for each in (path, *path.parents) if each.exists())
         found, agent = nearest.stat(), _agent()
-        owner = _login(user or (str(found.st_uid) if _is_login(found.st_uid) else ""), path)
+        owner = _login(user or (str(found.st_uid) if _is_login(found.st_uid) else ""), path, uids)
         group = next((each.pw_gid for each in pwd.getpwall() if each.pw_uid == owner), owner)
         groups = (g for g in (group, found.st_gid) if 0 < g <= UID_MAX and g != agent.pw_gid)
         first = owner if owner <= UID_MAX else USUAL_UID
@@ -92,13 +117,16 @@ def _disk(path: Path) -> str:
     return str(max(filter(path.is_relative_to, points)))
 
 
-def _login(user: str, path: Path) -> int:
+def _login(user: str, path: Path, uids: Sequence[int] = ()) -> int:
+    """If root runs the command itself, the files belong to the containers' uid on the host too."""
     name = user or os.environ.get("SUDO_UID", "0")
+    name = str(uids[0]) if name == "0" and not user and uids else name
     with contextlib.suppress(KeyError):
         if _is_login(uid := int(name) if name.isdecimal() else pwd.getpwnam(name).pw_uid):
             return uid
     raise InstallError(
-        f"Name the login that shares {path} with --user. It cannot be root or edgek."
+        f"Name the login that shares {path} with --user. It cannot be root or edgek. "
+        f"Or let containers see the owners that it has: {command(path, keep_owners=True)}"
     )
 
 
@@ -113,9 +141,18 @@ def _check(grant: Grant, recorded: Sequence[Grant]) -> None:
     if not has_systemd():
         raise InstallError("A folder grant needs systemd. Use setfacl: see `edgek help folders`.")
     refuse_home(path)
-    for other in (each.name for each in recorded if each.type == FOLDER):
-        if path in Path(other).parents:
-            raise InstallError(f"{path} holds the granted folder {other}. Revoke that first.")
+    for other in map(Folder.of, _replaced(grant, recorded)):
+        # The new grant must disarm what the pods of the old one still make.
+        if other.disk != folder.disk:
+            raise InstallError(
+                f"{path} holds the granted folder {other.path} of another disk, which its grant "
+                f"would not cover. Name a folder that does not hold it."
+            )
+        if not folder.keeps_owners and other.owner != folder.owner:
+            raise InstallError(
+                f"{path} holds the granted folder {other.path}, which has another owner. Revoke "
+                f"that first, or run: {command(path, keep_owners=True)}"
+            )
     shares = Path(share.DIRECTORY)
     if path.is_relative_to(shares) or (shares.is_relative_to(path) and shares.exists()):
         raise InstallError(f"{shares} is for `edgek host share`. Name a folder outside it.")
@@ -133,8 +170,42 @@ def _check(grant: Grant, recorded: Sequence[Grant]) -> None:
             f"The file system of {path} cannot map ids ({error.strerror}). `edgek help folders` "
             f"lists those that can, and what to do on the others."
         ) from error
+    if folder.keeps_owners and grant not in recorded:
+        _refuse_subordinate_owners(path)
     if not folder.trusts_edgek:
         _refuse_setuid(folder)
+
+
+def _replaced(grant: Grant, recorded: Sequence[Grant]) -> list[Grant]:
+    """Return the grants inside the folder, and the one of the other kind for the folder itself."""
+    new = Folder.of(grant)
+    return [
+        each
+        for each in recorded
+        if each.type == FOLDER
+        and (old := Folder.of(each)).path.is_relative_to(new.path)
+        and (old.path, old.keeps_owners) != (new.path, new.keeps_owners)
+    ]
+
+
+def _refuse_subordinate_owners(path: Path) -> None:
+    """Pods that had no grant leave files with their ids on the host, which a view cannot map."""
+    kinds, changes, example = {"": _whole("uid")[1:], ":": _whole("gid")[1:]}, set(), ""
+    with contextlib.suppress(OSError):  # It is missing, or too large to look at all of it.
+        for file, found in folder_files.survey(path, time.monotonic() + SURVEY_S):
+            for mark, id in (("", found.st_uid), (":", found.st_gid)):
+                for inside, first, count in kinds[mark]:
+                    if first <= id < first + count:
+                        changes.add(f"--from={mark}{id} {mark}{inside + id - first}")
+                        example = example or file
+    if changes:
+        find = f"sudo find {shlex.quote(str(path))} -xdev {folder_files.SKIP_VOLUMES} -exec"
+        commands = "".join(f"\n  {find} chown -h {each} {{}} +" for each in sorted(changes))
+        raise InstallError(
+            f"Pods have left files with ids that they could not use under this grant, such as "
+            f"{shown(example)}. Stop those pods, give the files the owners that Docker would, and "
+            f"try again:{commands}"
+        )
 
 
 def _refuse_setuid(folder: Folder) -> None:
@@ -151,15 +222,30 @@ def _refuse_setuid(folder: Folder) -> None:
     gids = [*((gid, 1) for gid in os.getgrouplist(USER, agent.pw_gid)), *_subordinate("gid")]
     on_disk = disk.root / folder.path.relative_to(disk.point)
     ways = [m.point / on_disk.relative_to(m.root) for m in mounts if m.root in on_disk.parents]
-    for way in (*ways, *(m.point for m in mounts if m.root.is_relative_to(on_disk))):
-        above = (each for each in way.parents if not each.is_relative_to(folder.path))
-        if all(folder_files.may_enter(str(each), uids, gids) for each in above if each.exists()):
-            raise InstallError(
-                f"The user edgek can reach {way} on a disk that allows setuid files, so a program "
-                f"that escapes from a pod could act as the login. Name a folder below a private "
-                f"directory, such as a home of mode 700, or on a disk that /etc/fstab mounts with "
-                f"nosuid. To accept the risk, add --trust-edgek."
-            )
+    ways += [m.point for m in mounts if m.root.is_relative_to(on_disk)]
+
+    def is_open(way: Path, closed: Path | None = None) -> bool:
+        above = (d for d in way.parents if not d.is_relative_to(folder.path) and d.exists())
+        return all(folder_files.may_enter(str(d), uids, gids, d != closed) for d in above)
+
+    if way := next(filter(is_open, ways), None):
+        # Closing a directory of root's, or a whole disk, would shut out logins and services.
+        theirs = (d for d in folder.path.parents if d != disk.point and _is_persons(d))
+        gain = "become root, as under Docker" if folder.keeps_owners else "act as the login"
+        raise Exposed(
+            f"The user edgek can reach {way} on a disk that allows setuid files, so a program that "
+            f"escapes from a container could {gain}.",
+            next((d for d in theirs if not any(is_open(each, d) for each in ways)), None),
+        )
+
+
+def _is_persons(directory: Path) -> bool:
+    return directory.exists() and (uid := directory.stat().st_uid) >= USUAL_UID and _is_login(uid)
+
+
+def close(folder: Folder, above: Path) -> None:
+    with _open(evolve(folder, path=above)) as fd:
+        os.fchmod(fd, os.fstat(fd).st_mode & 0o7770)
 
 
 def refuse_home(path: Path) -> None:
@@ -167,7 +253,7 @@ def refuse_home(path: Path) -> None:
     logins = (
         each for each in pwd.getpwall() if each.pw_shell.endswith("sh") and each.pw_dir != "/"
     )
-    homes = (*(Path(login.pw_dir) for login in logins), *Path("/home").glob("*"))
+    homes = (*(Path(login.pw_dir) for login in logins), Path("/root"), *Path("/home").glob("*"))
     for home in (Path(os.path.realpath(each)) for each in homes):
         first = path.relative_to(home).parts[0] if home in path.parents else ""
         if home.is_relative_to(path) or first.startswith(".") or first == "bin":
@@ -175,6 +261,10 @@ def refuse_home(path: Path) -> None:
                 f"With {path}, pods could act as the user of {home}. Name a folder that holds "
                 f"only data, such as {home / 'shared'}."
             )
+
+
+def disks_below(folder: Folder) -> list[Path]:
+    return sorted({mount.point for mount in _mounts() if folder.path in mount.point.parents})
 
 
 def _refuse_missing_disk(folder: Folder) -> None:
@@ -211,7 +301,8 @@ def _apply(grant: Grant, files: Files) -> None:
 def share_files(folder: Folder, *, create: bool = False) -> None:
     """This takes long in a large folder, so the command repeats it and `edgek install` does not."""
     with _open(folder, create=create) as fd, idmap.clone(fd, recursive=False) as top:
-        folder_files.share(top, folder, _agent().pw_uid)
+        if not folder.keeps_owners:
+            folder_files.share(top, folder, _agent().pw_uid)
 
 
 def _refuse_use(grant: Grant) -> None:
@@ -238,7 +329,11 @@ def _revoke(grant: Grant) -> None:
     # The folder may be gone, or its disk.
     missing = contextlib.suppress(FileNotFoundError, NotADirectoryError)
     with missing, _open(folder) as fd, idmap.clone(fd, recursive=False) as top:
-        folder_files.unshare(top, folder, _agent().pw_uid)
+        if folder.keeps_owners:
+            removed = f"Removed setuid, setgid and capabilities in {folder.path}:"
+            folder_files.disarm(top, lambda file: print(removed, file, file=sys.stderr))
+        else:
+            folder_files.unshare(top, folder, _agent().pw_uid)
     run("systemctl", "disable", "--now", unit)
     run("systemctl", "reset-failed", unit, check=False)
     unmount(folder)
@@ -286,6 +381,8 @@ def _is_on_top(mount: _Mount) -> bool:
 def maps(folder: Folder, uid: int) -> tuple[list[Extent], list[Extent]]:
     """Return the uids and gids of the view in which the owner is `uid` of containers. Containers'
     other uids are not in it, so an image's chown cannot give them the owner's files."""
+    if folder.keeps_owners:
+        return _whole("uid"), _whole("gid")
     agent = _agent()
     hidden = [*_subordinate("uid"), *([(agent.pw_uid, 1)] if uid == 0 else [])]
     uids = [(first, HIDDEN_IDS + first, count) for first, count in hidden]
@@ -296,6 +393,15 @@ def maps(folder: Folder, uid: int) -> tuple[list[Extent], list[Extent]]:
     pairs = [(group, _on_host("gid", id, agent.pw_gid)) for group, id in inside.items()]
     gids = [(a, b, 1) for pair in pairs for a, b in (pair, pair[::-1])]
     return idmap.complete(uids, HIDDEN_IDS), idmap.complete(gids, HIDDEN_IDS)
+
+
+def _whole(kind: str) -> list[Extent]:
+    """Map each id of the disk to the id on the host that it has in containers."""
+    extents, inside, agent = [], 0, _agent()
+    for first, count in ((agent.pw_uid if kind == "uid" else agent.pw_gid, 1), *_subordinate(kind)):
+        extents.append((inside, first, min(count, UID_MAX + 1 - inside)))
+        inside += count
+    return [extent for extent in extents if extent[2] > 0]
 
 
 def _on_host(kind: str, id: int, own: int) -> int:
@@ -343,7 +449,7 @@ def _mounts(pid: str = "self") -> list[_Mount]:
 
 TYPE = GrantType(
     name=FOLDER, check=_check, apply=_apply, check_revoke=_refuse_use, revoke=_revoke, grows=True,
-    warning="Pods that mount the folder can change and delete all that its owner can.",
+    replaces=_replaced, warning="Pods that mount the folder can change and delete its files.",
 )  # fmt: skip
 
 if __name__ == "__main__":

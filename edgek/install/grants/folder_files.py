@@ -11,16 +11,23 @@ import errno
 import os
 import stat
 import struct
-from collections.abc import Callable
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from pathlib import Path
 
 from edgek.install.grants.idmap import opened
 from edgek.mounts.folders import Folder
+from edgek.util.safe_text import shown
 
 ACCESS, DEFAULT = "system.posix_acl_access", "system.posix_acl_default"
 USER, NAMED_GROUP, ANYONE = 0x02, 0x08, 0xFFFFFFFF
 OWNER, GROUP, MASK, OTHER = ((tag, ANYONE) for tag in (0x01, 0x04, 0x10, 0x20))
+CAPABILITIES = "security.capability"
 DEPTH_MAX = 500  # Each level takes a stack frame and a descriptor.
+_VOLUMES = (".edgek", "pvc-")  # how names begin in the directory of a storage class
+SKIP_VOLUMES = "".join(f"-name '{name}*' -prune -o " for name in _VOLUMES).strip()  # for find
 
 Acl = dict[tuple[int, int], int]  # (tag, id) -> rwx
 
@@ -68,15 +75,50 @@ def unshare(top: int, folder: Folder, agent: int) -> None:
     _walk(top, change)
 
 
-def may_enter(directory: str, uids: list[tuple[int, int]], gids: list[tuple[int, int]]) -> bool:
+def disarm(top: int, report: Callable[[str], None]) -> None:
+    """Remove every file's setuid and setgid bits and capabilities. Report its former mode."""
+
+    def change(path: str, found: os.stat_result) -> bool:
+        mode, capable = stat.S_IMODE(found.st_mode), CAPABILITIES in os.listxattr(path)
+        if stat.S_ISREG(found.st_mode) and (capable or mode & 0o6000):
+            os.chmod(path, mode & ~0o6000)
+            if capable:
+                os.removexattr(path, CAPABILITIES)
+            report(f"{shown(os.readlink(path).lstrip('/'))} ({mode:04o})")
+        return True
+
+    _walk(top, change)
+
+
+def survey(top: Path, until: float) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield a folder and what it holds on the same disk, level by level, without edgek's own
+    volumes. It only reads. Raises TimeoutError at the monotonic time `until`, and OSError."""
+    todo, first = deque([str(top)]), top.stat()
+    yield str(top), first
+    while todo:
+        with suppress(FileNotFoundError, NotADirectoryError), os.scandir(todo.popleft()) as entries:
+            for entry in entries:
+                if time.monotonic() > until:
+                    raise TimeoutError(errno.ETIMEDOUT, "It is too large")
+                with suppress(FileNotFoundError):
+                    found = entry.stat(follow_symlinks=False)
+                    if found.st_dev == first.st_dev and not entry.name.startswith(_VOLUMES):
+                        yield entry.path, found
+                        todo += [entry.path] if stat.S_ISDIR(found.st_mode) else []
+
+
+def may_enter(
+    directory: str, uids: list[tuple[int, int]], gids: list[tuple[int, int]], others: bool = True
+) -> bool:
     """Return whether any of these ids can enter, or can change the mode. Each pair has a first id
-    and a count. An entry that denies one id does not count, because the others get past it."""
+    and a count. An entry that denies one id does not count, because the others get past it.
+    Without `others`, the answer is for after `chmod o=`."""
     found, acl = os.stat(directory), _read(directory, ACCESS)
     let_in = [(USER, found.st_uid)]
     if found.st_mode & stat.S_IXGRP:  # With an ACL, this is the mask.
         let_in += [key for key, has in acl.items() if has & 1]
         let_in += [(NAMED_GROUP, found.st_gid)] if acl.get(GROUP, 1) & 1 else []
-    return bool(found.st_mode & stat.S_IXOTH) or any(
+    return bool(others and found.st_mode & stat.S_IXOTH) or any(
         first <= id < first + count
         for tag, id in let_in
         for first, count in {USER: uids, NAMED_GROUP: gids}.get(tag, ())

@@ -57,16 +57,24 @@ def give(grant: Grant, secrets: Mapping[Path, str] = {}) -> None:
         for text in (grant.name, *grant.options.values()):
             plain(text)
         type_of(grant).check(grant, [entry.grant for entry in recorded()])
+        replaced = type_of(grant).replaces(grant, [entry.grant for entry in recorded()])
         old = _find(grant)
-        if old is not None and old.pending:
+        if old is not None and old.grant in replaced:
+            old = None
+        elif old is not None and old.pending:
             _remove(old.grant)
             old = None
         kept = {path: path.read_text() for path in secrets if old and str(path) in old.files}
+        whole = [e.grant for e in recorded() if e.grant in replaced and not e.pending]
         try:
+            for each in replaced:
+                _remove(each)
             _change(grant, secrets)
         except (InstallError, OSError):
             with contextlib.suppress(InstallError, OSError):  # Then it stays pending.
                 _change(old.grant, kept) if old else _remove(grant)
+                for each in whole:
+                    _change(each, {})
             raise
 
 

@@ -16,10 +16,10 @@ from edgek.install.system import MANIFESTS, PREFIX, RUN, STATE, InstallError
 from edgek.util.safe_text import decoded
 
 _SYSTEM = (
-    "/bin /boot /dev /efi /etc /lib /lib32 /lib64 /libx32 /proc /root /run /sbin /sys /usr "
+    "/bin /boot /dev /efi /etc /lib /lib32 /lib64 /libx32 /proc /run /sbin /sys /usr "
     "/var/backups /var/cache /var/lib /var/log /var/mail /var/spool"
 )
-_SHARED = "/home /tmp /var/tmp /run/media"  # Only a folder below them can be granted.
+_SHARED = "/home /root /tmp /var/tmp /run/media"  # Only a folder below them can be granted.
 _SYS = Path("/sys")
 _PROC = Path("/proc")
 

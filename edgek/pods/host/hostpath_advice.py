@@ -64,9 +64,10 @@ def warnings(
             verb = "write to"
         else:
             continue
+        remedy = _remedy(pod, path, found, user, env, ids)
         yield (
             f"container {container.name} cannot {verb} hostPath {path}, which belongs to "
-            f"{found.st_uid}:{found.st_gid} on the host.{_remedy(path, found, user, env, ids)}"
+            f"{found.st_uid}:{found.st_gid} on the host.{remedy}"
             + (" If it only reads, mount it with readOnly: true." if verb == "write to" else "")
         )
 
@@ -83,7 +84,9 @@ def _allowed(found: os.stat_result, user: User, ids: Ids) -> int:
     return found.st_mode & 0o7
 
 
-def _remedy(path: Path, found: os.stat_result, user: User, env: Mapping[str, str], ids: Ids) -> str:
+def _remedy(
+    pod: Pod, path: Path, found: os.stat_result, user: User, env: Mapping[str, str], ids: Ids
+) -> str:
     """Return a way to get access that takes it from nobody."""
     from edgek.mounts import folders  # An idle agent does not need its memory.
 
@@ -92,7 +95,7 @@ def _remedy(path: Path, found: os.stat_result, user: User, env: Mapping[str, str
     folder = path.resolve() if stat.S_ISDIR(found.st_mode) else path.resolve().parent
     if not folders.is_personal(folder):
         return ""
-    command = folders.command(folder, folders.uid_of(user.uid, env))
+    command = folders.suggestion(folder, folders.uid_of(user.uid, env), pod)
     return f" To share it, run `{command}` on that host, and restart the pod."
 
 

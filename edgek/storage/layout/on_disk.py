@@ -124,13 +124,13 @@ def read_copy(place: str) -> dict[str, Any] | None:
     return None
 
 
-def create_host_path(path: str, file: bool) -> None:
+def create_host_path(path: str, file: bool, mode: int = VOLUME_MODE) -> None:
     if file:
         os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o644))
         sync(os.path.dirname(path))
     else:
         make_directories(os.path.dirname(path), 0o755)
-        make_directories(path, VOLUME_MODE)
+        make_directories(path, mode)
 
 
 def write_record(path: str, name: str, record: Mapping[str, Any]) -> None:

@@ -19,7 +19,7 @@ from edgek.api.kinds.storageclass import BUILT_IN, StorageClass
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Conflict, Unavailable
-from edgek.mounts.folders import Folders
+from edgek.mounts.folders import DOCKER_MODE, Folders
 from edgek.mounts.model import PathRefused
 from edgek.storage.context import DIRECTORY, VOLUMES_FILE, Context
 from edgek.storage.layout import checks, mounts, records
@@ -221,7 +221,8 @@ class Directories:
             if found.mode is None and CREATED in volume.metadata.annotations:  # It was restored.
                 raise Unavailable(checks.missing_volume(path))
             if found.mode is None:
-                await self.disks.change("create_host_path", found.path, file=file)
+                mode = {"mode": DOCKER_MODE} if self.folders().keeps_owners(Path(path)) else {}
+                await self.disks.change("create_host_path", found.path, file=file, **mode)
             directory = not file if found.mode is None else stat.S_ISDIR(found.mode)
             probes = directory and is_writable(volume)
             features = await self.disks.change("probe", found.path) if probes else {}

@@ -69,7 +69,9 @@ async def _source(
     grouped = first and not read_only and (ours or volume.spec.local is not None)
     if grouped and security is not None and security.fs_group is not None:
         always = security.fs_group_change_policy == "Always"
-        await volumes.disks.apply_group(str(path), security.fs_group, always=always)
+        mapped = not ours and volumes.folders().keeps_owners(path)
+        place = volumes.reach(str(path)) if mapped else str(path)
+        await volumes.disks.apply_group(place, security.fs_group, always=always)
     mount = mounts.covering(volumes.disks.tables().host, str(path))
     remote = volume.is_shared() or (mount is not None and mount.is_remote)
     own = bool(directory_of(volume))

@@ -16,6 +16,7 @@ from edgek.cli.grants import group
 from edgek.config import Config
 from edgek.install.grants import access, ledger, refusals, text
 from edgek.install.grants.base import GrantType, file_name
+from edgek.install.grants.folder import refuse_home
 from edgek.install.system import InstallError
 from edgek.node import grant_file
 from edgek.util import atomic
@@ -181,6 +182,13 @@ def test_system_folders_are_refused_also_through_a_link(tmp_path, path):
     for named in (Path(path), tmp_path / "link"):
         with pytest.raises(InstallError, match="only your own data"):
             refusals.safe_folder(named)
+
+
+def test_only_a_plain_folder_below_roots_home_can_be_granted():
+    for path in map(Path, ("/root", "/root/.ssh", "/root/bin")):
+        with pytest.raises(InstallError, match="Name a folder"):
+            refuse_home(refusals.safe_folder(path))
+    refuse_home(refusals.safe_folder(Path("/root/stacks")))
 
 
 def test_a_moved_state_directory_is_refused(tmp_path, monkeypatch):

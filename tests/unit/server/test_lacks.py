@@ -186,4 +186,4 @@ def test_the_folder_of_a_static_volume_is_listed(bench, source):
         "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "x"}}],
     }
     docs = (volume, claim(storageClassName="manual"), workload("Deployment", user))
-    assert commands(bench, *docs) == ["sudo edgek host folder /home/pi/media"]
+    assert commands(bench, *docs) == ["sudo edgek host folder /home/pi/media --keep-owners"]

@@ -42,10 +42,10 @@ def test_the_remedy_is_a_grant_for_the_containers_uid(data):
     command = f"`sudo edgek host folder '{data}'"
     assert f"{command} --uid 1000`" in told(data, {"runAsUser": 1000, "runAsGroup": 5})
     assert f"{command} --uid 33`" in told(data, image_user="33")
-    assert f"{command}`" in told(data)
-    assert f"{command}`" in told(data, image_user="www-data")
+    assert f"{command} --keep-owners`" in told(data)
+    assert f"{command} --keep-owners`" in told(data, image_user="www-data")
     (data / "file").touch()
-    assert f"{command}`" in told(data / "file")
+    assert f"{command} --keep-owners`" in told(data / "file")
     assert "set runAsUser: 3000" in told(data, {"runAsUser": 5, "runAsGroup": 5}, mine=3000)
 
 
@@ -63,7 +63,7 @@ def test_nobody_is_told_to_give_the_system_away(data):
     for path in ("/", "/etc", "/etc/passwd", "/var/lib", "/dev/null", "/root"):
         assert "sudo" not in told(path)
     (data / "link").symlink_to(data.parent)
-    assert f" '{data}'`" in told(data, subPath="link")
+    assert f" '{data}' --keep-owners`" in told(data, subPath="link")
 
 
 def test_a_share_is_not_looked_at(data):
