@@ -2,6 +2,8 @@
 
 import trio
 
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.errors import Unavailable
 from edgek.storage.offsite import layout, restic
 
@@ -21,6 +23,34 @@ def writer(*paths, namespace="default", **spec):
     containers = [{"name": "c", "image": "img:1", "volumeMounts": mounts}]
     head = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "app", "namespace": namespace}}
     return {**head, "spec": {"containers": containers, "volumes": volumes, **spec}}
+
+
+def static_claim(path="/srv/app/data", *, project=False, read_only=False, marks=(), type_=""):
+    """A static volume of the node "old", its claim "data", and a pod that mounts that."""
+    meta = {"name": "data", "namespace": "default", "uid": "uid-data"}
+    size = {"storage": "1Gi"}
+    spec = {"accessModes": ["ReadWriteOnce"], "storageClassName": pvc.FOLDER_CLASS * project}
+    folder = {pvc.FOLDER: path, pvc.FOLDER_NODE: "old"} if project else {}
+    volume = {
+        "metadata": {"name": "disk", "uid": "uid-disk", "annotations": {pv.NODE: "old"}},
+        "spec": spec | {
+            "capacity": size, "claimRef": meta, "hostPath": {"path": path, "type": type_},
+            "persistentVolumeReclaimPolicy": "Retain",
+        },
+    }  # fmt: skip
+    claim = {
+        "metadata": meta | {"annotations": {pvc.BIND_COMPLETED: "yes", **folder, **dict(marks)}},
+        "spec": spec | {"volumeName": "disk", "resources": {"requests": size}},
+    }
+    pod = writer("/")
+    source = {"claimName": "data", "readOnly": read_only}
+    pod["spec"]["volumes"] = [{"name": "v0", "persistentVolumeClaim": source}]
+    pod["metadata"]["uid"] = "uid-app"
+    return [
+        {"apiVersion": "v1", "kind": "PersistentVolume", **volume},
+        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **claim},
+        pod,
+    ]
 
 
 class Repository:

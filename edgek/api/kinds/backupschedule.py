@@ -9,6 +9,7 @@ from datetime import datetime
 from attrs import evolve, field, frozen
 
 from edgek.api import schedule as cron
+from edgek.api.advice import command
 from edgek.api.duration import Duration
 from edgek.api.kinds.cronjob import validate_schedule
 from edgek.api.kinds.gitsource import SECRETS_NAMESPACE
@@ -19,6 +20,8 @@ from edgek.api.podspec.spec import LocalObjectReference
 from edgek.api.quantity import Quantity
 
 RUN = "edgek.dev/run"  # A new value starts a run.
+FOLDERS = "edgek.dev/folders"  # If "true", it saves folders and static volumes like other claims.
+FOLDERS_LEVEL = 4  # the feature level from which agents back up a static volume
 RUNNING, SUCCEEDED, FAILED = "Running", "Succeeded", "Failed"
 NO_FILES = "has no files"  # ends the warning about a listed path
 _HOST = r"(\w[\w.-]*|\[[0-9a-fA-F:]+\])"
@@ -96,6 +99,13 @@ class BackupSchedule(Object):
     KIND = "BackupSchedule"
     spec: BackupScheduleSpec = field(factory=BackupScheduleSpec)
     status: BackupScheduleStatus = field(factory=BackupScheduleStatus)
+
+    def saves_folders(self) -> bool:
+        return self.metadata.annotations.get(FOLDERS) == "true"
+
+    def folders_command(self) -> str:
+        """Return the command that includes folders, and starts a run."""
+        return command("annotate", self.key, f"{FOLDERS}=true {RUN}=$(date +%s) --overwrite")
 
     def is_requested(self) -> bool:
         """Whether it is new, or its spec or its annotation has changed since the last run began."""

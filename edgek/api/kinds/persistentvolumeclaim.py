@@ -25,6 +25,7 @@ BOUND_CLASS = "edgek.dev/storage-class"  # the class of its volume, if its spec 
 # The highest epoch that a volume of it ever had follows this. The value is the claim's uid, so that
 # the annotation means nothing in a claim that was made from a copy of this one.
 ANY_SIZE = "edgek.dev/any-size"  # if "true", it may hold more than it asks for
+BACK_UP = "edgek.dev/back-up"  # "true" or "false": whether backups copy its static volume
 EPOCH_PREFIX = "edgek.dev/epoch-"
 LOSS_PREFIX = "edgek.dev/loss-"  # writes that it lacks, as JSON; see controllers/storage/losses.py
 

@@ -10,25 +10,31 @@ import posixpath
 import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
 
 from attrs import evolve, frozen
 
-from edgek.api import selectors
+from edgek.api import levels, selectors
+from edgek.api.advice import command
+from edgek.api.cluster import Member
+from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.grant import Grant
-from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
+from edgek.api.kinds.backupschedule import FOLDERS_LEVEL, BackupPath, BackupSchedule
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import BACK_UP, PersistentVolumeClaim
 from edgek.api.kinds.pod import VOLUMES_KEPT, Pod
 from edgek.api.meta import ObjectKey, StrMap
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.share import nfs_path
 from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
+from edgek.cache.index import Index
 from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.storage import known_copies
 from edgek.controllers.storage.space import report_on
+from edgek.document import Document
 
 CLAIM, STATIC, SHARE, FOLDER, IMAGE = "claim", "static volume", "share", "folder", "image volume"
 _NOT_FILES = ("Socket", "CharDevice", "BlockDevice")
@@ -48,6 +54,7 @@ class Place:
     node: str = ""  # "" for a share, and while it is not known
     path: str = ""  # on the host
     claim: PersistentVolumeClaim | None = None
+    copyable: bool = False  # It is a static volume that a backup could copy.
     volume: str = ""  # the name of the claim's volume, once it has one
     users: tuple[ObjectKey, ...] = ()  # the workloads that write to it
     size_bytes: int | None = None
@@ -68,9 +75,22 @@ class Place:
         return any(f"{self.path}/".startswith(f"{top}/") for top in tops)
 
     def is_saved_by(self, schedule: BackupSchedule) -> bool:
-        if self.kind == CLAIM and self.claim is not None:
-            return selects(schedule, self.namespace, self.claim.metadata.labels)
-        return self.is_within(schedule.spec.paths)
+        is_listed = self.kind != CLAIM and self.is_within(schedule.spec.paths)
+        return is_listed or self.is_copied_by(schedule)
+
+    def is_copied_by(self, schedule: BackupSchedule) -> bool:
+        """Return whether the schedule saves it as a volume, which is crash-consistent."""
+        counts = self.kind == CLAIM or (self.is_data() and schedule.saves_folders())
+        labels = self.claim.metadata.labels if self.claim is not None else {}
+        return counts and selects(schedule, self.namespace, labels)
+
+    def is_data(self) -> bool:
+        """Return whether it is a static volume that backups copy. Unless its claim says, that is a
+        project's folder or one that a workload writes to, and so not a media library."""
+        if not self.copyable or self.claim is None:
+            return False
+        stated = self.claim.metadata.annotations.get(BACK_UP)
+        return stated == "true" or (stated != "false" and bool(self.claim.folder() or self.users))
 
 
 def of(snapshot: Snapshot) -> list[Place]:
@@ -93,13 +113,22 @@ def of(snapshot: Snapshot) -> list[Place]:
         place, owner = _of_claim(claim, snapshot), claim.metadata.controller_ref()
         keys = writers[place.namespace, place.name]
         is_only_read = place.kind != CLAIM and not keys and claims.users_of(claim, snapshot)
-        if not is_only_read and not (owner and owner.kind == Pod.KIND):
+        if (place.is_data() or not is_only_read) and not (owner and owner.kind == Pod.KIND):
             found.append(evolve(place, users=tuple(sorted(keys))))
     active = [each for each in snapshot.list(BackupSchedule) if not each.spec.suspend]
     return [
         evolve(place, schedules=tuple(s.key.name for s in active if place.is_saved_by(s)))
         for place in sorted(found, key=lambda p: (p.namespace, p.kind, p.name, p.node))
     ]
+
+
+def of_documents(docs: Iterable[Document]) -> list[Place]:
+    """Return the places of a backup's objects."""
+    objects = Index()
+    for doc in (doc for doc in docs if doc["kind"] not in ("Secret", "ConfigMap")):
+        with suppress(Exception):  # An object that this version cannot read must stop no backup.
+            objects.put(structure_lenient(doc))
+    return of(objects)
 
 
 def selects(schedule: BackupSchedule, namespace: str, labels: StrMap) -> bool:
@@ -125,8 +154,35 @@ def gaps(
 def gaps_of(schedule: BackupSchedule, snapshot: Snapshot) -> list[tuple[Place, bool]]:
     """Return the `gaps` of a run that would begin now."""
     every = of(snapshot)
-    saved = {p.volume for p in every if p.kind == CLAIM and p.volume and p.is_saved_by(schedule)}
+    saved = {p.volume for p in every if p.volume and p.is_copied_by(schedule)}
     return gaps(every, saved, schedule.spec.paths)
+
+
+def inclusion(place: Place, schedule: BackupSchedule) -> str:
+    """Return the command that makes the schedule copy a static volume that it selects, or ""."""
+    claim = place.claim if place.copyable else None
+    if claim is None or not selects(schedule, place.namespace, claim.metadata.labels):
+        return ""
+    needed = [back_up_command(claim.key)] * (not place.is_data())
+    return " && ".join(needed + [schedule.folders_command()] * (not schedule.saves_folders()))
+
+
+def lack(schedule: BackupSchedule, place: Place, as_path: bool) -> str:
+    """Return the `sentence` about one of the schedule's gaps, with the command that closes it."""
+    remedy = inclusion(place, schedule)
+    return sentence(place, as_path) + f"; to include it: {remedy}" * bool(remedy)
+
+
+def is_copyable(volume: PersistentVolume, members: Iterable[Member]) -> bool:
+    """Return whether it is a static volume in a directory, and every member can back that up."""
+    kind = volume.spec.host_path.type or "" if volume.spec.host_path else ""
+    if not (volume.is_folder() and volume.node()) or kind.startswith(("File", *_NOT_FILES)):
+        return False
+    return not _SYSTEM.fullmatch(volume.data_path()) and not levels.lacking(FOLDERS_LEVEL, members)
+
+
+def back_up_command(claim: ObjectKey) -> str:
+    return command("annotate", claim, f"{BACK_UP}=true --overwrite")
 
 
 def sentence(place: Place, as_path: bool) -> str:
@@ -176,6 +232,7 @@ def _of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Place:
     place = evolve(place, volume=claim.spec.volume_name or "", replicated_at=newest)
     if (volume := snapshot.get(PersistentVolume, "", place.volume)) is None:
         return place
+    place = evolve(place, copyable=is_copyable(volume, snapshot.list(Member)))
     nodes = (node for node in snapshot.list(Node) if volume.node() in ("", node.key.name))
     report = next(filter(None, (report_on(node, volume) for node in nodes)), None)
     source = volume.spec.host_path or volume.spec.local
