@@ -63,6 +63,7 @@ KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
         "spec.restartOnChange=false": 3,
         "spec.rebalance": 3,
         "spec.rebalance=false": 3,
+        "spec.unprotected": 4,
     },
 }
 # By kind, the annotations that an older agent stores but does not honour. Those of "Pod" also count

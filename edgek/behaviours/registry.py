@@ -13,7 +13,10 @@ from typing import Any
 from attrs import evolve, frozen
 
 from edgek.api.core import Event
+from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey
+from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
 from edgek.api.restarts import is_concerned, stamped
 from edgek.api.updates import as_run, update_of
@@ -146,6 +149,10 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
         from edgek.explain import restarts
 
         verdict = restarts.settled(obj, snapshot, verdict)
+    if verdict.state == SETTLED and _may_want_protection(obj, snapshot):
+        from edgek.explain import unprotected
+
+        verdict = unprotected.settled(obj, snapshot, verdict)
     if verdict.state != UNSETTLED or not verdict.causes:
         return verdict
     path, waits = (*path, obj.key), False
@@ -156,6 +163,15 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
             return verdict
         waits |= state == SETTLING
     return evolve(verdict, state=SETTLING, remedy="") if waits else verdict
+
+
+def _may_want_protection(obj: Object, snapshot: Snapshot) -> bool:
+    """A Job is Settled only when it has ended, and then writes no more."""
+    is_writer = isinstance(obj, Workload | Pod) or obj.KIND == "CronJob"
+    if not is_writer or obj.KIND == "Job" or obj.metadata.controller_ref() is not None:
+        return False
+    has_replicas = bool(snapshot.list(VolumeReplica, obj.key.namespace))
+    return has_replicas or bool(snapshot.list(BackupSchedule) or update_of(obj))
 
 
 def can_be_unsettled(obj: Object, snapshot: Snapshot) -> bool:

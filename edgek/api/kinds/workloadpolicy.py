@@ -13,7 +13,7 @@ from attrs import field, frozen
 
 from edgek.api.duration import Duration
 from edgek.api.machinery.kind import Kind
-from edgek.api.machinery.rules import Findings, selector, show
+from edgek.api.machinery.rules import Findings, selector, show, subdomain_problem
 from edgek.api.meta import LabelSelector, Object, StrMap
 from edgek.api.selectors import matches
 from edgek.api.workload import WORKLOADS, OnNodeLost
@@ -34,6 +34,7 @@ SETTINGS = {
     "rollback": "rollback",
     "restartOnChange": "restart_on_change",
     "rebalance": "rebalance",
+    "unprotected": "unprotected",
 }
 # Controllers add labels with these endings to pods. Admission cannot see them in a template.
 _GENERATED = ("-hash", "pod-name", "-index", "job-name", "controller-uid")
@@ -97,6 +98,9 @@ class WorkloadPolicySpec:
     restart_on_change: bool | None = None
     # Whether pods move to a node that has joined or returned, or that they prefer.
     rebalance: bool | None = None
+    # The places with data that need no backup, replica or rollback, as `edgek data` names them. A
+    # path includes what is below it. The lists of all policies that select a pod add up.
+    unprotected: tuple[str, ...] | None = None
 
 
 @frozen(kw_only=True)
@@ -153,6 +157,12 @@ def _validate(found: Findings, policy: WorkloadPolicy) -> None:
     is_movable = kind and kind.SCALES and kind.ON_NODE_LOST is OnNodeLost.REPLACE
     if spec.rebalance and spec.targets.kind and not is_movable:
         found.forbidden("spec.rebalance", f"the pods of a {spec.targets.kind} cannot move")
+    for n, name in enumerate(spec.unprotected or ()):
+        if not (name.startswith("/") or ":/" in name) and subdomain_problem(name):
+            expected = "expected a claim's name, an absolute path or SERVER:PATH"
+            found.bad(f"spec.unprotected[{n}]", f"{expected}, got {show(name)}")
+    if spec.unprotected == ():
+        found.bad("spec.unprotected", "expected at least one place", "remove it, or the policy")
     if spec.rollback is not None:
         _validate_rollback(found, spec.rollback)
     if spec.lan is not None:

@@ -22,13 +22,16 @@ from edgek.api.core import Node
 from edgek.api.grant import Grant
 from edgek.api.kinds.backupschedule import FOLDERS_LEVEL, BackupPath, BackupSchedule
 from edgek.api.kinds.cronjob import CronJob
-from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.job import Job
+from edgek.api.kinds.persistentvolume import ONLY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import BACK_UP, PersistentVolumeClaim
 from edgek.api.kinds.pod import VOLUMES_KEPT, Pod
-from edgek.api.meta import ObjectKey, StrMap
-from edgek.api.podspec.spec import PodSpec
+from edgek.api.kinds.replicaset import ReplicaSet
+from edgek.api.kinds.workloadpolicy import WorkloadPolicy
+from edgek.api.meta import Object, ObjectKey, StrMap
+from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
 from edgek.api.share import nfs_path
-from edgek.api.workload import WORKLOADS
+from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache import claims
 from edgek.cache.index import Index
 from edgek.cache.snapshot import Snapshot, workload_of
@@ -56,12 +59,22 @@ class Place:
     claim: PersistentVolumeClaim | None = None
     copyable: bool = False  # It is a static volume that a backup could copy.
     volume: str = ""  # the name of the claim's volume, once it has one
-    users: tuple[ObjectKey, ...] = ()  # the workloads that write to it
+    users: tuple[ObjectKey, ...] = ()  # the workloads that write to it, or else those that read it
+    read_only: bool = False  # It is a claim that its users only read.
+    waived: bool = False  # The WorkloadPolicies of all its users list it as `unprotected`.
+    stale: tuple[PersistentVolume, ...] = ()  # the folders that its claim has left
     size_bytes: int | None = None
     replicated_at: float | None = None  # the time of the data in its newest usable replica
     schedules: tuple[str, ...] = ()  # the BackupSchedules that save it, unless suspended
 
+    def is_of_project(self) -> bool:
+        """Return whether its claim was made for a folder or file, and so tells that path itself."""
+        return self.claim is not None and bool(self.claim.folder())
+
     def title(self) -> str:
+        if self.claim is not None and self.kind == STATIC and self.is_of_project():
+            what = "file" if ONLY in self.claim.metadata.annotations else "folder"
+            return f"the {what} {self.path} (claim {self.namespace}/{self.name})"
         if self.claim is not None:
             what = "claim" if self.kind == CLAIM else f"{self.kind} of the claim"
             return f"the {what} {self.namespace}/{self.name}"
@@ -90,16 +103,23 @@ class Place:
         if not self.copyable or self.claim is None:
             return False
         stated = self.claim.metadata.annotations.get(BACK_UP)
-        return stated == "true" or (stated != "false" and bool(self.claim.folder() or self.users))
+        by_default = self.is_of_project() or bool(self.users and not self.read_only)
+        return stated == "true" or (stated != "false" and by_default)
 
 
-def of(snapshot: Snapshot) -> list[Place]:
-    """Return the places, ordered by namespace. Read-only mounts, sockets, devices, the system's own
-    paths and volumes that end with their pod are not among them."""
+def of(snapshot: Snapshot, only: Object | None = None) -> list[Place]:
+    """Return the places, ordered by namespace, or `only` those of one workload, CronJob or pod.
+
+    Sockets, devices, the system's own paths and volumes that end with their pod are not among them.
+    Of the read-only mounts, only the claims are that edgek made or that hold a project's files.
+    """
     users = defaultdict[Place, set[ObjectKey]](set)
     writers = defaultdict[tuple[str, str], set[ObjectKey]](set)  # by namespace and claim
+    readers = defaultdict[tuple[str, str], set[ObjectKey]](set)
     grants = [grant for each in snapshot.list(Node) for grant in each.status.grants]
-    for user, spec, node, unkept in _specs(snapshot):
+    for user, spec, node, unkept in _specs(snapshot, only):
+        for source in filter(None, (volume.persistent_volume_claim for volume in spec.volumes)):
+            readers[user.namespace, source.claim_name].add(user)
         for place in (*_written(user.namespace, spec, node, grants), *unkept):
             is_claim = place.kind == CLAIM
             (writers[place.namespace, place.name] if is_claim else users[place]).add(user)
@@ -109,12 +129,16 @@ def of(snapshot: Snapshot) -> list[Place]:
         for place, keys in users.items()
         if place.node or (place.namespace, place.name) not in placed
     ]
-    for claim in snapshot.list(PersistentVolumeClaim):
+    named = (snapshot.get(PersistentVolumeClaim, *name) for name in readers)
+    for claim in snapshot.list(PersistentVolumeClaim) if only is None else filter(None, named):
         place, owner = _of_claim(claim, snapshot), claim.metadata.controller_ref()
-        keys = writers[place.namespace, place.name]
-        is_only_read = place.kind != CLAIM and not keys and claims.users_of(claim, snapshot)
-        if (place.is_data() or not is_only_read) and not (owner and owner.kind == Pod.KIND):
-            found.append(evolve(place, users=tuple(sorted(keys))))
+        keys = writers[claim.key[1:]] or readers[claim.key[1:]]
+        read_only = bool(keys and not writers[claim.key[1:]])
+        place = evolve(place, users=tuple(sorted(keys)), read_only=read_only)
+        is_own = place.kind == CLAIM or place.is_of_project() or place.is_data()
+        if (is_own or not read_only) and not (owner and owner.kind == Pod.KIND):
+            found.append(place)
+    found = [evolve(place, waived=_is_waived(place, snapshot)) for place in found]
     active = [each for each in snapshot.list(BackupSchedule) if not each.spec.suspend]
     return [
         evolve(place, schedules=tuple(s.key.name for s in active if place.is_saved_by(s)))
@@ -187,13 +211,47 @@ def back_up_command(claim: ObjectKey) -> str:
 
 def sentence(place: Place, as_path: bool) -> str:
     how = "saved as a path, which is not crash-consistent" if as_path else "left out"
-    return f"{place.title()} is {how}"
+    return f"{place.title()} is {how}" + " (waived)" * place.waived
 
 
-def _specs(snapshot: Snapshot) -> Iterator[tuple[ObjectKey, PodSpec, str, list[Place]]]:
+def _is_waived(place: Place, snapshot: Snapshot) -> bool:
+    def is_named(policy: WorkloadPolicy) -> bool:
+        tops = (f"{name.rstrip('/')}/" for name in policy.spec.unprotected or ())
+        return any(f"{own}/".startswith(top) for top in tops for own in names if own)
+
+    names = place.name, place.path, *(volume.data_path() for volume in place.stale)
+    found = list(filter(is_named, snapshot.list(WorkloadPolicy, place.namespace)))
+    users = (user for key in place.users if (user := snapshot.find(key)) is not None)
+    return bool(found) and all(
+        any(p.selects((u.metadata.controller_ref() or u.key).kind, _labels(u)) for p in found)
+        for u in users
+    )
+
+
+def _template(owner: Object) -> PodTemplateSpec | None:
+    if isinstance(owner, CronJob):
+        return owner.spec.job_template.spec.template
+    return owner.template() if isinstance(owner, Workload) else None
+
+
+def _labels(user: Object) -> StrMap:
+    return (_template(user) or user).metadata.labels
+
+
+def _pods(owner: Object, snapshot: Snapshot) -> Iterable[Pod]:
+    if isinstance(owner, Pod):
+        return (owner,)
+    uid = owner.metadata.uid or ""
+    between = (each for cls in (ReplicaSet, Job) for each in snapshot.owned(cls, uid))
+    return (p for each in (owner, *between) for p in snapshot.owned(Pod, each.metadata.uid or ""))
+
+
+def _specs(
+    snapshot: Snapshot, only: Object | None
+) -> Iterator[tuple[ObjectKey, PodSpec, str, list[Place]]]:
     """Yield the workload, spec, node and image volumes of each pod, and of each template. A
     workload that has no pod at present still has its data."""
-    for pod in snapshot.list(Pod):
+    for pod in snapshot.list(Pod) if only is None else _pods(only, snapshot):
         said = "".join(c.message or "" for c in pod.status.conditions if c.type == VOLUMES_KEPT)
         if pod.spec.volumes or said:
             owner, node = workload_of(pod, snapshot), pod.spec.node_name or ""
@@ -201,12 +259,12 @@ def _specs(snapshot: Snapshot) -> Iterator[tuple[ObjectKey, PodSpec, str, list[P
             paths = (path for listed in _UNKEPT.findall(said) for path in listed.split(", "))
             here = Place(namespace=pod.key.namespace, kind=IMAGE, name="", node=node)
             yield top.key, pod.spec, node, [evolve(here, name=path) for path in paths]
-    workloads = (each for cls in WORKLOADS.values() for each in snapshot.list(cls))
-    templates = [(w.key, w.template()) for w in workloads if not w.metadata.controller_ref()]
-    templates += ((c.key, c.spec.job_template.spec.template) for c in snapshot.list(CronJob))
-    for key, template in templates:
-        spec = template.spec
-        yield key, spec, spec.node_name or spec.node_selector.get("kubernetes.io/hostname", ""), []
+    kinds: tuple[type[Object], ...] = (*WORKLOADS.values(), CronJob)
+    for each in (each for cls in kinds for each in snapshot.list(cls)) if only is None else (only,):
+        if (template := _template(each)) and not each.metadata.controller_ref():
+            spec = template.spec
+            node = spec.node_name or spec.node_selector.get("kubernetes.io/hostname", "")
+            yield each.key, spec, node, []
 
 
 def _written(namespace: str, spec: PodSpec, node: str, grants: list[Grant]) -> Iterator[Place]:
@@ -235,12 +293,13 @@ def _of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Place:
     place = evolve(place, copyable=is_copyable(volume, snapshot.list(Member)))
     nodes = (node for node in snapshot.list(Node) if volume.node() in ("", node.key.name))
     report = next(filter(None, (report_on(node, volume) for node in nodes)), None)
-    source = volume.spec.host_path or volume.spec.local
-    path = source.path if source else report and report.path
+    path = volume.data_path() or (report and report.path)
+    former = (v for v in claims.every_volume_of(claim, snapshot) if v.epoch() < volume.epoch())
     return evolve(
         place, kind=SHARE if volume.is_shared() else CLAIM if volume.is_provisioned() else STATIC,
         node=volume.node(), path=_clean(path) if path else "",
         size_bytes=report.used_bytes if report else None,
+        stale=tuple(v for v in former if v.is_folder() and v.node()),
     )  # fmt: skip
 
 

@@ -106,10 +106,11 @@ async def _backups(context: Context) -> tuple[list[layout.Saved], list[str]]:
 
 def _holds(part: layout.Saved, place: Place) -> bool:
     """The backup of an earlier claim of the same name does not count."""
-    if place.kind == CLAIM and place.claim is not None:
-        return part.get("origin").partition(":")[0] == place.claim.metadata.uid
+    if place.claim and part.get("origin").partition(":")[0] == place.claim.metadata.uid:
+        return True
     node, _, path = part.get("path").partition(":")
-    return bool(path) and place.is_within([BackupPath(node=node, path=unquote(path))])
+    listed = [BackupPath(node=node, path=unquote(path))]
+    return bool(path) and place.kind != CLAIM and place.is_within(listed)
 
 
 def _item(
@@ -117,7 +118,9 @@ def _item(
     parts: Sequence[layout.Saved], *, is_known: bool,
 ) -> Document:  # fmt: skip
     saved = max((part.time for part in parts if _holds(part, place)), default=None)
-    may_see_path = not place.claim or context.may("get", ObjectKey("PersistentVolume", "", ""))
+    may_see_path = not place.claim or place.is_of_project()
+    may_see_path |= context.may("get", ObjectKey("PersistentVolume", "", ""))
+    stale = [{"node": v.node(), "path": v.data_path()} for v in place.stale if may_see_path]
     return {
         "namespace": place.namespace, "kind": place.kind, "name": place.name, "node": place.node,
         "path": place.path if may_see_path else "", "sizeBytes": place.size_bytes,
@@ -125,7 +128,8 @@ def _item(
         "lastSnapshot": taken.get((place.namespace, place.name)) if place.claim else None,
         "lastReplica": place.replicated_at and times.epoch_to_wire(place.replicated_at),
         "lastBackup": saved and times.epoch_to_wire(saved), "lastBackupKnown": is_known,
-        "scheduled": bool(place.schedules),
+        "scheduled": bool(place.schedules), "waived": place.waived, "readOnly": place.read_only,
+        "claim": place.claim is not None, "staleFolders": stale,
     }  # fmt: skip
 
 
@@ -141,14 +145,24 @@ def _row(item: Document, now: float) -> tuple[str, ...]:
     elif item["scheduled"] and item["kind"] != CLAIM:
         backup += " (not crash-consistent)"
     size = "-" if item["sizeBytes"] is None else binary_size(item["sizeBytes"])
+    kind, name = item["kind"], item["name"]
+    if kind == STATIC:
+        kind, name = FOLDER, f"{item['path']} (claim {name})".lstrip()
+    kind += ", read-only" * item["readOnly"] + ", waived" * item["waived"]
     return (
-        item["namespace"], item["kind"], item["name"], ",".join(item["usedBy"]) or "-",
+        item["namespace"], kind, name, ",".join(item["usedBy"]) or "-",
         item["node"] or "-", size, age("lastSnapshot"), age("lastReplica"), backup,
     )  # fmt: skip
 
 
 def _advice(items: Sequence[Document]) -> Iterator[str]:
-    bare = [item for item in items if not item["scheduled"]]
+    for item in items:
+        for old in item["staleFolders"]:
+            yield (
+                f"The folder {old['path']} on node {old['node']} is stale: the data of the claim "
+                f"{item['namespace']}/{item['name']} is now on node {item['node']}."
+            )
+    bare = [item for item in items if not item["scheduled"] and not item["waived"]]
     kinds = {item["kind"] for item in bare}
     if CLAIM in kinds:
         yield "To back up a claim, apply a BackupSchedule that selects it: `edgek help offsite`."
