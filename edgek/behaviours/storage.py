@@ -25,6 +25,7 @@ from edgek.controllers.storage.planner import VolumePlanner
 from edgek.controllers.storage.protection import consumers
 from edgek.controllers.storage.replicas import is_lost
 from edgek.controllers.storage.space import storage_on
+from edgek.explain import renames
 from edgek.explain.settled import (
     SETTLED,
     SETTLING,
@@ -187,6 +188,8 @@ def _claim_settled(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float)
         return evolve(state, since_s=seconds_since(since, now) if since else 0.0)
     if lost := losses.of(claim):
         return evolve(state, since_s=max(0.0, now - max(loss.until for loss in lost)))
+    if volume is not None and state.state == SETTLED:
+        state = evolve(state, warnings=(*state.warnings, *renames.cautions(claim, snapshot)))
     return _settled(state, claim, now)
 
 

@@ -69,6 +69,11 @@ def apply(
 
         for line in pruning.prune(client, response["leftovers"], dry_run=dry_run):
             (sys.stderr.write if printer else output.write)(f"{line}{note}\n")
+    made = (it for it in outcomes if it["outcome"] == "created" and not dry_run)
+    if claims := [it for it in made if it["kind"] == "PersistentVolumeClaim"]:
+        from edgek.cli.objects import renames
+
+        sys.stderr.writelines(f"{line}\n" for line in renames.lines(client, claims))
     if wait and not dry_run:
         from edgek.cli.inspect.settling import wait_settled
 

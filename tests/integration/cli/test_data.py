@@ -1,0 +1,49 @@
+"""`edgek data --waive`, and what `apply` says of a claim that takes the place of another."""
+
+import json
+import re
+import shlex
+
+from edgek.cli.objects import renames
+from tests.integration.cli.test_verbs import edgek  # noqa: F401
+from tests.support.offsitekit import writer
+from tests.support.storagekit import claim_yaml
+from tests.unit.behaviours.delivered.cases_protection import app, replica, schedule
+from tests.unit.behaviours.test_protection import running, verdict
+
+
+async def test_waivers_add_up_and_the_list_shows_them(edgek):  # noqa: F811
+    pod = json.dumps(writer("/srv/a", "/srv/b", "/srv/c", nodeName="n1"))
+    await edgek("apply", "-f", "-", stdin=pod.encode())
+    await edgek("data", "--waive", "/srv/a")
+    assert "waives /srv/a, /srv/b" in await edgek("data", "--waive", "/srv/b")
+    assert "an absolute path" in await edgek("data", "--waive", "./c", code=1)
+    rows = (await edgek("data")).splitlines()[1:4]
+    assert ["waived" in row for row in rows] == [True, True, False]
+
+
+async def test_the_printed_commands_are_accepted(edgek):  # noqa: F811
+    """The agent here runs no controller, so the remedies come from a cluster in memory."""
+    claims = claim_yaml(), claim_yaml("logs")
+    await edgek("apply", "-f", "-", stdin=schedule().encode())
+    remedy = verdict(running(app("/srv/it's"), schedule())).remedy
+    for line in re.findall("`edgek ((?:patch|data) .*?)`", remedy):
+        await edgek(*shlex.split(line))
+    assert "/srv/it's" in await edgek("get", "backupschedule/nightly", "-o", "json")
+    assert "/srv/it's" in await edgek("get", "workloadpolicy/unprotected", "-o", "json")
+    remedy = verdict(running(*claims, app("data", "logs"), replica("data"))).remedy
+    text, line = re.search(r"`echo '(.*?)' \| edgek (.*?)`", remedy).groups()
+    assert "logs created" in await edgek(*line.split(), stdin=text.encode())
+
+
+def test_apply_repeats_only_the_warning_about_its_new_claims():
+    class Client:
+        def get(self, path):
+            cause = {"state": "Warning", "kind": "PersistentVolumeClaim", "namespace": "blog"}
+            reason = "nothing uses its data, and the new claim site/{} has taken its place"
+            return {
+                "causes": [cause | {"name": n, "reason": reason.format(n)} for n in ("db", "db2")]
+            }
+
+    said = "\n".join(renames.lines(Client(), [{"namespace": "site", "name": "db"}]))
+    assert ("site/db " in said, "db2" in said) == (True, False)
