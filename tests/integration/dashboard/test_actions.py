@@ -19,6 +19,7 @@ from tests.shell.server.test_role_limits import autoscaler
 from tests.shell.server.test_roles import SIZE, cluster, doc, path, pod, workload
 from tests.support import netns
 from tests.support.browser import CHROMIUM, chromium, login_link
+from tests.support.offsitekit import writer
 from tests.support.peerkit import until
 from tests.support.serverkit import FakePodIO
 
@@ -323,3 +324,12 @@ def test_dismiss_an_oscillation(page, agent):
     press(dialog, "Dismiss")
     expect(dialog).to_be_hidden()
     assert "edgek.dev/dismissed-at" in agent.ask("GET", path(target))["metadata"]["annotations"]
+
+
+def test_data_is_listed_by_project_and_a_path_stays_text(page, agent):
+    files = writer("/srv/<b>data", namespace="shop", nodeName="n1")
+    waiver = {"targets": {"selector": {}}, "unprotected": ["/srv"]}
+    agent.put(files, doc("WorkloadPolicy", "unprotected", spec=waiver))
+    page.get_by_role("link", name="Data", exact=True).click()
+    row = page.get_by_role("table", name="Data of shop").get_by_role("row", name="/srv/<b>data")
+    expect(row).to_contain_text("folder, waived")
