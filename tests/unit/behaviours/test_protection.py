@@ -5,7 +5,6 @@ import re
 import shlex
 
 import pytest
-import yaml
 from attrs import evolve
 
 from edgek.api import levels
@@ -15,13 +14,12 @@ from edgek.api.codec import structure_lenient
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
-from edgek.api.meta import DISMISSED, ObjectKey
+from edgek.api.meta import DISMISSED
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.behaviours import registry
 from edgek.controllers.storage import places
 from edgek.errors import Invalid
 from edgek.settledness.reads import Reads
-from edgek.store.api import Create
 from tests.support import storagekit as kit
 from tests.support.offsitekit import writer
 from tests.unit.behaviours.delivered.case import applied
@@ -123,11 +121,8 @@ def test_a_waiver_must_name_a_place(names):
 def test_a_projects_read_only_file_is_a_place_and_a_folder_that_was_left_is_stale():
     marks = {"edgek.dev/folder": "/srv/blog", "edgek.dev/folder-node": "n1"}
     only = {"edgek.dev/only": "a.conf"}
-    volume = kit.volume_yaml(on=["n1"], meta={"annotations": only}, hostPath={"path": "/srv/blog"})
-    claim = kit.claim_yaml(meta={"annotations": marks | only}, volumeName="disk")
-    cluster = kit.three_nodes()
-    cluster.commit(Create(ObjectKey("PersistentVolume", "", "disk"), yaml.safe_load(volume)))
-    applied(claim, app("data", read_only=["data"]))(cluster)
+    claim = kit.claim_yaml(meta={"annotations": marks | only})
+    cluster = running(claim, app("data", read_only=["data"]))
     (place,) = places.of(cluster.snapshot)
     assert (place.title(), place.read_only) == ("the file /srv/blog/a.conf (claim default/data)", 1)
     (folder,) = kit.volumes(cluster)
@@ -164,3 +159,22 @@ def test_a_renamed_project_is_told_until_it_is_dismissed():
         PersistentVolumeClaim, "db", lambda d: d["metadata"]["annotations"].update(mark), "blog"
     )
     assert [c.key.name for c in causes(cluster, "PersistentVolumeClaim")] == ["files"]
+
+
+def test_a_schedule_from_before_folders_were_saved_is_told_how_to_include_them():
+    marks = {"edgek.dev/folder": "/srv/blog/data", "edgek.dev/folder-node": "n1"}
+    cluster = running(kit.claim_yaml(meta={"annotations": marks}), app("data"), schedule())
+
+    def annotate(**notes):
+        cluster.edit(
+            BackupSchedule, "nightly", lambda d: d["metadata"].update(annotations=notes), ""
+        )
+
+    annotate()
+    found = verdict(cluster)
+    assert found.reason == "the folder /srv/blog/data (claim default/data) is in no backup"
+    key, value = re.search(
+        r"`edgek annotate backupschedule/nightly (.*?)=(\w+)", found.remedy
+    ).groups()
+    annotate(**{key: value})
+    assert verdict(cluster).state == "Settled"
