@@ -11,6 +11,7 @@ from attrs import Factory, define, frozen
 
 from edgek.api.files.places import Place, Spot
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
+from edgek.compose.host import Host
 from edgek.compose.project import Tree
 from edgek.document import Doc
 from edgek.errors import FieldError
@@ -26,6 +27,7 @@ class Site:
     # The project's absolute folder. Without it, relative bind mounts are ConfigMaps and claims.
     host_dir: str | None = None
     node: str = ""  # The node that has the host paths, if it is known.
+    host: Host = Factory(Host)
 
 
 @frozen
@@ -90,6 +92,8 @@ class Draft:
     units: dict[str, Unit] = Factory(dict)
     claims: dict[str, Doc] = Factory(dict)
     claimed: set[tuple[str, str]] = Factory(set)  # (service, target) of bind mounts to make claims
+    # By service and target, the claim and the sub-path of each bind mount that is data.
+    folders: dict[tuple[str, str], tuple[str, str]] = Factory(dict)
     objects: dict[tuple[str, str], tuple[Doc, Node]] = Factory(dict)  # by kind and name
     # By the id of a mapping and a key. The mapping is kept, so that its id is not used again.
     _marks: dict[tuple[int, str], tuple[Doc, Spot]] = Factory(dict)

@@ -1,4 +1,4 @@
-"""Translates `x-edgek`, Compose's extension for a host name, placement, claims and a replica."""
+"""Translates `x-edgek`, Compose's extension for a host name, placement, data and a replica."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _PROJECT = {
     "replica": {"interval": str, "nodeName": str},
 }
 _ROUTE = {"port": int, "tls": bool, "issuer": str, "login": str}
-_SERVICE = {"host": str, **_ROUTE, "claims": {"*": Quantity}, **_PROJECT}
+_SERVICE = {"host": str, **_ROUTE, "claims": {"*": Quantity}, "data": {"*": bool}, **_PROJECT}
 _EXPECTED = {str: "a name or other text", int: "a port number", bool: "true or false"}
 _WORDS = {"true": True, "false": False, **BOOLEAN_WORDS}
 
@@ -71,19 +71,52 @@ def extend(draft: Draft) -> None:
         for target, at in unit.node[KEY]["claims"].items():
             _size(draft, unit, target, at, sizes)
         _replicate(draft, unit)
+        _waive(draft, unit)
         found += filter(None, [_router(draft, unit, found)])
-        for key, at in _setting(draft, unit, "nodeSelector").items():
+        for key, at in setting(draft, unit, "nodeSelector").items():
             if unit.pod.setdefault("nodeSelector", {}).setdefault(key, at.value) != at.value:
                 draft.refuse(at, "a service in the same pod asks for another value")
             draft.mark(unit.pod["nodeSelector"], key, at)
-        if at := _setting(draft, unit, "nodeName"):
+        if at := setting(draft, unit, "nodeName"):
             _pin(draft, unit, at)
     routers.publish(draft, found)
 
 
-def _setting(draft: Draft, unit: Unit, key: str) -> Node:
+def setting(draft: Draft, unit: Unit, key: str) -> Node:
     own = unit.node[KEY][key]
     return draft.root[KEY][key] if own.value is None else own
+
+
+def answers(unit: Unit) -> dict[str, bool]:
+    """By path in the container, whether the person has called it data."""
+    given = unit.node[KEY]["data"].items()
+    return {posixpath.normpath(path): _WORDS[str(at.value).lower()] for path, at in given}
+
+
+def _waive(draft: Draft, unit: Unit) -> None:
+    """A path at which nothing is mounted is a VOLUME of the image."""
+    mounts = {posixpath.normpath(m["mountPath"]): m for m in unit.container.get("volumeMounts", ())}
+    volumes, places = {v["name"]: v for v in unit.pod.get("volumes", ())}, set[str]()
+    for path, at in unit.node[KEY]["data"].items():
+        path = posixpath.normpath(path)
+        mount, is_data = mounts.get(path, {}), answers(unit)[path]
+        volume = volumes.get(mount.get("name"), {})
+        if not path.startswith("/") or (is_data and not mount):
+            hint = "write the path in the container, as it stands in `volumes`"
+            draft.refuse(at, "the service has no mount there", hint)
+        elif is_data or ((unit.key, path) in draft.folders):
+            continue
+        elif host := volume.get("hostPath"):
+            places.add(posixpath.join(host["path"], mount.get("subPath", "")).rstrip("/") or "/")
+        elif nfs := volume.get("nfs"):
+            places.add(f"{nfs['server']}:{nfs['path']}")
+        else:
+            places.add(volume.get("persistentVolumeClaim", {}).get("claimName", path))
+    if places:
+        spec = {"targets": {"selector": {"matchLabels": dict(unit.selector)}}}
+        name, at = f"{unit.name}-unprotected", unit.node[KEY]["data"]
+        waiver = {**spec, "unprotected": sorted(places)}
+        draft.add("edgek.dev/v1", "WorkloadPolicy", name, at, unit.name, spec=waiver)
 
 
 def _pin(draft: Draft, unit: Unit, at: Node) -> None:
@@ -125,10 +158,12 @@ def _size(draft: Draft, unit: Unit, target: str, at: Node, sizes: dict[str, Quan
 
 
 def _replicate(draft: Draft, unit: Unit) -> None:
-    if (at := _setting(draft, unit, "replica")).value is None:
+    if (at := setting(draft, unit, "replica")).value is None:
         return
     if unit.host_data is not None:
-        draft.warn(unit.host_data, "a host's path has no replica", f"list it under {KEY}.claims")
+        draft.warn(
+            unit.host_data, "a host's path has no replica", "see Data in `edgek help compose`"
+        )
     elif not unit.claims and unit.node[KEY]["replica"].value is not None:
         draft.refuse(at, "the service has no volume to copy", "give it one")
     for name in unit.claims:

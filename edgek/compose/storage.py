@@ -33,13 +33,14 @@ def mount(draft: Draft, unit: Unit) -> None:
         found = {"bind": _bind, "volume": _volume, "tmpfs": _tmpfs}[at["type"].value]
         name, source, part = found(draft, unit, at)
         name = _mount(draft, unit, at, name, source, at["target"].value, part)
-        if claim := source.get("persistentVolumeClaim"):
-            unit.claims.append(claim["claimName"])
+        if claimed := source.get("persistentVolumeClaim"):
+            unit.claims.append(claimed["claimName"])
             if at["type"].value == "volume" and not part and not at["volume"]["nocopy"]:
                 unit.annotate(options.FILL_VOLUMES, name)
         elif "hostPath" in source and not ON_EVERY_HOST.match(source["hostPath"]["path"]):
             unit.host_data = at
-            _check_owner(draft, unit, at)
+            if not draft.site.host.keeps_owners(source["hostPath"]["path"]):
+                _check_owner(draft, unit, at)
     for at in service["tmpfs"].each():
         target, _, flags = at.value.partition(":")
         _mount(draft, unit, at, dns_name(f"{unit.name}{target}"), _memory(flags), target)
@@ -62,9 +63,23 @@ def _check_owner(draft: Draft, unit: Unit, at: Node) -> None:
     """These images start as root and chown their data, which a login's folder does not allow."""
     target, service = at["target"].value, unit.node
     if _DATABASE.match(target) and not (service["user"] or service["environment"]["PUID"]):
-        message = "a database gives this folder to its own user, which fails in a folder of yours"
-        hint = "list the path under `claims` in `x-edgek`, or see Data in `edgek help compose`"
-        draft.warn(at, message, hint)
+        message = "a database gives this folder to its own user, which needs a grant"
+        draft.warn(at, message, "`edgek plan` prints the command; see Data in `edgek help compose`")
+
+
+def host_source(draft: Draft, at: Node) -> str:
+    """Return the host's path that a mount names, as it is written, or ""."""
+    if at["type"].value == "bind":
+        return str(at["source"].value)
+    given = draft.root["volumes"][at["source"].value or ""]["driver_opts"].value or {}
+    return given.get("device", "") if "bind" in given.get("o", "") else ""
+
+
+def _folder(draft: Draft, unit: Unit, at: Node, part: str = "") -> tuple[str, Doc, str] | None:
+    if (found := draft.folders.get((unit.key, at["target"].value))) is None:
+        return None
+    name, part = found[0], posixpath.join(found[1], part).rstrip("/")
+    return name, {"persistentVolumeClaim": {"claimName": name}}, part
 
 
 def _mount(
@@ -97,7 +112,7 @@ def _tmpfs(_draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     return dns_name(unit.name + at["target"].value), _memory(flags), ""
 
 
-def _claim(draft: Draft, origin: str, at: Node, size: str = "") -> tuple[str, Doc]:
+def claim(draft: Draft, origin: str, at: Node, size: str = "") -> tuple[str, Doc]:
     name = dns_name(origin)
     requests = {"storage": size or CLAIM_SIZE}
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": requests}}
@@ -112,7 +127,7 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     if not key:
         if unit.workload["spec"].get("replicas", 1) > 1:
             draft.refuse(at, "the replicas would share it", "name the volume, or use `tmpfs`")
-        return *_claim(draft, unit.key + at["target"].value, at), part
+        return *claim(draft, unit.key + at["target"].value, at), part
     volume = draft.root["volumes"][key]
     key, given = volume["name"].value or key, volume["driver_opts"].value or {}
     name, flags, device = dns_name(key), given.get("o", ""), given.get("device", "")
@@ -123,17 +138,18 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     if volume["driver"].value not in (None, "local"):
         draft.refuse(volume["driver"], "there are no volume drivers", "remove it to get a claim")
     elif "bind" in flags:
-        return *_host_path(draft, volume["driver_opts"], device), part
+        found = _folder(draft, unit, at, part)
+        return found or (*_host_path(draft, volume["driver_opts"], device), part)
     elif given.get("type", "").startswith("nfs"):
         server, _, path = device.rpartition(":")
-        server = found[1] if (found := re.search(r"\baddr=([^,]+)", flags)) else server
+        server = named[1] if (named := re.search(r"\baddr=([^,]+)", flags)) else server
         only = {"readOnly": True} if "ro" in flags.split(",") else {}
         return name, {"nfs": {"server": server, "path": path, **only}}, part
     elif given.keys() - {"size"}:
         hint = "mount it on the host and bind that path; for SMB, see `edgek help shares`"
         draft.refuse(volume["driver_opts"], "a rootless agent cannot mount this", hint)
     size = re.sub(r"(?i)([kmgt])i?b?$", lambda m: f"{m[1].upper()}i", given.get("size", ""))
-    return *_claim(draft, key, volume, size), part
+    return *claim(draft, key, volume, size), part
 
 
 def _host_path(draft: Draft, at: Node, path: str) -> tuple[str, Doc]:
@@ -155,6 +171,8 @@ def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
         draft.warn(at, "mounts do not propagate", "see `edgek help monitoring`")
     if at["bind"]["create_host_path"].value is False:
         draft.warn(at["bind"]["create_host_path"], "it has no effect: a missing folder is created")
+    if found := _folder(draft, unit, at):
+        return found
     relative, claimed = not path.startswith("/"), (unit.key, at["target"].value) in draft.claimed
     if not claimed and not (relative and draft.site.host_dir is None):
         return *_host_path(draft, at, path), ""
@@ -166,7 +184,7 @@ def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
         draft.refuse(at, f"read {path}: {error.strerror or error}", hint)
     # All paths below one folder share its claim, so that adding a mount never hides data.
     top, part = re.findall(r"(?s)^((?:\.\./)*[^/]+|/.*)/?(.*)", path)[0]
-    return *_claim(draft, f"bind/{top}", at), part
+    return *claim(draft, f"bind/{top}", at), part
 
 
 def _files(draft: Draft, top: str) -> Iterator[tuple[str, tuple[bytes, bool]]]:

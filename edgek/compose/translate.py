@@ -12,7 +12,7 @@ from typing import Any
 
 from edgek.api.files.documents import Written, invalid
 from edgek.api.podspec import options
-from edgek.compose import containers, extension, networks, storage
+from edgek.compose import containers, extension, folders, networks, storage
 from edgek.compose.draft import SERVICE, Draft, Node, Site, Unit, dns_name
 from edgek.compose.project import Project
 from edgek.document import Doc
@@ -32,6 +32,7 @@ def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[
     extension.prepare(draft)
     for key, _ in root["services"].items():
         _unit(draft, key)
+    folders.choose(draft)
     for unit in draft.units.values():
         for step in (containers.describe, storage.mount, networks.connect, _gate):
             step(draft, unit)
@@ -128,7 +129,8 @@ def _place(draft: Draft) -> None:
             draft.warn(
                 unit.host_data, "the service may run on any host, with that host's path", hint
             )
-    for unit in units:
+    at_folders = {draft.units[key].owner for key, _ in draft.folders}
+    for unit in (unit for unit in units if unit.owner not in at_folders):
         if node and "ports" in unit.container and "nodeName" not in unit.pod:
             term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
             rules = [{"weight": 100, "preference": term}]

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.api.files.documents import Written, plain, read_all
 from edgek.api.files.places import in_file
@@ -12,6 +12,9 @@ from edgek.compose import names
 from edgek.errors import FieldError
 from edgek.sources import find
 from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in
+
+if TYPE_CHECKING:
+    from edgek.compose.host import Host
 
 
 class Options(NamedTuple):
@@ -24,6 +27,7 @@ class Options(NamedTuple):
     env_files: Sequence[str] = ()
     host_paths: bool = False  # Relative bind mounts are paths of `node`.
     node: str = ""
+    survey: Callable[[str], Host] | None = None  # It takes the namespace.
 
 
 def read(path: str, tree: Tree, warnings: list[FieldError], options: Options) -> list[Written]:
@@ -57,7 +61,8 @@ def is_compose(file: str, data: bytes) -> bool:
 def compose(
     files: Sequence[str], tree: Tree, warnings: list[FieldError], options: Options
 ) -> list[Written]:
-    from edgek.compose.draft import Site
+    from edgek.compose.draft import Site, dns_name
+    from edgek.compose.host import Host
     from edgek.compose.loading import load
     from edgek.compose.translate import translate
 
@@ -67,5 +72,6 @@ def compose(
         default_name=options.default_name or os.path.basename(folder), env_files=options.env_files,
     )  # fmt: skip
     warnings += project.warnings
-    site = Site(tree, host_dir=folder if options.host_paths else None, node=options.node)
+    host = options.survey(dns_name(project.name)) if options.survey else Host()
+    site = Site(tree, folder if options.host_paths else None, options.node, host)
     return translate(project, site, warnings)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import cache
-from typing import Any
+from functools import cache, partial
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,6 +18,9 @@ from edgek.compose.names import files_in
 from edgek.errors import FieldError
 from edgek.sources import find, objects
 from edgek.sources.tree import Tree
+
+if TYPE_CHECKING:
+    from edgek.compose.host import Host
 
 # The node that these verbs assume. What `validate` makes is not shown, so any name will do.
 _WITHOUT_AGENT = {"validate": "this-host", "render": "", "convert": ""}
@@ -75,12 +78,28 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
     if ctx.command.name == "convert":  # Its result must not take a service away from its files.
         with suppress(Failure):
             node = local_node()
+    asks = ctx.command.name not in _WITHOUT_AGENT or (ctx.command.name == "convert" and node)
     options = objects.Options(
         name=name, variables=os.environ, profiles=meta.get("edgek.profile", ()),
         env_files=meta.get("edgek.env_file", ()), node=node,
         host_paths=bool(node) or ctx.command.name in _WITHOUT_AGENT,
+        survey=partial(_survey, node) if asks else None,
     )  # fmt: skip
     return objects.compose(files, tree, warnings, options)
+
+
+def _survey(node: str, project: str) -> Host:
+    from edgek.cli.manifests import survey
+
+    if project not in surveyed():
+        surveyed()[project] = survey.host(Client(), node, project)
+    return surveyed()[project]
+
+
+def surveyed() -> dict[str, Host]:
+    """What this command has learned about each project that it read."""
+    found: dict[str, Host] = click.get_current_context().meta.setdefault("edgek.hosts", {})
+    return found
 
 
 def _name(ctx: click.Context) -> str:

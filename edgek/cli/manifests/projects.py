@@ -21,7 +21,7 @@ from edgek.document import Doc
 # In the order of deletion: nothing is left reachable without its login or its policy.
 REMOVABLE = (
     "Ingress", "HTTPRoute", "Deployment", "Job", "Service", "Middleware", "ConfigMap",
-    "NetworkPolicy",
+    "NetworkPolicy", "WorkloadPolicy",
 )  # fmt: skip
 
 

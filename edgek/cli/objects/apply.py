@@ -48,6 +48,7 @@ def apply(
     """
     from edgek.cli.client.http import Client
     from edgek.cli.objects import apply_request
+    from edgek.cli.output.lacks import lack_lines
 
     client = Client()
     printer = output.printer(form) if form else None
@@ -74,6 +75,7 @@ def apply(
         from edgek.cli.objects import renames
 
         sys.stderr.writelines(f"{line}\n" for line in renames.lines(client, claims))
+    sys.stderr.writelines(f"{line}\n" for line in lack_lines(response["lacks"]))
     if wait and not dry_run:
         from edgek.cli.inspect.settling import wait_settled
 

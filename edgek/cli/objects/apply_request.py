@@ -49,7 +49,17 @@ def ask(
         more = projects.leftovers(client, project, previews, prune=prune)
         leftovers += [it for it in more if it.key not in known]
     leftovers = pruning.judged(client, leftovers, previews) if leftovers else []
-    return {**_send(client, files, namespace, loaded, docs, **how), "leftovers": leftovers}
+    response = _send(client, files, namespace, loaded, docs, **how)
+    lacks = _with_grants(response.get("lacks", []), loaded)
+    return {**response, "lacks": lacks, "leftovers": leftovers}
+
+
+def _with_grants(lacks: list[Any], loaded: Sequence[manifests.Loaded]) -> list[Any]:
+    if not any(it.project for it in loaded):
+        return lacks
+    from edgek.cli.manifests import compose, survey
+
+    return survey.with_grants(lacks, compose.surveyed())
 
 
 def _send(
@@ -66,7 +76,8 @@ def _send(
     headers = {"content-type": "application/json", "accept": "application/json"}
     answer = client.send("POST", PATH, data, headers)
     status = answer.json() if answer.status == 422 else {}
-    sys.stdout.writelines(f"{line}\n" for line in lack_lines(status.get("lacks", [])))
+    if lacks := status.get("lacks"):
+        sys.stdout.writelines(f"{line}\n" for line in lack_lines(_with_grants(lacks, loaded)))
     if answer.status in (400, 422):
         manifests.load(files, namespace)
     if answer.status == 422:

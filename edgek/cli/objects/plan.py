@@ -47,7 +47,7 @@ def plan(files: tuple[str, ...], namespace: str, prune: bool) -> None:
             Client(), files, namespace, prune=prune, dryRun=True, plan=True
         )
     changed = [it for it in diff.changed(response) if diff.changes(it["before"], it["after"], "")]
-    rows, lacks = response["pods"], response.get("lacks", [])  # An older agent has none.
+    rows, lacks = response["pods"], response["lacks"]
     summary = [*_answer(changed, rows, lacks), *lack_lines(lacks)]
     summary += (line for row in rows for line in lines(row))
     output.write("\n".join([*summary, *([""] if changed else []), ""]))

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.api.meta import ObjectKey
 from edgek.errors import Forbidden
 from edgek.server.http.messages import Reply
@@ -58,3 +59,26 @@ async def test_the_target_of_a_clone_or_import_is_checked(monkeypatch, namespace
         else:
             volume, _ = await target.admitted("1Gi")
             assert (volume.claim_key(), volume.is_deleted_with_claim()) == (key, True)
+
+
+async def test_only_an_administrator_has_a_claim_on_a_folder():
+    def on_folder(name):
+        made = doc("PersistentVolumeClaim", name, "shop", spec=SIZE)
+        made["metadata"]["annotations"] = {FOLDER: "/srv/shop", FOLDER_NODE: "pi"}
+        return made
+
+    core, mount = "/api/v1/namespaces/shop", {"persistentVolumeClaim": {"claimName": "x"}}
+    replica = {"apiVersion": "edgek.dev/v1", "kind": "VolumeReplica", "metadata": {"name": "x"}}
+    replica["spec"] = {"claimName": "x"}
+    async with cluster() as it:
+        await it.put(on_folder("x"))
+        for method, path, body in (
+            ("POST", f"{core}/persistentvolumeclaims", on_folder("y")),
+            ("DELETE", f"{core}/persistentvolumeclaims/x", None),
+            ("POST", f"{core}/pods", pod("p", volumes=[{"name": "v", **mount}])),
+            ("POST", f"{NATIVE}/namespaces/shop/volumereplicas", replica),
+        ):  # fmt: skip
+            assert await it.code("ed", method, path, body) == 403, (method, path)
+        for method, action in (*ROUTES[3:], ("POST", "move")):
+            path = f"{NATIVE}/volumes/{action}?claim=x&namespace=shop"
+            assert await it.code("ed", method, path) == 403, (method, action)

@@ -1,0 +1,163 @@
+"""Chooses the bind mounts that become claims on their folders, so that edgek can protect them.
+
+A claim that the project already has is always used again, wherever the project is applied from,
+because its data may have moved since. New ones are made only on the host that has the files.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from edgek.api.kinds.persistentvolume import ONLY
+from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, FOLDER, FOLDER_CLASS, FOLDER_NODE
+from edgek.compose import extension, storage
+from edgek.compose.draft import Draft, Node, Unit, dns_name
+from edgek.compose.host import DIRECTORY, FILE, SOURCE, Held
+from edgek.mounts.folders import is_personal
+
+
+class _Bind(NamedTuple):
+    unit: Unit
+    at: Node
+    source: str  # relative to the project's folder, unless it is written as an absolute one outside
+    path: str  # on the host, without symbolic links
+    is_linked: bool
+    is_data: bool | None  # as `x-edgek` says
+
+
+def choose(draft: Draft) -> None:
+    """Add the claims, and record in `draft.folders` which mounts use them."""
+    binds = [bind for unit in draft.units.values() for bind in _binds(draft, unit)]
+    held, left = draft.site.host.folders, {b.source for b in binds if b.is_data is False}
+    wanted = {b.source: b for b in binds if b.source not in left and _may_be_claim(draft, b)}
+    new = {source: bind for source, bind in wanted.items() if _is_ready(draft, bind)}
+    tops = sorted((held.keys() | new.keys()) - left, key=lambda top: (top != ".", len(top), top))
+    made: dict[str, Held] = {}
+    for bind in binds:
+        top = next((t for t in tops if _is_below(bind, t)), None)
+        if top is None:
+            continue
+        if top not in made:
+            made[top] = held.get(top) or _new(draft, new[top], made)
+            _add(draft, bind, made[top], is_top=top == bind.source)
+        if bind.is_data is False:
+            draft.warn(bind.at, f"it is copied with {top}, which is data")
+        part = made[top].marks.get(ONLY) or bind.source.removeprefix(top).lstrip("/")
+        part = bind.source if top == "." != bind.source else part
+        draft.folders[bind.unit.key, bind.at["target"].value] = made[top].name, part
+    for bind in binds:
+        _refuse_stale(draft, bind, binds, made)
+    _note_grants(draft, [b for source, b in wanted.items() if not _is_held(draft, b)])
+
+
+def _binds(draft: Draft, unit: Unit) -> Iterator[_Bind]:
+    site, answers = draft.site, extension.answers(unit)
+    for at in unit.node["volumes"].each():
+        target, written = at["target"].value, storage.host_source(draft, at)
+        if not written or (unit.key, target) in draft.claimed:
+            continue
+        source = posixpath.normpath(written)
+        if storage.ON_EVERY_HOST.match(source):
+            continue
+        root = site.host.resolve(site.host_dir) if site.host_dir else ""
+        tops = [(top, ".") for top in (site.host_dir, root) if top]
+        for top, name in (*((h.folder, s) for s, h in site.host.folders.items()), *tops):
+            if Path(source).is_relative_to(top):
+                source = posixpath.normpath(f"{name}/{posixpath.relpath(source, top)}")
+        named = posixpath.normpath(posixpath.join(root, source))
+        path = site.host.resolve(named) if root and _node(draft, unit) == site.node else named
+        is_linked = path != named and not source.startswith("/")
+        yield _Bind(unit, at, source, path, is_linked, answers.get(posixpath.normpath(target)))
+
+
+def _node(draft: Draft, unit: Unit) -> str:
+    return str(extension.setting(draft, unit, "nodeName").value or draft.site.node)
+
+
+def _is_below(bind: _Bind, top: str) -> bool:
+    """A sub-path cannot follow a symbolic link out of its volume."""
+    return bind.source == top or (not bind.is_linked and _holds(top, bind.source))
+
+
+def _holds(top: str, source: str) -> bool:
+    if top == ".":
+        return source.partition("/")[0] not in ("", "..")
+    return f"{source}/".startswith(f"{top}/")
+
+
+def _is_held(draft: Draft, bind: _Bind) -> bool:
+    return any(_is_below(bind, top) for top in draft.site.host.folders)
+
+
+def _may_be_claim(draft: Draft, bind: _Bind) -> bool:
+    site, node = draft.site, _node(draft, bind.unit)
+    if bind.is_data and bind.path.startswith("/") and not node and not _is_held(draft, bind):
+        draft.warn(bind.at, "it is not protected, as its host is not known", "add `nodeName`")
+    if not node or not bind.path.startswith("/") or bind.path == "/":
+        return False
+    if node == site.node and site.host.kind(bind.path) not in (DIRECTORY, FILE):
+        return False
+    return bind.is_data or (node == site.node and _holds(".", bind.source) and not bind.is_linked)
+
+
+def _is_ready(draft: Draft, bind: _Bind) -> bool:
+    host = draft.site.host
+    return bind.is_data or (host.has_folder_claims and host.keeps_owners(bind.path))
+
+
+def _new(draft: Draft, bind: _Bind, made: dict[str, Held]) -> Held:
+    site, node = draft.site, _node(draft, bind.unit)
+    marks = {FOLDER: bind.path, FOLDER_NODE: node, SOURCE: bind.source}
+    if node == site.node and site.host.kind(bind.path) == FILE:
+        marks[FOLDER], marks[ONLY] = posixpath.split(bind.path)
+    taken = {each.name for each in (*made.values(), *site.host.folders.values())}
+    taken |= {dns_name(at["name"].value or key) for key, at in draft.root["volumes"].items()}
+    if (name := dns_name(f"folder/{bind.source}")) in taken:
+        digest = hashlib.sha256(bind.source.encode(errors="replace")).hexdigest()[:6]
+        name = dns_name(f"{name}/{digest}")
+    return Held(name, marks, bind.path, node, bind.path)
+
+
+def _add(draft: Draft, bind: _Bind, claim: Held, *, is_top: bool) -> None:
+    storage.claim(draft, claim.name, bind.at)
+    doc = draft.claims[claim.name]
+    doc["metadata"]["annotations"] = {ANY_SIZE: "true", **claim.marks}
+    doc["spec"]["storageClassName"] = FOLDER_CLASS
+    if claim.node != _node(draft, bind.unit) or (is_top and claim.path != bind.path):
+        message = f"the files here are not used: the data is {claim.where()}"
+        draft.warn(bind.at, message, "see Data in `edgek help compose`")
+
+
+def _refuse_stale(draft: Draft, bind: _Bind, binds: list[_Bind], made: dict[str, Held]) -> None:
+    """Refuse a mount of this host's files where the project's data is somewhere else."""
+    held, node = draft.site.host.folders, _node(draft, bind.unit)
+    if any(_is_below(bind, top) for top in made.keys() & held.keys()):
+        return
+    beside = [b for b in binds if b.unit.owner == bind.unit.owner]
+    for top, claim in held.items():
+        is_away = (claim.node, claim.path) != (node, claim.folder)
+        if is_away and (_is_below(bind, top) or _holds(bind.source, top)):
+            hint = "keep the mount as it was, or see Data in `edgek help compose`"
+            draft.refuse(bind.at, f"it would get stale files: {top} is {claim.where()}", hint)
+        elif (
+            node not in ("", claim.node) and top in made and any(_is_below(b, top) for b in beside)
+        ):
+            message = f"this path is on node {node}, but {top} is {claim.where()}"
+            draft.refuse(bind.at, message, f"run the command on {claim.node}")
+
+
+def _note_grants(draft: Draft, binds: list[_Bind]) -> None:
+    """One grant serves the whole project, unless that is a home or spans disks."""
+    site, host = draft.site, draft.site.host
+    binds = [b for b in binds if _node(draft, b.unit) == site.node]
+    root = host.resolve(site.host_dir or "/")
+    inside = [b.path for b in binds if Path(b.path).is_relative_to(root)]
+    is_one = is_personal(Path(root)) and all(host.is_on_disk_of(root, path) for path in inside)
+    for bind in sorted(binds, key=lambda bind: bind.path):
+        path = posixpath.dirname(bind.path) if host.kind(bind.path) == FILE else bind.path
+        if not host.keeps_owners(bind.path) and (is_one or path != root):
+            host.note_lacking(root if is_one and bind.path in inside else path)

@@ -1,0 +1,61 @@
+"""What a translation knows of the cluster that it is for, and of the host's files."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from attrs import Factory, define
+
+from edgek.mounts.folders import is_personal
+
+SOURCE = "edgek.dev/compose-source"  # on a folder's claim: the path as the Compose file means it
+DIRECTORY, FILE = "directory", "file"
+
+
+class Held(NamedTuple):
+    """A claim on a folder."""
+
+    name: str
+    marks: Mapping[str, str]  # the annotations that name the folder
+    folder: str  # the directory or file that it was made for
+    node: str  # where its data is now
+    path: str
+
+    def where(self) -> str:
+        return f"in the claim {self.name}, at {self.path} on node {self.node}"
+
+
+@define
+class Host:
+    """The defaults know nothing, so bind mounts stay what they were before feature level 4."""
+
+    has_folder_claims: bool = False  # Every member of the cluster understands them.
+    granted: tuple[str, ...] = ()  # the node's folders that keep their owners
+    folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE
+    lacking: list[str] = Factory(list)  # the folders that the translation found to need a grant
+
+    def keeps_owners(self, path: str) -> bool:
+        return any(map(Path(path).is_relative_to, self.granted))
+
+    def note_lacking(self, path: str) -> None:
+        if is_personal(Path(path)) and not any(map(Path(path).is_relative_to, self.lacking)):
+            self.lacking.append(path)
+
+    def resolve(self, path: str) -> str:
+        return path if "\0" in path else os.path.realpath(path)
+
+    def kind(self, path: str) -> str:
+        """What is missing becomes a directory. Return "" for a socket or what cannot be seen."""
+        try:
+            mode = os.stat(path).st_mode
+        except (OSError, ValueError) as error:
+            return DIRECTORY if isinstance(error, FileNotFoundError) else ""
+        return DIRECTORY if stat.S_ISDIR(mode) else FILE if stat.S_ISREG(mode) else ""
+
+    def is_on_disk_of(self, top: str, path: str) -> bool:
+        below = (each for each in (Path(path), *Path(path).parents) if Path(top) in each.parents)
+        return not any(map(os.path.ismount, below))

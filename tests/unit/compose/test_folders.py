@@ -1,0 +1,156 @@
+"""Which bind mounts become claims on their folders. The project is in a real directory."""
+
+import os
+
+import pytest
+import yaml
+
+from edgek.api import manifest
+from edgek.api.kinds.persistentvolume import ONLY
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+from edgek.compose.host import SOURCE, Held, Host
+from edgek.errors import Invalid
+from edgek.sources import objects
+from edgek.sources.tree import Tree
+from tests.unit.compose.test_translate import Result, claim
+
+
+class Applied(Result):
+    def __init__(self, root, host, node="pi", **services):
+        """Each service is its list of mounts, or all its keys."""
+        keys = {k: v if isinstance(v, dict) else {"volumes": v} for k, v in services.items()}
+        doc = {"name": "blog", "services": {k: {"image": "x", **v} for k, v in keys.items()}}
+        (root / "compose.yaml").write_text(yaml.safe_dump(doc))
+        self.warnings, self.host = [], host
+        options = objects.Options(host_paths=bool(node), node=node, survey=lambda _: host)
+        written = objects.compose([str(root / "compose.yaml")], Tree(), self.warnings, options)
+        self.docs = {f"{w.value['kind']}/{w.value['metadata']['name']}": w.value for w in written}
+        manifest.load_written(written, "compose.yaml")
+
+    def marks(self, name):
+        return self.docs[f"PersistentVolumeClaim/{name}"]["metadata"]["annotations"]
+
+    def held(self, **moved):
+        """The host of a later apply. `moved` has another `node` or `path` for the data."""
+        found = {}
+        for name in self.named("PersistentVolumeClaim"):
+            marks = self.marks(name)
+            path = os.path.normpath(f"{marks[FOLDER]}/{marks.get(ONLY, '')}")
+            found[marks[SOURCE]] = Held(name, marks, path, "pi", path)._replace(**moved)
+        return Host(folders=found)
+
+
+@pytest.fixture
+def root(tmp_path):
+    (root := tmp_path / "blog").mkdir()
+    (root / "nginx.conf").write_text("")
+    return root
+
+
+def granted(root):
+    return Host(has_folder_claims=True, granted=(str(root),))
+
+
+def path(at):
+    return {"hostPath": {"path": str(at)}}, None
+
+
+WEB = {"volumes": ["./nginx.conf:/etc/nginx.conf:ro", "./data/up:/up"], "ports": ["80:80"]}
+
+
+def test_each_top_mount_is_a_claim_and_the_others_are_sub_paths(root):
+    result = Applied(root, granted(root), web=WEB, db=[f"{root}/data:/db"])
+    assert result.mounts("db") == {"/db": (claim("folder-data"), None)}
+    assert result.mounts() == {
+        "/etc/nginx.conf": (claim("folder-nginx-conf"), "nginx.conf"),
+        "/up": (claim("folder-data"), "up"),
+    }
+    marks = result.marks("folder-data"), result.marks("folder-nginx-conf")
+    assert [(m[FOLDER], m[FOLDER_NODE], m.get(ONLY)) for m in marks] == [
+        (f"{root}/data", "pi", None), (str(root), "pi", "nginx.conf"),
+    ]  # fmt: skip
+    assert not {"nodeName", "affinity"} & result.pod().keys()
+    assert result.spec("Deployment/db")["strategy"] == {"type": "Recreate"}
+    assert not result.warnings
+    assert not result.host.lacking
+
+
+def test_the_whole_folder_holds_its_parts_but_not_its_neighbours(root):
+    result = Applied(root, granted(root.parent), web=[".:/app", "./.env:/e", "../media:/m"])
+    assert result.mounts() == {
+        "/app": (claim("folder"), None), "/e": (claim("folder"), ".env"),
+        "/m": path(root.parent / "media"),
+    }  # fmt: skip
+    assert result.pod()["nodeName"] == "pi"
+
+
+@pytest.mark.parametrize("has_grant", [False, True])
+def test_without_the_grant_or_the_level_host_paths_stay(root, has_grant):
+    host = Host(has_folder_claims=not has_grant, granted=(str(root),) * has_grant)
+    result = Applied(root, host, web=WEB)
+    assert result.mounts()["/up"] == path(root / "data/up")
+    assert not result.named("PersistentVolumeClaim")
+    assert host.lacking == ([] if has_grant else [str(root)])
+
+
+def test_a_folder_that_cannot_be_granted_lacks_a_grant_for_each_directory(root, monkeypatch):
+    monkeypatch.setattr("edgek.compose.folders.is_personal", lambda path: path != root)
+    host = Applied(root, Host(), web=WEB, db=["./data:/db", "./logs:/logs"]).host
+    assert host.lacking == [f"{root}/data", f"{root}/logs"]
+
+
+def test_a_pipe_and_a_link_to_elsewhere_stay_host_paths(root):
+    os.mkfifo(root / "pipe")
+    (root / "data").mkdir()
+    (root / "data/big").symlink_to(root.parent)
+    result = Applied(root, granted(root), web=["./pipe:/p", "./data/big:/b", "./data:/d"])
+    assert result.mounts() == {
+        "/p": path(root / "pipe"), "/b": path(root / "data/big"),
+        "/d": (claim("folder-data"), None),
+    }  # fmt: skip
+
+
+def test_similar_paths_get_claims_of_their_own(root):
+    first = Applied(root, granted(root), web=["./a.b:/1"])
+    host = first.held()
+    host.granted, host.has_folder_claims = (str(root),), True
+    mounts = Applied(root, host, web=["./a-b:/2", "./a.b:/1"]).mounts()
+    assert mounts["/1"] == first.mounts()["/1"] != mounts["/2"]
+
+
+def test_the_person_says_what_is_data(root):
+    mounts = ["./cache:/cache", "/mnt/photos:/photos", "/mnt/films:/films", "/kept"]
+    answers = {"/cache/": False, "/photos": True, "/kept": "false", "/of/image": False}
+    result = Applied(root, granted(root), web={"volumes": mounts, "x-edgek": {"data": answers}})
+    assert result.mounts()["/cache"] == path(root / "cache")
+    assert result.mounts()["/films"] == path("/mnt/films")
+    assert result.marks("folder-mnt-photos")[FOLDER] == "/mnt/photos"
+    waived = result.spec("WorkloadPolicy/web-unprotected")["unprotected"]
+    assert set(waived) == {f"{root}/cache", "web-kept", "/of/image"}
+    assert result.host.lacking == ["/mnt/photos"]
+
+
+@pytest.mark.parametrize("node", ["pi", "other", ""])
+def test_claims_that_exist_are_used_from_any_machine(root, node):
+    first = Applied(root, granted(root), web=WEB, db=["./data:/db"])
+    (copy := root.parent / "copy").mkdir()
+    again = Applied(copy, first.held(), node, web=WEB, db=["./data:/db"])
+    assert again.docs == first.docs
+    assert f"at {root}/data on node pi" in str(again.warnings)
+    assert not again.host.lacking
+
+
+@pytest.mark.parametrize(
+    ("web", "refusal"),
+    [
+        ([".:/app"], "stale files"),
+        ({"volumes": ["./data:/d"], "x-edgek": {"data": {"/d": False}}}, "stale files"),
+        (["./data:/d", "./new:/new"], "this path is on node pi"),
+    ],
+)
+def test_files_here_are_not_mounted_once_the_data_has_moved(root, web, refusal):
+    first = Applied(root, granted(root), web=["./data:/d"])
+    Applied(root, first.held(), web=web)
+    with pytest.raises(Invalid) as raised:
+        Applied(root, first.held(node="other", path="/volumes/x"), web=web)
+    assert refusal in raised.value.errors[0].message
