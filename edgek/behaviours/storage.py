@@ -21,6 +21,7 @@ from edgek.controllers.scheduler.controller import SCHEDULED
 from edgek.controllers.storage import claim as claim_controller
 from edgek.controllers.storage import known_copies, losses, matching, move, problems
 from edgek.controllers.storage import volume as volume_controller
+from edgek.controllers.storage.folders import stale
 from edgek.controllers.storage.planner import VolumePlanner
 from edgek.controllers.storage.protection import consumers
 from edgek.controllers.storage.replicas import is_lost
@@ -103,7 +104,23 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         remedy = f"remove files with `edgek volume rm`, or raise {more}"
         return Settled(UNSETTLED, holds, remedy=remedy)
     where = f" on node {volume.node()}" if volume.node() else ""
+    if left := stale(claim, snapshot):
+        return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=tuple(
+            Caution(
+                f"its folder {each.data_path()} on node {each.node()} is stale: pods do not use it",
+                _how_to_return(claim, volume, each),
+            )
+            for each in left
+        ))  # fmt: skip
     return Settled(SETTLED, f"bound to volume {volume.metadata.name}{where}")
+
+
+def _how_to_return(
+    claim: PersistentVolumeClaim, now: PersistentVolume, old: PersistentVolume
+) -> str:
+    move = f"edgek volume move {claim.key.namespace}/{claim.key.name} {old.node()}"
+    back = f"bring the data back into it with `{move}`, or " if now.node() != old.node() else ""
+    return f"{back}forget it with `{command('delete', old.key)}`, which keeps its files"
 
 
 def _unbound_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
@@ -146,6 +163,8 @@ def _volume_state(volume: PersistentVolume, snapshot: Snapshot) -> Settled:
             return Settled(
                 SETTLING, f"it goes to the trash once the new volume of {key} has the data"
             )
+        if volume.is_folder():
+            return Settled(SETTLED, f"{key} has a newer volume, so {volume.data_path()} is stale")
         return Settled(SETTLED, f"{key} has a newer volume; this one is kept until you delete it")
     if volume.claim_uid():
         return Settled(

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from edgek.api.advice import command
 from edgek.api.core import Node
-from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
+from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import RESTORED, VolumeReplica
 from edgek.api.meta import ObjectKey
@@ -67,10 +67,10 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         if left_s > 0:
             return Settled(SETTLING, reason, made_s, changes_in_s=left_s)
         return Settled(UNSETTLED, reason, made_s, remedy=f"create the claim, or run: {delete}")
-    if volume is not None and (problem := replicas.why_unsupported(volume)):
+    if volume is not None and (problem := replicas.why_unsupported(volume, snapshot)):
         return Settled(UNSETTLED, problem, made_s, remedy=f"remove it: {delete}")
     since_s = seconds_since(copy.time, now) if copy else made_s
-    is_used = volume is None or CREATED in volume.metadata.annotations
+    is_used = volume is None or volume.has_data()
     if is_used and (lost := _why_no_source(claim, volume, snapshot)):
         advice = f"`{known_copies.recover_command(claim.key)}` lists the claim's copies"
         reason, remedy = f"{lost}; {line}; {advice}", "bring the volume back, or go on from a copy"

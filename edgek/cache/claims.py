@@ -117,6 +117,19 @@ def class_name(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     return volume.spec.storage_class_name or "" if volume is not None else ""
 
 
+def volume_class(volume: PersistentVolume, snapshot: Snapshot) -> str:
+    """Return the class that keeps the volume's copies and successors. A folder's own class may
+    make no local volumes."""
+    name = volume.spec.storage_class_name or ""
+    return local_class(name, snapshot) if volume.is_folder() else name
+
+
+def local_class(name: str, snapshot: Snapshot) -> str:
+    """Return the class of this name if it makes local volumes, or else one that does."""
+    found = ((each, storage_class(each, snapshot)) for each in (name, default_class(snapshot)))
+    return next((n for n, c in found if c and c.provisions() and not c.is_shared()), DEFAULT)
+
+
 def default_class(snapshot: Snapshot) -> str:
     return default_among(snapshot.list(StorageClass))
 

@@ -141,7 +141,3 @@ def why_not_restorable(claim: str, volume: PersistentVolume, taken: Taken | None
     if taken.epoch != volume.epoch():
         return f"the claim {claim} has been moved or replaced since its snapshot {taken.name}"
     return ""
-
-
-def is_replaceable(volume: PersistentVolume) -> bool:
-    return volume.is_provisioned() and not volume.is_shared()

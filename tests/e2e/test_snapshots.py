@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import tarfile
 
 import pytest
 
 from tests.e2e.conftest import Node
 from tests.e2e.test_apps import until
+from tests.e2e.test_host_paths import place  # noqa: F401
 from tests.e2e.test_volume_disks import directory, inside, manifest
 
 pytestmark = pytest.mark.timeout(600)
@@ -74,3 +76,40 @@ def test_a_live_volume_is_snapshotted_cloned_exported_and_restored(node: Node) -
     assert (entry["claim"], entry["epoch"], entry["time"]) == ("ledger", 1, listed["takenAt"])
     node.edgek("volume", "purge", entry["name"], "--yes")
     assert not (marker / "trash" / entry["name"]).exists()
+
+
+def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node, place) -> None:  # noqa: F811
+    folder = place
+    spec = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "10Mi"}}
+    spec |= {
+        "hostPath": {"path": str(folder)},
+        "claimRef": {"namespace": "default", "name": "wiki"},
+    }
+    meta = {"name": "wiki-folder"}
+    volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": meta, "spec": spec}
+    script = "mkdir -p /data/db; chown 999 /data/db; exec sleep 1000"
+    node.apply(f"{json.dumps(volume)}\n---\n{manifest('wiki', script)}")
+    try:
+        until(lambda: inside(node, "wiki", "stat -c %u /data/db"), "999\n")
+        inside(node, "wiki", "cd /data; echo old > page; echo A=1 > .env")
+        node.edgek("volume", "snapshot", "wiki", "one")
+        inside(node, "wiki", "cd /data; echo new > page; echo A=2 > .env; touch db/later")
+        inode = folder.stat().st_ino
+
+        said = node.edgek("volume", "restore", "wiki", "one")
+        assert [(folder / name).read_text() for name in ("page", ".env")] == ["old\n", "A=2\n"]
+        until(lambda: inside(node, "wiki", "stat -c %u /data/db; ls /data/db"), "999\n")
+        assert folder.stat().st_ino == inode
+        assert node.json("get", "pvc", "wiki")["spec"]["volumeName"] == "wiki-folder"
+
+        (entry,) = [e for e in node.json("volume", "trash")["items"] if e["claim"] == "wiki"]
+        assert "edgek dismiss pvc/wiki" in entry["kept"]
+        node.edgek(*said.splitlines()[-1].split()[1:])
+        assert node.edgek("volume", "cat", "wiki-old:page") == "new\n"
+    finally:
+        node.edgek("delete", "pod,pvc", "wiki", "wiki-old", "--ignore-not-found")
+        node.edgek("delete", "pv", "wiki-folder")
+    assert (folder / "page").read_text() == "old\n"
+    for entry in node.json("volume", "trash")["items"]:
+        if entry["claim"] == "wiki":
+            node.edgek("volume", "purge", entry["name"], "--yes")

@@ -48,6 +48,8 @@ MOVE_CANCELLED = "edgek.dev/move-cancelled"  # the id of a move that a user has 
 MOVE_FAILED = "edgek.dev/move-failed"  # why its last move was given up
 ONLY = "edgek.dev/only"  # the one file in a static volume's directory that belongs to the volume
 INTO_FOLDER = "edgek.dev/into-folder"  # the path at which its node still has to put its data
+INTO_PARTS = "edgek.dev/into-parts"  # the only paths there that it replaces, as JSON
+PLACING = "edgek.dev/placing"  # the path that its node has begun to overwrite
 IN_DIRECTORY = "in-directory"  # the FROM_COPY of such a volume if its directory is filled already
 UPDATES_PREFIX = "edgek.dev/updates-"  # and a workload's uid: see `cache/update_marks.py`
 RESTORED_WITHOUT_DATA = "edgek.dev/restored-without-data"  # "true" if its backup lacked its files
@@ -113,6 +115,10 @@ class PersistentVolume(Object):
     def is_folder(self) -> bool:
         """Return whether it is a static local volume. edgek never deletes such a directory."""
         return not self.is_provisioned() and not self.is_shared()
+
+    def has_data(self) -> bool:
+        """Return whether its directory was there. That of a static volume counts from the start."""
+        return CREATED in self.metadata.annotations or self.is_folder()
 
     def path(self) -> str:
         """Return its directory on the host, or "" for NFS."""

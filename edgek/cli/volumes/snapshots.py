@@ -163,10 +163,12 @@ def atomicity(snapshot: Record) -> str:
 def trash_note(place: Place, done: Record) -> str:
     claim = place.name if place.namespace == "default" else f"{place.namespace}/{place.name}"
     name = done.get("spareName") or f"{place.name}-old"  # An older node suggests none.
+    stays = "for a day, or for at least an hour if the disk runs short"
+    if done.get("folder"):
+        stays = f"until you run `edgek dismiss pvc/{place.name} -n {place.namespace}`"
     return (
-        "Its previous data stays in the trash for a day, or for at least an hour if the disk runs "
-        f"short. To get it back:\n  edgek volume undelete {claim} --entry {done['oldVolume']} "
-        f"--as {name}\n"
+        f"Its previous data stays in the trash {stays}. To get it back:\n"
+        f"  edgek volume undelete {claim} --entry {done['oldVolume']} --as {name}\n"
     )
 
 

@@ -128,6 +128,10 @@ def state(volume: PersistentVolume, snapshot: Snapshot) -> tuple[str, bool]:
     stalled = status.reason == PROBLEM
     if pv.FROM_COPY in volume.metadata.annotations:
         node = volume.node()
+        if node not in away and (path := volume.metadata.annotations.get(pv.INTO_FOLDER)):
+            if stalled:
+                return f"its data cannot be put into {path}: {status.message}", True
+            return f"its data is being put into {path} on node {node}", False
         if node not in away and not stalled:
             return f"switched to node {node}, which is putting the data in place", False
         problem = "is unreachable" if node in away else f"cannot use its copy ({status.message})"

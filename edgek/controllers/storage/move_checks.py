@@ -12,7 +12,7 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.scheduler.needs import needs, refusal
 from edgek.controllers.scheduler.placement import namespaces_of
-from edgek.controllers.storage import matching, move, switch
+from edgek.controllers.storage import folders, matching, move, switch
 from edgek.controllers.storage.protection import consumers
 from edgek.controllers.storage.space import report_on, room_bytes, storage_on
 from edgek.scheduling.demand import room
@@ -57,7 +57,7 @@ def why_unfit(volumes: Volumes, name: str, snapshot: Snapshot) -> str:
     node = snapshot.get(Node, "", name)
     if node is None:
         return f"there is no node {name}; `edgek get nodes` lists them"
-    for class_name in sorted({volume.spec.storage_class_name or "" for volume in volumes}):
+    for class_name in sorted({claims.volume_class(volume, snapshot) for volume in volumes}):
         of_class, storage = claims.storage_class(class_name, snapshot), storage_on(node, class_name)
         if of_class is not None and not matching.allows(of_class, node):
             return f"node {name} is not in the allowedTopologies of storage class {class_name}"
@@ -92,8 +92,8 @@ def _why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
     claim, marks = claims.claim_of(volume, snapshot), volume.metadata.annotations
     if volume.is_shared():
         return "has a shared volume, which is not tied to a node"
-    if not volume.is_provisioned():
-        return "has a static volume; copy its files to a new claim with `edgek volume cp`"
+    if problem := folders.why_fixed(volume, snapshot):
+        return f"cannot move: {problem}"
     if claim is None or claim.metadata.deletion_timestamp is not None:
         return "is being deleted"
     if claims.volume_of(claim, snapshot) is None:
@@ -135,11 +135,11 @@ def _room_left(volumes: Volumes, name: str, snapshot: Snapshot) -> int:
     planned = [
         switch.successor(volume, name, snapshot)
         for volume in (*volumes, *arriving)
-        if storage_on(node, volume.spec.storage_class_name) is not None
+        if storage_on(node, claims.volume_class(volume, snapshot)) is not None
     ]
     reports = ((v, report_on(source, v) if source is not None else None) for v in volumes)
     excess = sum(max(0, (r.used_bytes or 0) - v.capacity_bytes()) for v, r in reports if r)
-    classes = filter(None, (storage_on(node, v.spec.storage_class_name) for v in volumes))
+    classes = filter(None, (storage_on(node, claims.volume_class(v, snapshot)) for v in volumes))
     return min(room_bytes(node, storage, snapshot, planned) for storage in classes) - excess
 
 

@@ -138,7 +138,7 @@ def promotable(
     if copy.kind != REPLICA or volume is None or not replicas.is_lost(volume.node(), snapshot):
         return None
     node = snapshot.get(Node, "", copy.node)
-    storage = storage_on(node, volume.spec.storage_class_name) if node is not None else None
+    storage = storage_on(node, claims.volume_class(volume, snapshot)) if node is not None else None
     if storage is None or storage.problem:  # A promotion would put the volume on that disk.
         return None
     return snapshot.get(VolumeReplica, claim.key.namespace, copy.name)
@@ -185,6 +185,8 @@ def disk_problem(node: str, directory: str, snapshot: Snapshot) -> str:
 
 def class_name(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     """A claim that names no class may have lost the volume that would tell."""
+    if name := replicas.folder_class(claim, snapshot):
+        return name
     name = claims.class_name(claim, snapshot)
     if name or claim.spec.storage_class_name is not None:
         return name
@@ -217,7 +219,9 @@ def successor(
     )
     if former is not None and former.spec.capacity:
         spec = former.spec
-    marks = {pv.PROVISIONED_BY: PROVISIONER, pv.NODE: copy.node}
+    if of_folder := replicas.folder_class(claim, snapshot):
+        spec = evolve(spec, storage_class_name=of_folder)  # A record has the folder's own class.
+    marks = {pv.PROVISIONED_BY: PROVISIONER, pv.NODE: copy.node, pv.EPOCH: "1"}
     source = HostPathVolumeSource(path=f"{directory}/former")
     template = PersistentVolume(
         metadata=ObjectMeta(labels=former.metadata.labels if former else {}, annotations=marks),

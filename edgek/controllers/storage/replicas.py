@@ -19,7 +19,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import matching
+from edgek.controllers.storage import folders, matching
 from edgek.controllers.storage.protection import consumers
 from edgek.controllers.storage.space import report_on, room_bytes, storage_on
 from edgek.replication.copies import Copies
@@ -74,17 +74,25 @@ def disk_problem(replica: VolumeReplica, name: str, snapshot: Snapshot) -> str:
     node, claim = snapshot.get(Node, "", name), claim_of(replica, snapshot)
     if node is None or claim is None:
         return ""
-    storage = storage_on(node, claims.class_name(claim, snapshot))
+    storage = storage_on(node, folder_class(claim, snapshot) or claims.class_name(claim, snapshot))
     return storage.problem or "" if storage is not None else ""
 
 
-def why_unsupported(volume: PersistentVolume) -> str:
+def folder_class(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
+    """Return the class for the copies of a claim that is or was on a folder, or else ""."""
+    known = claims.every_volume_of(claim, snapshot)
+    if not claim.folder() and not any(volume.is_folder() for volume in known):
+        return ""
+    newest = max(known, key=PersistentVolume.epoch, default=None)
+    return claims.local_class((newest and newest.spec.storage_class_name) or "", snapshot)
+
+
+def why_unsupported(volume: PersistentVolume, snapshot: Snapshot) -> str:
     name = volume.metadata.name
     if volume.is_shared():
         return f"volume {name} is on a file server, and only local volumes have replicas"
-    if not volume.is_provisioned():
-        return f"volume {name} is static, and only volumes of a storage class have replicas"
-    return ""
+    problem = folders.why_fixed(volume, snapshot)
+    return f"volume {name} cannot have a replica: {problem}" if problem else ""
 
 
 def target(
@@ -199,7 +207,7 @@ def claim_key(replica: VolumeReplica) -> ObjectKey:
 
 
 def _why_unfit(node: Node, volume: PersistentVolume, snapshot: Snapshot, *, has_copy: bool) -> str:
-    class_name = volume.spec.storage_class_name or ""
+    class_name = claims.volume_class(volume, snapshot)
     storage, of_class = storage_on(node, class_name), claims.storage_class(class_name, snapshot)
     if of_class is not None and not matching.allows(of_class, node):
         return f"is outside the allowedTopologies of storage class {class_name}"

@@ -5,12 +5,15 @@ Only the node that has the data applies them. An object that is merely absent pr
 
 from __future__ import annotations
 
+from contextlib import suppress
+from datetime import datetime
 from enum import Enum
 
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import FROM_COPY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
+from edgek.api.meta import DISMISSED
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses, replicas
@@ -64,6 +67,18 @@ def why_kept(volume: PersistentVolume | None, snapshot: Snapshot, *, replica: bo
         return "its claim is missing, but was not deleted"
     retained = replica and volume.spec.persistent_volume_reclaim_policy == "Retain"
     return "its volume was to be retained" if retained and not intact_of(uid, snapshot) else ""
+
+
+def until(claim_uid: str, since: float | None, snapshot: Snapshot) -> str:
+    """Say how long a folder's replaced files stay, or return "" if they have been dismissed."""
+    claim = claim_with(claim_uid, snapshot)
+    if claim is None:
+        return "until you purge it"
+    with suppress(KeyError, ValueError):
+        at = datetime.fromisoformat(claim.metadata.annotations[DISMISSED])
+        if at.timestamp() >= (since or 0):
+            return ""
+    return f"until `edgek dismiss pvc/{claim.key.name} -n {claim.key.namespace}`"
 
 
 def claim_of(volume: PersistentVolume, snapshot: Snapshot) -> PersistentVolumeClaim | None:

@@ -33,11 +33,14 @@ def dispose(volume: PersistentVolume, snapshot: Snapshot, now: float) -> tuple[W
     if current is None or current.epoch() <= volume.epoch() or volume.metadata.deletion_timestamp:
         return ()
     confirmed = pv.FROM_COPY not in current.metadata.annotations
+    if current.metadata.deletion_timestamp is None and volume.is_folder():  # It stays, as stale.
+        left = {pv.DISCARD: None, pv.WRITTEN_AT: str(int(_created(current)))}
+        return edit(volume, with_annotations(volume, left), expected=True) if confirmed else ()
     if current.metadata.deletion_timestamp is None:
         # The node moves only the directory of a volume with this policy to the trash.
         doomed = evolve(volume, spec=evolve(volume.spec, persistent_volume_reclaim_policy="Delete"))
         return (edit(volume, doomed) or (delete(volume, expected=True),)) if confirmed else ()
-    if confirmed:  # It is too late to go back without a person's choice.
+    if confirmed or pv.PLACING in volume.metadata.annotations:  # It is too late to go back.
         return edit(volume, with_annotations(volume, {pv.DISCARD: None}), expected=True)
     since = min(promotion.complete_until(claim, _created(current), now), now - 1)
     gap = Gap(f"its move to node {current.node()} was undone", since, now)
@@ -47,9 +50,10 @@ def dispose(volume: PersistentVolume, snapshot: Snapshot, now: float) -> tuple[W
 def is_unexamined(volume: PersistentVolume, snapshot: Snapshot) -> bool:
     """Return whether the volume's node has yet to look for writes that its claim lacks."""
     marks = volume.metadata.annotations.keys()
-    if marks & {pv.WRITTEN_AT, pv.DISCARD, pv.FROM_COPY} or pv.CREATED not in marks:
+    if marks & {pv.WRITTEN_AT, pv.DISCARD, pv.FROM_COPY, pv.PLACING} or not volume.has_data():
         return False
-    return volume.is_provisioned() and claims.is_superseded(volume, snapshot)
+    is_local = volume.is_provisioned() or volume.is_folder()
+    return is_local and claims.is_superseded(volume, snapshot)
 
 
 def account(volume: PersistentVolume, written_at: float, snapshot: Snapshot) -> tuple[Write, ...]:

@@ -22,6 +22,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from attrs import evolve
 
 from edgek.api.core import Node
+from edgek.api.home import HOME_KEYS
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeStatus
 from edgek.api.kinds.persistentvolumeclaim import (
@@ -30,6 +31,7 @@ from edgek.api.kinds.persistentvolumeclaim import (
     SELECTED_NODE,
     PersistentVolumeClaim,
 )
+from edgek.api.kinds.storageclass import PROVISIONER
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodStatus
 from edgek.api.podspec import state as podstate
@@ -38,7 +40,7 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.writes import create, delete, edit, with_annotations, with_finalizer
-from edgek.controllers.storage import losses
+from edgek.controllers.storage import folders, losses
 from edgek.controllers.storage.losses import Gap, Loss
 from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.controllers.storage.space import storage_on
@@ -47,24 +49,25 @@ from edgek.store.api import Allocate, Delete, Write
 
 # On a pod without a controller that never restarts: a hold ended it, so it is created again.
 INTERRUPTED = "edgek.dev/interrupted"
-_ENDS_WITH_SWITCH: dict[str, str | None] = dict.fromkeys((
+ENDS_WITH_SWITCH: dict[str, str | None] = dict.fromkeys((
     pv.HOLD, pv.MOVE, pv.MOVE_CANCELLED, pv.MOVE_FAILED, pv.DISCARD, pv.ACCOUNTED_UNTIL,
-    pv.WRITTEN_AT, pv.STOPPED, pv.STOP_ASKED,
+    pv.WRITTEN_AT, pv.STOPPED, pv.STOP_ASKED, pv.INTO_FOLDER, pv.INTO_PARTS,
 ))  # fmt: skip
+_INHERITED = (pv.UPDATES_PREFIX, pv.ONLY, *HOME_KEYS)
 
 
 def successor(
     volume: PersistentVolume, node: str, snapshot: Snapshot, *, from_copy: str = ""
 ) -> PersistentVolume:
-    """Return the volume on `node` that follows a provisioned local one. It is not stored yet.
+    """Return the volume on `node` that follows a local one. It is not stored yet.
 
     Its directory is never created empty. Either activate a copy before the switch, or name it in
     `from_copy`, and `node` activates it afterwards. Raises Conflict if the node lacks the class.
     """
-    epoch, class_name = _next_epoch(volume, snapshot), volume.spec.storage_class_name
+    epoch, class_name = _next_epoch(volume, snapshot), claims.volume_class(volume, snapshot)
     found = snapshot.get(Node, "", node)
     storage = storage_on(found, class_name) if found is not None else None
-    if node == volume.node() and volume.spec.host_path is not None:
+    if node == volume.node() and volume.spec.host_path is not None and not volume.is_folder():
         directory = os.path.dirname(volume.spec.host_path.path)
     elif storage is not None:
         directory = storage.path
@@ -81,10 +84,17 @@ def successor(
     )
     source = HostPathVolumeSource(path=f"{directory.rstrip('/')}/{name}", type="")
     spec = evolve(volume.spec, host_path=source)
-    marks = {pv.NODE: node, pv.EPOCH: str(epoch), pv.CREATED: "true"}
+    marks = {pv.NODE: node, pv.EPOCH: str(epoch), pv.CREATED: "true", pv.PLACING: None}
+    if volume.is_folder():  # Its successor is an ordinary volume, which no manifest has made.
+        kept = {k: v for k, v in meta.annotations.items() if k.startswith(_INHERITED)}
+        meta = evolve(meta, labels={}, annotations=kept | {pv.PROVISIONED_BY: PROVISIONER})
+        spec = evolve(
+            spec, local=None, node_affinity=None, mount_options=(), storage_class_name=class_name,
+            persistent_volume_reclaim_policy="Retain",
+        )  # fmt: skip
     made: PersistentVolume = with_annotations(
         PersistentVolume(metadata=meta, spec=spec, status=PersistentVolumeStatus()),
-        {**_ENDS_WITH_SWITCH, **marks, pv.FROM_COPY: from_copy or None},
+        {**ENDS_WITH_SWITCH, **marks, pv.FROM_COPY: from_copy or None},
     )
     return made
 
@@ -111,6 +121,7 @@ def switch(
         claim = claims.claim_named_by(new, snapshot)
         if claim is None or claims.epoch_of(claim, snapshot) >= new.epoch():
             raise Conflict(f"switch {new.claim_key()}: it was deleted or switched meanwhile")
+        new = folders.aimed(new, claim, snapshot)
         stored = snapshot.get(PersistentVolume, "", new.metadata.name)
         is_reinstated = stored is not None and stored.metadata.uid == new.metadata.uid
         writes += edit(stored, new, expected=True) if stored and is_reinstated else [create(new)]
@@ -125,10 +136,12 @@ def reinstate(volume: PersistentVolume, snapshot: Snapshot, gap: Gap) -> tuple[W
     name = volume.metadata.name
     if volume.metadata.deletion_timestamp is not None:
         raise Conflict(f"the volume {name} is being deleted", hint="try again from the trash")
-    if not volume.is_provisioned():
+    if problem := volume.is_folder() and folders.why_unfinished(volume, snapshot):
+        raise Conflict(problem)
+    if not volume.is_provisioned() and (volume.is_shared() or folders.why_fixed(volume, snapshot)):
         hint = "delete the claim's other volume with `edgek delete pv NAME`"
         raise Conflict(f"the volume {name} is static, so it has no epochs", hint=hint)
-    marks = {**_ENDS_WITH_SWITCH, pv.EPOCH: str(_next_epoch(volume, snapshot))}
+    marks = {**ENDS_WITH_SWITCH, pv.EPOCH: str(_next_epoch(volume, snapshot))}
     return switch([with_annotations(volume, marks)], snapshot, keep=True, gap=gap)
 
 
@@ -165,7 +178,7 @@ def _rebind(
     bound, every = claims.volumes_of(claim, snapshot), claims.every_volume_of(claim, snapshot)
     waiting = [v for v in every if gap and v not in bound and pv.DISCARD in v.metadata.annotations]
     replaced = [volume for volume in (*bound, *waiting) if volume.key != new.key]
-    ends = {**_ENDS_WITH_SWITCH, pv.DISCARD: None if keep else "true"}
+    ends = {**ENDS_WITH_SWITCH, pv.DISCARD: None if keep else "true"}
     ends[pv.ACCOUNTED_UNTIL] = str(int(gap.until)) if gap else None
     for volume in replaced:
         yield from edit(volume, with_annotations(volume, ends), expected=True)

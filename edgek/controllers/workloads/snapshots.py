@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from edgek.api.apps import Deployment
+from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.statefulset import ROLLING, StatefulSet
 from edgek.api.kinds.workloadpolicy import RESTORE, PolicyRollback
 from edgek.api.pod import Pod
@@ -18,9 +19,10 @@ from edgek.api.updates import OFF, ROLLED_BACK, Update, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
-from edgek.cache.update_marks import is_replaceable, marks_of, written_by
+from edgek.cache.update_marks import marks_of, written_by
 from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage import folders
 from edgek.store.api import Write
 
 STOP_FOR = "edgek.dev/stop-for-snapshot"  # on an old pod: the number of the update that asks
@@ -52,7 +54,7 @@ def ask(workload: Workload, pod: Pod, snapshot: Snapshot) -> tuple[Write, ...] |
     if update is None or not (revision and pod.spec.node_name and podstate.is_active(pod)):
         return None
     volumes = written_by(pod.spec, pod.key.namespace, snapshot.find).values()
-    if not all(map(is_replaceable, volumes)):
+    if any(_why_fixed(volume, snapshot) for volume in volumes):
         return ()
     if pod.status.phase == podstate.PENDING:  # It serves nobody, and the new pod's node takes over.
         return None
@@ -69,15 +71,18 @@ def problem(workload: Workload, snapshot: Snapshot) -> tuple[str, str] | None:
     old = update.good if update and update.is_open else None
     for template in filter(None, (old, as_run(workload).template())):
         for name, volume in update_marks.volumes_of(workload, template.spec, snapshot.find):
-            if template is old and not is_replaceable(volume):
+            if template is old and (why := _why_fixed(volume, snapshot)):
                 return (
-                    f"the update waits: the claim {name} is static or shared, so edgek could not "
-                    "restore it",
+                    f"the update waits: edgek could not restore the claim {name}, because {why}",
                     "give the workload a policy with `data: Keep`",
                 )
             if found := marks_of(volume, workload.metadata.uid or "").problem:
                 return found, "remove that cause; edgek tries again by itself"
     return None
+
+
+def _why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
+    return "its volume is shared" if volume.is_shared() else folders.why_fixed(volume, snapshot)
 
 
 def why_not_restorable(
@@ -91,6 +96,6 @@ def why_not_restorable(
         taken = marks.before(update.first)
         is_touched = marks.revision in revisions or (taken is not None and marks.has_left(taken))
         why = update_marks.why_not_restorable(name, volume, taken)
-        if why and (is_touched or not is_replaceable(volume)):
+        if why and (is_touched or _why_fixed(volume, snapshot)):
             return why
     return ""

@@ -54,8 +54,9 @@ class Entry(NamedTuple):
         )
 
 
-def walk(root: bytes = ROOT) -> Iterator[Entry]:
-    """List a tree whose files may be changing, parents first and in the order of `_key`."""
+def walk(root: bytes = ROOT, only: bytes = b"") -> Iterator[Entry]:
+    """List a tree whose files may be changing, parents first and in the order of `_key`. `only`
+    limits it to one name in its root."""
     began, writable = time.time_ns(), _open_for_writing()
     waiting = [root]
     while waiting:
@@ -63,7 +64,8 @@ def walk(root: bytes = ROOT) -> Iterator[Entry]:
         try:
             found = os.lstat(path)
             if stat.S_ISDIR(found.st_mode):
-                waiting += (path + b"/" + name for name in sorted(os.listdir(path), reverse=True))
+                names = [only] if only and path == root else os.listdir(path)
+                waiting += (path + b"/" + name for name in sorted(names, reverse=True))
         except OSError as error:
             if path != root and (is_gone(error) or path == root + b"/lost+found"):
                 continue

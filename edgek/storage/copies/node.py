@@ -16,6 +16,7 @@ from attrs import evolve, fields_dict
 
 import edgek
 from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, MOVED, PersistentVolume
+from edgek.cache import claims
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import replicas
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, PeerUnavailable, Unavailable
@@ -61,7 +62,8 @@ class NodeCopies:
             raise Conflict(f"{what}: {name} is already being sent", hint="wait until that ends")
         offer = {
             "name": name, "claim_uid": volume.claim_uid(), "epoch": volume.epoch(),
-            "class": volume.spec.storage_class_name or "", "pauses": pause is not None,
+            "class": claims.volume_class(volume, self._context.snapshot),
+            "pauses": pause is not None,
             "verify": verify, "moved": volume.metadata.annotations.get(MOVED, ""),
             "version": wire.VERSION,
         }  # fmt: skip
@@ -72,9 +74,11 @@ class NodeCopies:
         self._sending.add((node, name))
         try:
             source = str(await self._volumes.ensure(volume))
+            source = await self._volumes.as_pods_see(source) if volume.is_folder() else source
+            job = {"source": source, **({"only": volume.only()} if volume.only() else {})}
             target = self._here(offer, volume, source) if local else self._there(offer, node)
             check = partial(self._volumes.ensure, with_annotations(volume, {CREATED: "true"}))
-            async with target as receiver, await self._start("send", source=source) as sender:
+            async with target as receiver, await self._start("send", **job) as sender:
                 record = await relay.send(
                     relay.Worker(sender), receiver, what, pause, pacer, progress, check
                 )
@@ -128,7 +132,7 @@ class NodeCopies:
             await self.require_room(name, volume, keep=keep, trashes=trashes)
         # Without a uid, no tombstone can apply to it.
         unborn = evolve(volume, metadata=evolve(volume.metadata, uid=None))
-        await self._run(
+        await self.run(
             what, "activate", directory=directory, name=name, target=f"{home}/{target}", keep=keep,
             record=records.record(unborn, records.claim_in(volumes.record(volume))),
             in_use=known is not None and FROM_COPY not in known.metadata.annotations,
@@ -136,16 +140,16 @@ class NodeCopies:
         volumes.problems.pop(target, None)
         volumes.touched.add(target)
 
-    async def discard(self, name: str, former: Any = None) -> None:
+    async def discard(self, name: str, former: Any = None, about: Mapping[str, str] = {}) -> None:
         self._interrupt(name)
         for directory, copies in (await self._stored()).items():
             if name not in copies:
                 continue
             copy = copies[name] or {"claim_uid": "", "epoch": 0}  # It may yet become complete.
             former = former or copy.get("owner") or self._former(copy) or await self._recorded(copy)
-            owner = records.of_copy(former, directory, self._me, copy["epoch"])
+            owner = records.of_copy(former, directory, self._me, copy["epoch"]) | dict(about)
             what = f"move the copy {name} to the trash"
-            await self._run(what, "discard", directory=directory, name=name, owner=owner)
+            await self.run(what, "discard", directory=directory, name=name, owner=owner)
 
     def _former(self, copy: Mapping[str, Any]) -> Any:
         """Return the record of the newest stored volume of a copy's claim, or None."""
@@ -168,7 +172,7 @@ class NodeCopies:
         self._interrupt(name)
         for directory, copies in (await self._stored()).items():
             if name in copies:
-                await self._run(f"remove the copy {name}", "remove", directory=directory, name=name)
+                await self.run(f"remove the copy {name}", "remove", directory=directory, name=name)
 
     async def serve(self, stream: trio.abc.Stream, node: str) -> None:
         """Receive a copy from another member."""
@@ -256,7 +260,7 @@ class NodeCopies:
         directory = await self._directory(offer, "" if volume.is_shared() else directory_of(volume))
         if offer["name"].startswith(SNAPSHOT_PREFIX):
             what = f"take a snapshot on node {self._me}"
-            await room.require(self._volumes, directory, Path(source), what)
+            await room.require(self._volumes, directory, Path(source, volume.only()), what)
         async with self._receiver(offer, directory, self._me, source) as worker:
             yield worker
 
@@ -306,7 +310,8 @@ class NodeCopies:
             raise Unavailable("cannot copy volumes: Podman has not created its user namespace yet")
         return await helper.start(pid, worker_command(do, **job), stdin=True, in_mntns=True)
 
-    async def _run(self, what: str, do: str, **job: Any) -> None:
+    async def run(self, what: str, do: str, **job: Any) -> None:
+        """Have a worker do a job that needs no stream."""
         try:
             async with await self._start(do, **job) as session:
                 if failure := await relay.Worker(session).failure(f"{what} on node {self._me}"):
@@ -319,7 +324,8 @@ class NodeCopies:
 
 
 def worker_command(do: str, **job: Any) -> list[str]:
-    own_mounts = ["unshare", "--mount", "--propagation=slave"] if do in ("send", "receive") else []
+    confines = do in ("send", "receive", "put")
+    own_mounts = ["unshare", "--mount", "--propagation=slave"] if confines else []
     python = [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
     return [*own_mounts, *python, json.dumps({"do": do, **job})]
 

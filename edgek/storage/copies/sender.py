@@ -19,7 +19,7 @@ _File = tuple[os.stat_result, Extended, int | None]  # A regular file has a desc
 _REPLACED = FileNotFoundError(errno.ENOENT, "it has become another kind of file")
 
 
-def send(wire: Wire, source: str) -> None:
+def send(wire: Wire, source: str, only: str = "") -> None:
     host.confine(data=source)
     os.chdir(host.SCRATCH)
     taken_at, reader = 0.0, _Reader(wire)
@@ -27,7 +27,7 @@ def send(wire: Wire, source: str) -> None:
         message = wire.receive()
         if message["do"] == "list":
             taken_at, reader = time.time(), _Reader(wire)
-            listing.write(listing.walk(), wire)
+            listing.write(listing.walk(only=os.fsencode(only)), wire)
             wire.end()
         elif message["do"] == "fetch":
             reader.answer(b"".join(wire.chunks()))

@@ -17,12 +17,12 @@ from pathlib import Path
 import trio
 from attrs import evolve
 
-from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, MOVE, PersistentVolume
+from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, INTO_FOLDER, MOVE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.volume import HostPathVolumeSource
 from edgek.cache import claims, update_marks
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import move, switch
+from edgek.controllers.storage import folders, move, switch
 from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.context import Context
@@ -46,8 +46,11 @@ Fill = Callable[[PersistentVolume], Awaitable[None]]
 
 
 class Snapshots:
-    def __init__(self, context: Context, volumes: Directories, copies: Copies) -> None:
+    def __init__(
+        self, context: Context, volumes: Directories, copies: Copies, prepare_folder: Fill
+    ) -> None:
         self._context, self._volumes, self._copies = context, volumes, copies
+        self._prepare_folder = prepare_folder
         self._noted = volumes.state.snapshots
         self._busy = list[str]()  # copies, directories and uids of claims that are in use
         self._removing = set[str]()
@@ -117,10 +120,9 @@ class Snapshots:
                 await send(index)
             else:
                 for volume in volumes:
-                    data, what = Path(self._volumes.locate(volume)), "keep room for a rollback"
-                    await room.require(
-                        self._volumes, directory_of(volume), data, what, trashes=True
-                    )
+                    data = Path(await self._volumes.data_of(volume))
+                    place, what = self._volumes.directory_for(volume), "keep room for a rollback"
+                    await room.require(self._volumes, place, data, what, trashes=True)
                 record()
                 await stop()
             yield
@@ -220,9 +222,10 @@ class Snapshots:
 
     def check_replaceable(self, volume: PersistentVolume) -> None:
         name, marks = volume.metadata.name, volume.metadata.annotations
-        if not directory_of(volume) or volume.is_shared():
+        problem = folders.why_fixed(volume, self._context.snapshot)
+        if not (directory_of(volume) or volume.is_folder()) or volume.is_shared() or problem:
             raise BadRequest(
-                f"the volume {name} is static or shared, so edgek does not replace its directory",
+                f"edgek does not replace the files of volume {name}: {problem or 'it is shared'}",
                 hint="use a new claim, or copy the files with `edgek volume cp`",
             )
         if volume.claim_uid() in self._busy or any(m in marks for m in (HOLD, MOVE, FROM_COPY)):
@@ -248,6 +251,8 @@ class Snapshots:
         async with self._holding(volumes, HOLD_REASON) as stop:
             successors = [_with_unique_name(switch.successor(v, me, snapshot)) for v in volumes]
             try:
+                for volume in filter(PersistentVolume.is_folder, volumes):
+                    await self._prepare_folder(volume)
                 for new in successors:
                     with trio.CancelScope(shield=True):
                         await fill(new)
@@ -260,6 +265,20 @@ class Snapshots:
                         await self._remove(f"{directory_of(new)}/{MARKER}/{new.key.name}.json")
                 raise
             await self.commit(lambda: finish(successors))
+        await self._wait_placed([new.key.name for new in successors])
+
+    async def _wait_placed(self, names: Sequence[str]) -> None:
+        """Wait until those volumes that belong in a folder are there. Raises Unavailable."""
+        snapshot = self._context.snapshot
+        with self._context.cache.changes((PersistentVolume,)) as changes:
+            for name in names:
+                while (new := snapshot.get(PersistentVolume, "", name)) and (
+                    INTO_FOLDER in new.metadata.annotations and claims.claim_of(new, snapshot)
+                ):
+                    text, is_stalled = move.state(new, snapshot)
+                    if is_stalled:
+                        raise Unavailable(f"the claim's pods wait, because {text}")
+                    await changes.wait()
 
     @asynccontextmanager
     async def _holding(

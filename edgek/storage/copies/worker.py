@@ -10,7 +10,7 @@ import json
 import os
 import sys
 
-from edgek.storage.copies import host, receiver, sender, stored
+from edgek.storage.copies import host, in_place, receiver, sender, stored
 from edgek.storage.copies.wire import Failed, Wire
 
 
@@ -27,6 +27,10 @@ def main() -> None:
             receiver.receive(wire, **job)
         elif do == "activate":
             stored.activate(**job)
+        elif do == "check":
+            in_place.check(**job)
+        elif do == "put":
+            in_place.put(**job)
         elif do == "discard":
             stored.discard(**job)
         else:

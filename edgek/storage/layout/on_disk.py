@@ -112,7 +112,7 @@ def trash_copy(path: str, record: Mapping[str, Any]) -> None:
     """Move the generation that the record's "copy" describes into the trash."""
     name, generation, time = (record["copy"][key] for key in ("name", "generation", "taken_at"))
     source = f"{path}/{COPIES}/{name}/{generation}/data"
-    _move_to_trash(path, source, f"pvc-{name[:200]}-{int(time)}", record)
+    _move_to_trash(path, source, record.get("entry") or f"pvc-{name[:200]}-{int(time)}", record)
 
 
 def read_copy(place: str) -> dict[str, Any] | None:

@@ -35,6 +35,7 @@ class Entry:
     kind: str = VOLUME  # The copy of a move that did not take place counts as a replica.
     epoch: int = 0  # of the volume whose data it has; 0 if that is unknown
     time: float | None = None  # of its data: when it was copied, or last written
+    folder: str = ""  # the path whose files it has, if a restore in place has replaced them
     kept: str = ""  # why it does not expire at present
 
     @property
@@ -82,6 +83,7 @@ def entry(directory: str, path: str, stored: Any) -> Entry:
     return Entry(
         name=name, directory=Path(directory), path=Path(path), volume=volume,
         claim=claim_in(stored), time=copy.get("taken_at"),
+        folder=stored.get("folder", "") if isinstance(stored, Mapping) else "",
         kind=REPLICA if name.startswith(("pvc-replica-", "pvc-move-")) else kind,
         epoch=copy.get("epoch", volume.epoch() if volume is not None else 0),
     )  # fmt: skip

@@ -78,14 +78,14 @@ class Import:
         claim = claims.claim_of(volume, snapshot)
         for pod in filter(podstate.is_active, claims.users_of(claim, snapshot) if claim else ()):
             raise Conflict(f"pod {pod.key.name} uses the claim {self.key.name}", hint=hint)
-        path = await self.volumes.ensure(volume)
-        if not await self.volumes.disks.change("is_empty", str(path)):
+        path = await self.volumes.as_pods_see(str(await self.volumes.ensure(volume)))
+        if not await self.volumes.disks.change("is_empty", path):
             raise Conflict(f"the claim {self.key.name} is not empty", hint=hint)
 
     async def run(self, archive: Source, archive_bytes: int = 0) -> Document:
         """Call `check` first. If `archive_bytes` have no room, the archive is not read."""
         volume, snapshots, target = self.volume, self.volumes.snapshots, self._target()
-        directory = str(Path(self.volumes.locate(volume)).parent if volume else target.directory())
+        directory = self.volumes.directory_for(volume) if volume else str(target.directory())
         async with snapshots.staging(directory) as staged:
             usable = await room.require(
                 self.volumes, directory, archive_bytes, "import the archive",

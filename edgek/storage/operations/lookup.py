@@ -5,8 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TypeVar
 
-import trio
-
 from edgek.api.core import Node
 from edgek.api.kinds.node import NodeVolume
 from edgek.api.kinds.persistentvolume import CREATED, HOLD, MOVE, PersistentVolume
@@ -16,7 +14,6 @@ from edgek.api.registry import KINDS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.errors import BadRequest, Conflict, NotFound
-from edgek.mounts.model import Mount
 from edgek.storage.operations.context import Context, node_volumes
 
 WRITING = ("upload", "rm", "chown")
@@ -89,6 +86,9 @@ async def root_of(context: Context, volume: PersistentVolume, verb: str) -> Path
     # On a full disk `ensure` may fail and a move cannot be cancelled, so rm depends on neither.
     prepares = writes and verb != "rm"
     marks = volume.metadata.annotations
+    if volume.only():  # The rest of its directory is not the claim's.
+        where = f"{volume.data_path()} on node {volume.node()}"
+        raise BadRequest(f"volume {volume.metadata.name} is the file {where}", hint="open it there")
     if writes and volume.spec.nfs is not None and volume.spec.nfs.read_only:
         raise BadRequest(f"volume {volume.metadata.name} is read-only")
     if (writes and HOLD in marks) or (prepares and MOVE in marks):
@@ -98,7 +98,4 @@ async def root_of(context: Context, volume: PersistentVolume, verb: str) -> Path
     volumes = await node_volumes(context)
     is_new = volume.is_provisioned() and CREATED not in marks
     root = await volumes.ensure(volume) if prepares or is_new else volumes.path_of(volume)
-    if not volume.is_provisioned() and (folders := volumes.folders()).holding(root):
-        mount = Mount("", root, False, host_path=True)  # The owners are then as pods see them.
-        root = (await trio.to_thread.run_sync(folders.share, mount, "", None)).source
-    return root
+    return root if volume.is_provisioned() else Path(await volumes.as_pods_see(str(root)))

@@ -26,7 +26,15 @@ from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import with_annotations
-from edgek.controllers.storage import known_copies, losses, promotion, recovery, replicas, switch
+from edgek.controllers.storage import (
+    folders,
+    known_copies,
+    losses,
+    promotion,
+    recovery,
+    replicas,
+    switch,
+)
 from edgek.controllers.storage.known_copies import (
     BACKUP,
     BOUND,
@@ -170,13 +178,15 @@ async def _examined(copy: KnownCopy, volume: PersistentVolume, volumes: NodeVolu
     """Look at the disk now, because the node's last report can be a minute old."""
     if FROM_COPY in volume.metadata.annotations:
         return evolve(copy, problem="its data has not been put in place yet")
-    if CREATED not in volume.metadata.annotations or not volume.is_provisioned():
+    is_used = volume.is_folder() and volume.metadata.uid in volumes.state.static
+    if not is_used and (CREATED not in volume.metadata.annotations or not volume.is_provisioned()):
         return copy  # `ensure` might create its directory.
     try:
-        path = await volumes.ensure(volume)
+        await volumes.ensure(volume)
+        path = await volumes.data_of(volume)
     except Unavailable as error:
         return evolve(copy, problem=error.message)
-    return copy if copy.kind == BOUND else await _dated(copy, str(path), volumes)
+    return copy if copy.kind == BOUND else await _dated(copy, path, volumes)
 
 
 async def _dated(copy: KnownCopy, path: str, volumes: NodeVolumes) -> KnownCopy:
@@ -421,8 +431,11 @@ async def _outcome(
                 break
             await trio.sleep(POLL_S)
     name = _claim(context, key).spec.volume_name
-    kept = [{"volume": v.key.name, "node": v.node()} for v in before if v.key.name != name]
+    stale = folders.stale(claim, snapshot)
+    rewritten = [v for v in before if v.is_folder() and all(v.key != s.key for s in stale)]
+    left = (v for v in before if v.key.name != name and v not in rewritten)
+    kept = [{"volume": v.key.name, "node": v.node()} for v in left]
     return {
         "from": _described(copy), "volume": name, "kept": kept, "risk": risk, "majority": told,
-        "changed": True,
+        "changed": True, "folder": next((v.data_path() for v in rewritten), ""),
     }  # fmt: skip

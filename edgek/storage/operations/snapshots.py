@@ -14,6 +14,8 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import ObjectKey
+from edgek.cache import claims
+from edgek.controllers.storage.folders import entry_name
 from edgek.errors import BadRequest, Unavailable
 from edgek.storage import archive, programs
 from edgek.storage.copies.interface import Copy, Progress
@@ -66,6 +68,8 @@ def replaced(context: Context, volume: PersistentVolume) -> Document:
     """Describe a volume that has been given up, and suggest a name for a claim with its data."""
     key, snapshot = volume.claim_key(), context.cache.snapshot
     spare = trash.spare_name(key, volume.epoch(), snapshot) if key is not None else ""
+    if volume.is_folder():
+        return {"oldVolume": entry_name(volume), "spareName": spare, "folder": volume.data_path()}
     return {"oldVolume": volume.metadata.name, "spareName": spare}
 
 
@@ -116,7 +120,8 @@ class Snapshot:
     ) -> Document:
         """Make the claim `to`, by default of the volume's class."""
         spec, name = self.volume.spec, ""
-        class_name = (spec.storage_class_name or "") if class_name is None else class_name
+        own = claims.volume_class(self.volume, self.context.cache.snapshot)
+        class_name = own if class_name is None else class_name
         modes, size = source.spec.access_modes, str(spec.capacity["storage"])
         target = new_claims.Target(self.context, self.volumes, to, class_name, modes)
         await target.admitted(size)

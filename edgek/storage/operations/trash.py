@@ -158,7 +158,7 @@ async def admitted(
     directory = str(entry.directory)
     classes = [n for n, c in volumes.classes().items() if volumes.class_directory(c) == directory]
     recorded = entry.volume.spec.storage_class_name if entry.volume else None
-    class_name = recorded or next(iter(classes), "")
+    class_name = recorded if recorded and not entry.folder else next(iter(classes), "")
     claim = _new_claim(key, entry, class_name) if old is None else _checked(context, old, entry)
     name = claim["spec"].get("volumeName") or f"pvc-{uuid.uuid4()}-{me}"[:NAME_CHARS_MAX].rstrip(
         "-."
@@ -208,6 +208,8 @@ def _new_claim(key: ObjectKey, entry: Entry, class_name: str) -> Document:
     if entry.claim is not None:
         recorded = unstructure(entry.claim)["spec"]
         spec |= {k: v for k, v in recorded.items() if k not in ("volumeName", "selector")}
+    if entry.claim is not None and entry.claim.folder() and entry.claim.key != key:
+        spec["storageClassName"] = class_name
     if entry.claim is not None and entry.claim.key == key:
         meta = entry.claim.metadata
         kept = {k: v for k, v in meta.annotations.items() if not k.startswith(_OWN_ANNOTATIONS)}

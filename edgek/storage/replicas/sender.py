@@ -169,7 +169,7 @@ class Sender:
             return None
         marks = volume.metadata.annotations
         busy = pv.FROM_COPY in marks or pv.HOLD in marks or volume.claim_key() in self._boot.waiting
-        usable = pv.CREATED in marks and not replicas.why_unsupported(volume)
+        usable = volume.has_data() and not replicas.why_unsupported(volume, self._context.snapshot)
         return volume if usable and not busy else None
 
     async def _run(

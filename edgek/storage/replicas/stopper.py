@@ -83,9 +83,9 @@ class Stopper:
         snapshot = self._context.snapshot
         for volume in snapshot.indexed(PersistentVolume, "node", self._me):
             claim, marks = claims.claim_of(volume, snapshot), volume.metadata.annotations
-            if claim is None or not directory_of(volume):
+            if claim is None or not (directory_of(volume) or volume.is_folder()):
                 continue
-            has_data = pv.CREATED in marks and pv.FROM_COPY not in marks
+            has_data = volume.has_data() and pv.FROM_COPY not in marks
             if pv.STOPPED in marks or (
                 has_data and replicas.holders(claim.key, snapshot, self._me)
             ):
@@ -148,10 +148,13 @@ class Stopper:
         """Return the problem, and whether the data is gone. A full disk can still be moved from."""
         directory, name = directory_of(volume), volume.key.name
         try:
-            found = await self._volumes.inspect_directory(directory, False)
+            if volume.is_folder():
+                found = await self._volumes.inspect_static(volume, volume.path())
+            else:
+                found = await self._volumes.inspect_directory(directory, False)
         except Unavailable as error:
             return error.message, False
-        if name not in found.names:
+        if directory and name not in found.names:
             return checks.missing_volume(f"{directory}/{name}"), found.marked
         return checks.writing(found) if found.read_only and is_writable(volume) else "", False
 

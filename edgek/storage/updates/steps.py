@@ -87,7 +87,7 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
     items = [
         Item(name, volume, marks_of(volume, uid))
         for name, volume in volumes.items()
-        if update_marks.is_replaceable(volume) and volume.node() == pod.spec.node_name
+        if not volume.is_shared() and volume.node() == pod.spec.node_name
         if rules or UPDATES_PREFIX + uid in volume.metadata.annotations
     ]
     if unmarked := [item for item in items if not item.marks.revision]:

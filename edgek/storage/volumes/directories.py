@@ -13,14 +13,16 @@ from typing import Any
 import trio
 
 from edgek.api import share
-from edgek.api.kinds.persistentvolume import CREATED, DISCARD, HOLD, STOPPED, PersistentVolume
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import BUILT_IN, StorageClass
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage.folders import why_unfinished
 from edgek.errors import Conflict, Unavailable
 from edgek.mounts.folders import DOCKER_MODE, Folders
-from edgek.mounts.model import PathRefused
+from edgek.mounts.model import Mount, PathRefused
 from edgek.storage.context import DIRECTORY, VOLUMES_FILE, Context
 from edgek.storage.layout import checks, mounts, records
 from edgek.storage.layout.checks import Inspection
@@ -29,6 +31,7 @@ from edgek.storage.volumes.state import VolumeState
 from edgek.storage.volumes.trash import Trash
 
 STOPPED_POLL_S = 0.05
+_BUSY = {pv.HOLD, pv.DISCARD, pv.STOPPED, pv.INTO_FOLDER}
 
 
 class Directories:
@@ -80,7 +83,7 @@ class Directories:
         name, scope = volume.metadata.name, trio.CancelScope()
         latest = self._context.snapshot.get(PersistentVolume, "", name)
         refusal = Conflict(f"volume {name} is being moved or replaced", hint="try again afterwards")
-        if latest is None or latest.metadata.annotations.keys() & {HOLD, DISCARD, STOPPED}:
+        if latest is None or latest.metadata.annotations.keys() & _BUSY:
             raise refusal
         self._writers[scope] = name
         try:
@@ -171,6 +174,26 @@ class Directories:
         except PathRefused as error:
             raise Unavailable(error.message) from error
 
+    async def as_pods_see(self, path: str) -> str:
+        """Return where a static volume's files have the owners that its pods see."""
+        if not (folders := self.folders()).holding(Path(path)):
+            return path
+        mount = Mount("", Path(path), False, host_path=True)
+        try:
+            return str((await trio.to_thread.run_sync(folders.share, mount, "", None)).source)
+        except PathRefused as error:
+            raise Unavailable(error.message) from error
+
+    async def data_of(self, volume: PersistentVolume) -> str:
+        """Return where the volume's directory, or its one file, can be read."""
+        path = self.locate(volume)
+        return await self.as_pods_see(volume.data_path()) if volume.is_folder() else path
+
+    def directory_for(self, volume: PersistentVolume) -> str:
+        """Return the class directory that gets a local volume's copies and successors."""
+        of_class = self.classes().get(claims.volume_class(volume, self._context.snapshot))
+        return directory_of(volume) or (self.class_directory(of_class) if of_class else "")
+
     def record(self, volume: PersistentVolume, before: Any = None) -> Mapping[str, Any]:
         """Return the volume's record. If its claim is gone, keep the one in the record `before`."""
         ref, claim = volume.spec.claim_ref, None
@@ -213,6 +236,8 @@ class Directories:
             await self._context.store.commit(writes)
 
     async def _ensure_static(self, volume: PersistentVolume, path: str) -> None:
+        if problem := volume.is_folder() and why_unfinished(volume, self._context.snapshot):
+            raise Unavailable(problem)
         found, uid = await self.inspect_static(volume, path), volume.metadata.uid or ""
         if uid not in self.state.static:
             point = self.folders().disk(found.mount.point)

@@ -324,7 +324,9 @@ class Monitor:
         used = None
         with suppress(Unavailable):
             if report is not None:
-                used = await self._volumes.disks.size(Path(report.path), background=True)
+                known = self._context.snapshot.get(PersistentVolume, "", name)
+                path = await self._volumes.data_of(known) if known else report.path
+                used = await self._volumes.disks.size(Path(path), background=True)
         volume, now = self._context.snapshot.get(PersistentVolume, "", name), trio.current_time()
         if volume is None or name not in self._scans or name not in self._reports:
             return

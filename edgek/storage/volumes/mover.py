@@ -91,7 +91,8 @@ class Mover:
         """One task at a time sends a volume, or gives it back to its pods."""
         name, move = volume.metadata.name, steps.move_of(volume)
         if pv.FROM_COPY in volume.metadata.annotations:
-            self._start([name], partial(self._receive, volume))
+            if not (pv.INTO_FOLDER in volume.metadata.annotations and _is_doomed(volume)):
+                self._start([name], partial(self._receive, volume))
         elif self._disposal(name):
             self._start([name], partial(self._commit, partial(self._disposal, name)))
         elif superseded.is_unexamined(volume, self._context.snapshot):
@@ -243,7 +244,7 @@ class Mover:
             with trio.move_on_after(STOP_S):  # The claim may come back to this node meanwhile.
                 await self._volumes.wait_stopped(volume)
         try:
-            at = await self._volumes.disks.written_at(self._volumes.locate(volume))
+            at = await self._volumes.disks.written_at(await self._volumes.data_of(volume))
         except Unavailable:
             if not was_in_use:
                 raise
@@ -257,7 +258,12 @@ class Mover:
     async def _receive(self, volume: PersistentVolume) -> None:
         name, copy = volume.metadata.name, volume.metadata.annotations[pv.FROM_COPY]
         try:
-            await self._volumes.copies.activate(copy, volume)
+            if copy != pv.IN_DIRECTORY:
+                await self._volumes.copies.activate(copy, volume)
+            if pv.INTO_FOLDER in volume.metadata.annotations:
+                self._incoming.pop(copy, None)
+                await self._volumes.placing.run(volume)
+                return
         except EdgekError as error:
             await self._report([name], steps.PROBLEM, with_hint(error))
             raise
@@ -324,6 +330,11 @@ class Mover:
         log.info("volumes.move volume=%s outcome=%s", volume.metadata.name, message)
         if claim := claims.claim_named_by(volume, self._context.snapshot):
             self._context.emit(claim, type_, reason, message)
+
+
+def _is_doomed(volume: PersistentVolume) -> bool:
+    """A volume whose data has reached its folder is deleted, but stays for a moment."""
+    return volume.metadata.deletion_timestamp is not None
 
 
 def _progress_text(now: Progress, among_others: PersistentVolume | None) -> str:

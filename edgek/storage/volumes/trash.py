@@ -61,6 +61,8 @@ class Trash:
             kept = retention.why_kept(entry.volume, snapshot, replica=is_replica)
             if "unreported" in records.copy_in(stored):
                 kept = kept or "its loss is not reported yet"
+            if entry.folder and (until := retention.until(entry.claim_uid, entry.time, snapshot)):
+                kept = kept or f"it has the former files of {entry.folder}, {until}"
             entries.append(evolve(entry, seconds_left=left, kept=kept))
         return entries
 

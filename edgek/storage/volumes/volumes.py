@@ -20,6 +20,7 @@ from edgek.storage.volumes.directories import Directories, directory_of
 if TYPE_CHECKING:
     from edgek.storage.copies.node import NodeCopies
     from edgek.storage.copies.snapshots import Snapshots
+    from edgek.storage.volumes.placing import Placing
 
 
 class NodeVolumes(Directories):
@@ -33,7 +34,13 @@ class NodeVolumes(Directories):
     def snapshots(self) -> Snapshots:
         from edgek.storage.copies.snapshots import Snapshots
 
-        return Snapshots(self._context, self, self.copies)
+        return Snapshots(self._context, self, self.copies, lambda v: self.placing.prepare(v))
+
+    @cached_property
+    def placing(self) -> Placing:
+        from edgek.storage.volumes.placing import Placing
+
+        return Placing(self._context, self, self.copies, self.snapshots)
 
     async def trash(self) -> list[Entry]:
         """List the trash, oldest first. Disks that are missing are left out."""

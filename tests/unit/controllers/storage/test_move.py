@@ -248,8 +248,10 @@ CPU = {"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cp
                 volume_yaml(on=["n2"]),
                 claim_yaml("logs", volumeName="disk"),
                 pod_yaml(claims=NAMES),
+                volume_yaml("inner", on=["n2"], hostPath={"path": "/srv/disk/inner"}),
+                claim_yaml("inner", volumeName="inner"),
             ],
-            "claim logs, which its pod also uses, has a static volume",
+            "claim logs, which its pod also uses, cannot move: the claim default/inner also uses",
         ),
     ],
 )

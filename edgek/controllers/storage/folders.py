@@ -1,0 +1,157 @@
+"""The rules for a volume that is a person's folder. The functions are pure.
+
+A restore or a move makes an ordinary volume as for any claim. If that belongs in the folder, the
+claim's pods wait while its node takes three steps (`storage/volumes/placing.py`):
+
+| step    | state afterwards                                                                   |
+|---------|------------------------------------------------------------------------------------|
+| `aimed` | the claim has the ordinary volume, with INTO_FOLDER; the folder is as it was        |
+| `begin` | the folder's files are in the trash; PLACING says that it may be half written       |
+| `end`   | the claim has the static volume again, with the next epoch; the ordinary one is gone |
+
+After a failover or a move to another node, the static volume stays, superseded, as a stale folder.
+"""
+
+from __future__ import annotations
+
+import json
+import posixpath
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import PurePosixPath
+
+from attrs import evolve
+
+from edgek.api import levels
+from edgek.api.cluster import Member
+from edgek.api.core import Node
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.podspec import state as podstate
+from edgek.api.workload import WORKLOADS
+from edgek.cache import claims
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.runtime.writes import with_annotations
+from edgek.controllers.storage.space import report_on
+
+LEVEL = 4  # the feature level from which agents restore, replicate and move a folder
+
+
+def why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
+    """Explain why a folder is neither restored nor taken to another node, or return ""."""
+    if not volume.is_folder():
+        return ""
+    if older := levels.lacking(LEVEL, snapshot.list(Member)):
+        return f"it is a static volume, and node {older[0]} runs an older version of edgek"
+    other = next(_other_users(volume, snapshot), "")
+    return f"{other} also uses its folder {volume.data_path()}" if other else ""
+
+
+def _other_users(volume: PersistentVolume, snapshot: Snapshot) -> Iterator[str]:
+    """One that only reads a directory above the folder, as monitoring does, does not count."""
+    own = PurePosixPath(volume.data_path())
+
+    def overlaps(path: str, writes: bool) -> bool:
+        other = PurePosixPath(posixpath.normpath(path))
+        is_above = writes and other.parent != other and own.is_relative_to(other)
+        return is_above or other.is_relative_to(own)
+
+    for other in snapshot.indexed(PersistentVolume, "node", volume.node()):
+        claim = claims.claim_of(other, snapshot) if other.is_folder() else None
+        writes = set(other.spec.access_modes) != {"ReadOnlyMany"}
+        if claim and claim.key != volume.claim_key() and overlaps(other.data_path(), writes):
+            yield f"the claim {claim.key.namespace}/{claim.key.name}"
+    for pod in filter(podstate.is_active, snapshot.on_node(volume.node())):
+        paths = {v.name: v.host_path.path for v in pod.spec.volumes if v.host_path}
+        for mount in (m for c in pod.spec.every_container for m in c.volume_mounts):
+            path = paths.get(mount.name)
+            if path and overlaps(f"{path}/{mount.sub_path or ''}", not mount.read_only):
+                yield f"the pod {pod.key.namespace}/{pod.key.name}"
+
+
+def stale(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[PersistentVolume]:
+    """Return the folders that the claim has left."""
+    bound = claims.volumes_of(claim, snapshot)
+    if any(pv.INTO_FOLDER in volume.metadata.annotations for volume in bound):
+        return []
+    return [v for v in claims.every_volume_of(claim, snapshot) if v.is_folder() and v not in bound]
+
+
+def aimed(
+    new: PersistentVolume, claim: PersistentVolumeClaim, snapshot: Snapshot
+) -> PersistentVolume:
+    """Mark a successor whose data belongs in the claim's folder: one that replaces that folder on
+    its node, or one that is moved back to it. A failover never writes into a stale folder."""
+    marks = new.metadata.annotations
+    here = (v for v in claims.every_volume_of(claim, snapshot) if v.node() == new.node())
+    home = max(filter(PersistentVolume.is_folder, here), key=PersistentVolume.epoch, default=None)
+    if home is None or new.is_folder() or pv.CREATED not in marks or why_fixed(home, snapshot):
+        return new
+    is_bound, node = home in claims.volumes_of(claim, snapshot), snapshot.get(Node, "", home.node())
+    report = report_on(node, home) if node is not None else None
+    is_moved = marks.get(pv.MOVED, "").endswith(f"-{new.epoch()}")
+    if not is_bound and (not is_moved or report is None or report.problem):
+        return new
+    parts = written_parts(claim, snapshot) if is_bound and not home.only() else [""]
+    made: PersistentVolume = with_annotations(new, {
+        pv.INTO_FOLDER: home.path(), pv.ONLY: home.only() or None,
+        pv.INTO_PARTS: None if parts == [""] else json.dumps(parts),
+        pv.FROM_COPY: marks.get(pv.FROM_COPY, pv.IN_DIRECTORY),
+    })  # fmt: skip
+    return evolve(made, spec=evolve(made.spec, persistent_volume_reclaim_policy="Retain"))
+
+
+def written_parts(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[str]:
+    """Return the topmost paths that the claim's pods and workloads mount writable, or [""]."""
+    namespace, found = claim.key.namespace, set[PurePosixPath]()
+    specs = [w.template().spec for cls in WORKLOADS.values() for w in snapshot.list(cls, namespace)]
+    for spec in (*specs, *(pod.spec for pod in claims.users_of(claim, snapshot))):
+        sources = ((v.name, v.persistent_volume_claim) for v in spec.volumes)
+        names = {n for n, s in sources if s and s.claim_name == claim.key.name and not s.read_only}
+        mounts = (m for c in spec.every_container for m in c.volume_mounts if m.name in names)
+        found |= {PurePosixPath(m.sub_path or "") for m in mounts if not m.read_only}
+    tops = sorted(str(path) for path in found if found.isdisjoint(path.parents))
+    return [""] if tops in ([], ["."]) else tops
+
+
+def parts_of(volume: PersistentVolume) -> list[str]:
+    """Return the paths in the folder that an `aimed` volume replaces."""
+    marks = volume.metadata.annotations
+    with suppress(KeyError, TypeError, ValueError):
+        parts = [*map(PurePosixPath, json.loads(marks[pv.INTO_PARTS]))]
+        return [str(p) for p in parts if not p.is_absolute() and ".." not in p.parts]
+    return [marks.get(pv.ONLY, "")]
+
+
+def target_of(volume: PersistentVolume) -> str:
+    """Return the directory or file that an `aimed` volume is meant for."""
+    marks = volume.metadata.annotations
+    return posixpath.normpath(f"/{marks[pv.INTO_FOLDER].lstrip('/')}/{marks.get(pv.ONLY, '')}")
+
+
+def former_of(volume: PersistentVolume, snapshot: Snapshot) -> PersistentVolume | None:
+    """Return the claim's static volume at that place."""
+    here = snapshot.indexed(PersistentVolume, "node", volume.node())
+    own = (v for v in here if v.is_folder() and v.claim_uid() == volume.claim_uid())
+    return next((v for v in own if v.data_path() == target_of(volume)), None)
+
+
+def entry_name(former: PersistentVolume) -> str:
+    """Return the name that a folder's replaced files have in the trash."""
+    return f"{former.key.name[:200]}-e{former.epoch()}-replaced"
+
+
+def why_unfinished(volume: PersistentVolume, snapshot: Snapshot) -> str:
+    """Explain why a folder must not be used, because a restore has not ended there."""
+    own = PurePosixPath(volume.data_path())
+    for other in snapshot.indexed(PersistentVolume, "node", volume.node()):
+        path = other.metadata.annotations.get(pv.PLACING)
+        if other.claim_uid() == volume.claim_uid() and other.epoch() < volume.epoch():
+            continue  # That restore has ended, and its ordinary volume is about to go.
+        if path and (own.is_relative_to(path) or PurePosixPath(path).is_relative_to(own)):
+            return (
+                f"a restore into {path} has not ended, so files may be missing there. If it was "
+                f"given up, check them and run `edgek annotate pv {other.key.name} {pv.PLACING}-`"
+            )
+    return ""

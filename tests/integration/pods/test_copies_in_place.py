@@ -1,0 +1,68 @@
+"""The real worker that puts data into a person's folder."""
+
+import json
+import os
+import subprocess
+
+import pytest
+
+from edgek.storage.copies.node import worker_command
+from tests.support.copy_workers import mounted
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+
+
+def tree(top, files):
+    for name, text in files.items():
+        (top / name).parent.mkdir(parents=True, exist_ok=True)
+        (top / name).write_text(text)
+    return top
+
+
+def files(top):
+    return {str(p.relative_to(top)): p.read_text() for p in top.rglob("*") if p.is_file()}
+
+
+def work(do, folder, source, parts=("",), **job):
+    """Return what the worker complains of."""
+    argv = worker_command(do, folder=str(folder), parts=parts, source=str(source), **job)
+    done = subprocess.run(argv, capture_output=True, text=True, stdin=subprocess.DEVNULL)
+    return json.loads(done.stderr)["message"] if done.returncode else ""
+
+
+def test_a_projects_own_files_stay_and_the_rest_is_replaced_with_its_owners(tmp_path):
+    own = {".env": "mine", ".git/HEAD": "mine", "compose.yaml": "mine"}
+    folder = tree(tmp_path / "folder", {**own, "db/later": "new", "db/rows": "new"})
+    old = {**dict.fromkeys(own, "old"), "compose.override.yml": "old", "db/rows": "old"}
+    os.chown(tree(tmp_path / "source", old) / "db/rows", 999, 998)
+    for _ in range(2):  # as after a power cut
+        assert work("put", folder, tmp_path / "source") == ""
+        assert files(folder) == {**own, "compose.override.yml": "old", "db/rows": "old"}
+    found = (folder / "db/rows").stat()
+    assert (found.st_uid, found.st_gid) == (999, 998)
+
+
+def test_only_the_parts_change_and_a_link_leads_nowhere_else(tmp_path):
+    outside = tree(tmp_path / "outside", {"rows": "other"})
+    folder = tree(tmp_path / "folder", {"notes": "new", "file": "new"})
+    (folder / "db").symlink_to(outside)
+    source = tree(tmp_path / "source", {"notes": "old", "file": "old", "db/rows": "old"})
+    assert work("put", folder, source, ["db", "file"]) == ""
+    assert files(folder) == {"notes": "new", "file": "old", "db/rows": "old"}
+    assert files(outside) == {"rows": "other"}
+
+
+def test_a_folder_that_is_not_the_claims_may_hold_only_the_same_files(tmp_path):
+    source = tree(tmp_path / "source", {"config": "a", "rows": "1"})
+    folder = tree(tmp_path / "folder", {"config": "a", "compose.yaml": "mine"})
+    assert work("check", folder, source, replaces=False) == ""
+    tree(folder, {"rows": "2"})
+    assert "other files, such as 'rows'" in work("check", folder, source, replaces=False)
+    assert work("check", folder, source, replaces=True) == ""
+
+
+def test_a_disk_that_is_too_small_or_mounted_inside_is_refused(tmp_path):
+    source = tree(tmp_path / "source", {"rows": "x" * 2**23})
+    with mounted(tree(tmp_path / "folder", {"a": ""}) / "disk", "ext4", "8M") as disk:
+        assert "lacks the room" in work("check", disk, source, replaces=True)
+        assert "another file system" in work("check", disk.parent, source, replaces=True)

@@ -1,0 +1,112 @@
+"""The rules for restoring, replicating and moving a person's folder."""
+
+import pytest
+
+from edgek.api import levels
+from edgek.api.cluster import Member
+from edgek.api.kinds import persistentvolume as pv
+from edgek.behaviours import registry
+from edgek.cache import claims
+from edgek.controllers.storage import folders, placing, switch
+from edgek.errors import Conflict
+from tests.support.storagekit import (
+    claim,
+    claim_yaml,
+    manifest,
+    on,
+    pod_yaml,
+    report,
+    state,
+    three_nodes,
+    volume,
+    volume_yaml,
+)
+
+
+def site(*manifests):
+    bench = three_nodes()
+    bench.apply(volume_yaml(on=["n1"]), claim_yaml(volumeName="disk"), *manifests or [pod_yaml()])
+    bench.run_all()
+    return bench
+
+
+def bound(bench):
+    return claims.volume_of(claim(bench), bench.snapshot)
+
+
+def switched(bench, node):
+    new = switch.successor(bound(bench), node, bench.snapshot)
+    bench.commit(*switch.switch([new], bench.snapshot, keep=True))
+    return bound(bench)
+
+
+def user(name, source, *mounts):
+    at = [{"name": "v", "mountPath": f"/{n}", **mount} for n, mount in enumerate(mounts)]
+    containers = [{"name": "c", "image": "img:1", "volumeMounts": at}]
+    spec = {"containers": containers, "volumes": [{"name": "v", **source}], **on("n1")}
+    return manifest("Pod", name, spec=spec)
+
+
+def test_a_restore_ends_with_the_same_volume_and_nothing_uses_the_folder_meanwhile():
+    bench = site()
+    new = switched(bench, "n1")
+    assert folders.target_of(new) == "/srv/disk"
+    assert not folders.why_unfinished(volume(bench), bench.snapshot)
+
+    bench.commit(*placing.begin(new, bench.snapshot, trashed=True))
+    assert "has not ended" in folders.why_unfinished(volume(bench), bench.snapshot)
+    with pytest.raises(Conflict, match="has not ended"):
+        switch.reinstate(volume(bench), bench.snapshot, None)
+
+    bench.commit(*placing.end(bound(bench), "/srv/disk", bench.snapshot))
+    assert (bound(bench).key.name, bound(bench).epoch()) == ("disk", 3)
+    assert not folders.why_unfinished(volume(bench), bench.snapshot)
+
+
+def test_on_another_node_the_data_is_an_ordinary_volume_and_the_folder_is_stale():
+    bench = site()
+    new = switched(bench, "n2")
+    assert new.is_provisioned()
+    assert pv.INTO_FOLDER not in new.metadata.annotations
+    assert new.spec.persistent_volume_reclaim_policy == "Retain"
+    bench.run_all()
+    assert "/srv/disk is stale" in state(bench, volume(bench))
+    (warning,) = registry.settled(claim(bench), bench.snapshot, bench.now).warnings
+    assert "edgek volume move default/data n1" in warning.remedy
+
+
+def test_a_failover_to_its_host_does_not_write_into_a_stale_folder():
+    bench = site()
+    switched(bench, "n2")
+    report(bench, "n1", volumes=[{"name": "disk", "path": "/srv/disk"}])
+    assert pv.INTO_FOLDER not in switched(bench, "n1").metadata.annotations
+
+
+@pytest.mark.parametrize(
+    ("mounts", "parts"),
+    [
+        ([{}, {"subPath": "db"}], [""]),
+        ([{"readOnly": True}, {"subPath": "db"}, {"subPath": "db/wal"}], ["db"]),
+    ],
+)
+def test_only_what_is_mounted_writable_is_replaced(mounts, parts):
+    bench = site(user("app", {"persistentVolumeClaim": {"claimName": "data"}}, *mounts))
+    assert folders.parts_of(switched(bench, "n1")) == parts
+
+
+@pytest.mark.parametrize(
+    ("path", "read_only", "is_fixed"),
+    [("/srv/disk/db", True, True), ("/srv", False, True), ("/srv", True, False),
+     ("/srv/disk2", False, False)],
+)  # fmt: skip
+def test_a_folder_that_others_use_stays_as_it_is(path, read_only, is_fixed):
+    bench = site(pod_yaml(), user("other", {"hostPath": {"path": path}}, {"readOnly": read_only}))
+    said = folders.why_fixed(volume(bench), bench.snapshot)
+    assert said == ("the pod default/other also uses its folder /srv/disk" if is_fixed else "")
+
+
+def test_an_older_member_keeps_a_folder_where_it_is():
+    bench = site()
+    older = {levels.ANNOTATION: "3"}
+    bench.edit(Member, "n3", lambda doc: doc["metadata"].update(annotations=older), "")
+    assert "n3 runs an older version" in folders.why_fixed(volume(bench), bench.snapshot)
