@@ -17,7 +17,7 @@ from edgek.cli.grants import common
 from edgek.install.grants import folder as grants
 from edgek.install.grants import ledger
 from edgek.install.system import exclusive
-from edgek.mounts.folders import Folder, Folders
+from edgek.mounts.folders import Folder, Folders, command
 
 
 @click.command(
@@ -57,6 +57,9 @@ def folder(
         raise click.UsageError("--keep-owners serves every user, so leave out --user and --uid.")
     with common.as_failure(), exclusive():
         granted = [entry.grant for entry in ledger.recorded() if not entry.pending]
+        real = Path(os.path.realpath(path))
+        # A hostPath need not say that it names a file, so edgek may have printed the file's path.
+        path = real.parent if real.is_file() else path
         if keep_owners:
             wanted = grants.describe_keeping(path, granted)
         else:
@@ -64,8 +67,12 @@ def folder(
         inside = [Folder.of(each) for each in grants.TYPE.replaces(wanted.grant(), granted)]
         uids = (*wanted.uids, *(uid for each in inside for uid in each.uids))
         wanted = wanted if wanted.keeps_owners else evolve(wanted, uids=tuple(dict.fromkeys(uids)))
-        if wanted.path in Path(os.path.realpath(path)).parents and inside:
-            held = f"{path} is in {wanted.path}, whose containers act as a login."
+        if real.is_file() and not Folders(granted).holding(real):
+            grants.refuse_home(path)
+            again = command(path, uids[-1] if uids else None, keep_owners=keep_owners)
+            _ask(f"{real} is a file.", f"Grant all of {path}?", f"to grant its folder: {again}")
+        elif wanted.path in real.parents and inside:
+            held = f"{real} is in {wanted.path}, whose containers act as a login."
             _ask(held, "Keep the owners in all of it instead?", f"run: {wanted.command()}")
         wanted = _guarded(evolve(wanted, trusts_edgek=wanted.trusts_edgek or trust_edgek), granted)
     common.give(wanted.grant())

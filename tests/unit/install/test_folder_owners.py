@@ -131,6 +131,16 @@ def test_a_logins_grant_further_up_changes_its_kind_only_with_consent(top, give)
     assert [(each.path, each.keeps_owners) for each in granted()] == [(stacks, True)]
 
 
+def test_the_path_of_a_file_grants_its_folder_only_with_consent(top, give):
+    (file := make(top / "app") / "app.conf").touch()
+    assert f"host folder {file.parent} {KEEP}" in give(file, KEEP, TRUST)
+    assert "Nothing was changed" in give(file, KEEP, TRUST, typed="n\n")
+    assert granted() == []
+    give(file, KEEP, TRUST, typed="y\n")
+    assert give(file, KEEP).startswith("Granted")
+    assert [(each.path, each.keeps_owners) for each in granted()] == [(file.parent, True)]
+
+
 @pytest.mark.parametrize("inner", [".", "data"])
 def test_a_grant_that_fails_brings_back_those_that_it_replaced(top, give, monkeypatch, inner):
     def apply(grant, _):
