@@ -9,6 +9,7 @@ from typing import Any
 from edgek.api.files.documents import invalid
 from edgek.api.files.places import BOOLEAN_WORDS
 from edgek.api.kinds.ingress_annotations import NGINX
+from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE
 from edgek.api.machinery.fields import did_you_mean
 from edgek.api.quantity import Quantity
 from edgek.compose import labels, routers
@@ -102,7 +103,7 @@ def _waive(draft: Draft, unit: Unit) -> None:
         mount, is_data = mounts.get(path, {}), answers(unit)[path]
         volume = volumes.get(mount.get("name"), {})
         if not path.startswith("/") or (is_data and not mount):
-            hint = "write the path in the container, as it stands in `volumes`"
+            hint = "write the path in the container, and list it under `volumes`"
             draft.refuse(at, "the service has no mount there", hint)
         elif is_data or ((unit.key, path) in draft.folders):
             continue
@@ -147,7 +148,9 @@ def _size(draft: Draft, unit: Unit, target: str, at: Node, sizes: dict[str, Quan
     size = Quantity.parse(str(at.value))
     sizes[name] = max(size, sizes.get(name, size))
     draft.put(draft.claims[name]["spec"]["resources"]["requests"], "storage", at, str(sizes[name]))
-    draft.claims[name]["metadata"].pop("annotations", None)  # It no longer has ANY_SIZE.
+    metadata = draft.claims[name]["metadata"]
+    if marks := {k: v for k, v in metadata.pop("annotations", {}).items() if k != ANY_SIZE}:
+        metadata["annotations"] = marks
     for mount in unit.node["volumes"].value:
         if (mount["type"], mount["target"]) == ("bind", target):
             path = posixpath.normpath(posixpath.join(draft.folder, mount["source"]))

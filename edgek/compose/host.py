@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -13,6 +13,7 @@ from attrs import Factory, define
 from edgek.mounts.folders import is_personal
 
 SOURCE = "edgek.dev/compose-source"  # on a folder's claim: the path as the Compose file means it
+IMAGE_VOLUME = "edgek.dev/compose-image-volume"  # on the claim for a VOLUME: "SERVICE:PATH"
 DIRECTORY, FILE = "directory", "file"
 
 
@@ -37,6 +38,10 @@ class Host:
     granted: tuple[str, ...] = ()  # the node's folders that keep their owners
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE
     lacking: list[str] = Factory(list)  # the folders that the translation found to need a grant
+    # Takes an image, and whether it may be pulled. Returns its VOLUMEs, or None if it is not there.
+    volumes_of: Callable[[str, bool], Sequence[str] | None] = lambda _image, _pull: None
+    image_claims: dict[str, list[str]] = Factory(dict)  # by service, the VOLUMEs that have claims
+    unkept: Collection[tuple[str, str, str]] = ()  # service, image and VOLUME of running containers
 
     def keeps_owners(self, path: str) -> bool:
         return any(map(Path(path).is_relative_to, self.granted))

@@ -32,7 +32,7 @@ def mount(draft: Draft, unit: Unit) -> None:
     for at in service["volumes"].each():
         found = {"bind": _bind, "volume": _volume, "tmpfs": _tmpfs}[at["type"].value]
         name, source, part = found(draft, unit, at)
-        name = _mount(draft, unit, at, name, source, at["target"].value, part)
+        name = add_mount(draft, unit, at, name, source, at["target"].value, part)
         if claimed := source.get("persistentVolumeClaim"):
             unit.claims.append(claimed["claimName"])
             if at["type"].value == "volume" and not part and not at["volume"]["nocopy"]:
@@ -43,9 +43,9 @@ def mount(draft: Draft, unit: Unit) -> None:
                 _check_owner(draft, unit, at)
     for at in service["tmpfs"].each():
         target, _, flags = at.value.partition(":")
-        _mount(draft, unit, at, dns_name(f"{unit.name}{target}"), _memory(flags), target)
+        add_mount(draft, unit, at, dns_name(f"{unit.name}{target}"), _memory(flags), target)
     if size := service["shm_size"]:
-        _mount(draft, unit, size, f"{unit.name}-shm", _memory(f"size={size.value}"), "/dev/shm")
+        add_mount(draft, unit, size, f"{unit.name}-shm", _memory(f"size={size.value}"), "/dev/shm")
     for at in service["devices"].each():
         path, target = at["source"].value, at["target"].value or at["source"].value
         if "w" not in at["permissions"].value:
@@ -53,7 +53,7 @@ def mount(draft: Draft, unit: Unit) -> None:
         if not path.startswith("/"):
             draft.refuse(at, "expected the path of a device", "ask for an NVIDIA GPU with `gpus`")
         elif all(m["mountPath"] != target for m in unit.container.get("volumeMounts", ())):
-            _mount(draft, unit, at, dns_name(path), {"hostPath": {"path": path}}, target)
+            add_mount(draft, unit, at, dns_name(path), {"hostPath": {"path": path}}, target)
     for section in ("secrets", "configs"):
         for at in service[section].each():
             _content(draft, unit, at, section)
@@ -82,7 +82,7 @@ def _folder(draft: Draft, unit: Unit, at: Node, part: str = "") -> tuple[str, Do
     return name, {"persistentVolumeClaim": {"claimName": name}}, part
 
 
-def _mount(
+def add_mount(
     draft: Draft, unit: Unit, at: Node, name: str, source: Doc, target: str, part: str = ""
 ) -> str:
     """Return the name that the volume has in the pod."""
@@ -230,7 +230,7 @@ def _content(draft: Draft, unit: Unit, at: Node, section: str) -> None:
         item["mode"] = at["mode"].value & 0o777 | 0o444
     data = {} if entry["external"] else {item["key"]: entry["data"].value}
     name, source = _holder(draft, unit, entry, kind, name, data, [item])
-    _mount(draft, unit, at, name, source, at["target"].value, item["path"])
+    add_mount(draft, unit, at, name, source, at["target"].value, item["path"])
 
 
 def _key(name: str) -> str:

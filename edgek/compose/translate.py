@@ -12,7 +12,7 @@ from typing import Any
 
 from edgek.api.files.documents import Written, invalid
 from edgek.api.podspec import options
-from edgek.compose import containers, extension, folders, networks, storage
+from edgek.compose import containers, extension, folders, image_volumes, networks, storage
 from edgek.compose.draft import SERVICE, Draft, Node, Site, Unit, dns_name
 from edgek.compose.project import Project
 from edgek.document import Doc
@@ -34,7 +34,13 @@ def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[
         _unit(draft, key)
     folders.choose(draft)
     for unit in draft.units.values():
-        for step in (containers.describe, storage.mount, networks.connect, _gate):
+        for step in (
+            containers.describe,
+            storage.mount,
+            image_volumes.mount,
+            networks.connect,
+            _gate,
+        ):
             step(draft, unit)
     extension.extend(draft)
     _place(draft)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import trio
@@ -11,6 +12,7 @@ import trio
 from edgek.errors import BadRequest, Conflict, NotFound, RuntimeFailed
 from edgek.images import architectures
 from edgek.images.imported import Imported
+from edgek.images.manager import Images, ImageUnavailable
 from edgek.runtime import image_names
 from edgek.runtime.interface import Runtime
 from edgek.runtime.model import StoredImage
@@ -33,6 +35,7 @@ class ImageStore:
         changed: Callable[[Sequence[str]], None],
         node: str = "",
         sharing: Callable[[], Sharing | None] = lambda: None,
+        images: Images | None = None,
     ) -> None:
         """`users` gives pairs of an image's id and a pod that uses it. `changed` is called with
         the full names that came or went."""
@@ -42,6 +45,15 @@ class ImageStore:
         self._changed = changed
         self._node = node
         self._sharing = sharing
+        self._images = images
+
+    async def volumes(self, reference: str, *, pull: bool) -> Sequence[str] | None:
+        """The VOLUMEs of an image, or None if this host cannot get it."""
+        if self._images is not None:
+            with suppress(ImageUnavailable):
+                policy = "IfNotPresent" if pull else "Never"
+                return (await self._images.ensure(reference, policy, lambda *_: None)).volumes
+        return None
 
     async def list_cluster(self) -> Sequence[dict[str, Any]]:
         """This host's entries, and those of the images that only other hosts have."""

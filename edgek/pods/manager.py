@@ -201,7 +201,7 @@ class _PodManager:
         self._kept_images: Callable[[], Iterable[str]] = tuple  # the ids that rollbacks need
         pods.images = ImageStore(
             deps.runtime, imported, self._image_users, self._images_changed,
-            deps.config.node_name, self._sharing,
+            deps.config.node_name, self._sharing, deps.images,
         )  # fmt: skip
         self._shared = OnDemand(self._start_sharing)
         deps.images.sharing = self._sharing

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from datetime import datetime
 
@@ -27,6 +28,7 @@ LIMITS_ENFORCED = "edgek.dev/LimitsEnforced"
 # A condition that a ready pod has only while a port that its Services need is closed.
 PORTS_OPEN = "edgek.dev/PortsOpen"
 VOLUMES_KEPT = "edgek.dev/ImageVolumesKept"  # Only False: nothing is mounted at an image's VOLUME.
+UNKEPT = re.compile(r"""writes to ['"](.*?)['"], a VOLUME""")  # finds the paths in its message
 
 
 @frozen(kw_only=True)

@@ -92,7 +92,9 @@ def _survey(node: str, project: str) -> Host:
     from edgek.cli.manifests import survey
 
     if project not in surveyed():
-        surveyed()[project] = survey.host(Client(), node, project)
+        ctx = click.get_current_context()
+        pulls = ctx.command.name == "apply" and not ctx.params["dry_run"]
+        surveyed()[project] = survey.host(Client(), node, project, pulls=pulls)
     return surveyed()[project]
 
 

@@ -4,24 +4,29 @@ from __future__ import annotations
 
 import posixpath
 import shlex
-from collections.abc import Mapping
+import sys
+from collections.abc import Iterator, Mapping
+from functools import cache
+from itertools import product
 from pathlib import Path
+from urllib.parse import urlencode
 
 from edgek.api import levels
 from edgek.api.grant import KEEPS
 from edgek.api.kinds.persistentvolume import NODE, ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+from edgek.api.kinds.pod import UNKEPT, VOLUMES_KEPT
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
-from edgek.cli.failure import Failure
-from edgek.compose.host import SOURCE, Held, Host
+from edgek.cli.failure import Failure, printable
+from edgek.compose.host import IMAGE_VOLUME, SOURCE, Held, Host
 from edgek.document import Doc
 from edgek.mounts import folders
 
 FOLDER_LEVEL = levels.ANNOTATIONS["PersistentVolumeClaim"][FOLDER]
 
 
-def host(client: Client, node: str, project: str) -> Host:
+def host(client: Client, node: str, project: str, *, pulls: bool) -> Host:
     """`node` is the one whose files this command sees, or "". Raises Failure."""
 
     def every(kind: str) -> dict[str, Doc]:
@@ -33,11 +38,15 @@ def host(client: Client, node: str, project: str) -> Host:
             return {}
         return {doc["metadata"]["name"]: doc for doc in items}
 
-    claims = [
-        c for c in every("PersistentVolumeClaim").values() if {SOURCE, FOLDER} <= {*_marks(c)}
-    ]
+    every_claim = every("PersistentVolumeClaim").values()
+    claims = [claim for claim in every_claim if {SOURCE, FOLDER} <= _marks(claim).keys()]
     volumes = every("PersistentVolume") if claims else {}
     found = Host(folders={_marks(claim)[SOURCE]: _held(claim, volumes) for claim in claims})
+    for mark in filter(None, (_marks(claim).get(IMAGE_VOLUME) for claim in every_claim)):
+        service, _, path = mark.partition(":")
+        found.image_claims.setdefault(service, []).append(path)
+    found.unkept = {each for pod in every("Pod").values() for each in _unkept(pod)}
+    found.volumes_of = cache(lambda image, may: _volumes(client, image, pull=may and pulls))
     grants = every("Node").get(node, {}).get("status", {}).get("grants", ()) if node else ()
     found.granted = tuple(
         g["name"] for g in grants if g["type"] == folders.FOLDER and KEEPS in g.get("options", ())
@@ -51,6 +60,26 @@ def host(client: Client, node: str, project: str) -> Host:
 
 def _marks(doc: Doc) -> dict[str, str]:
     return doc["metadata"].get("annotations") or {}
+
+
+def _unkept(pod: Doc) -> Iterator[tuple[str, str, str]]:
+    conditions = pod.get("status", {}).get("conditions", ())
+    said = "".join(c.get("message", "") for c in conditions if c["type"] == VOLUMES_KEPT)
+    for container, paths in product(pod["spec"]["containers"], UNKEPT.findall(said)):
+        yield from ((container["name"], container["image"], path) for path in paths.split(", "))
+
+
+def _volumes(client: Client, image: str, *, pull: bool) -> list[str] | None:
+    """Return None if the image cannot be had. Its pod will then say why."""
+    path = f"/apis/edgek.dev/v1/images?{urlencode({'volumes': image})}"
+    try:
+        answer = client.get(path)  # An older agent lists its images instead.
+        if pull and answer.get("volumes", ()) is None:
+            sys.stderr.write(printable(f"Pulling {image}\n"))
+            answer = client.upload(path, iter(())).json()
+    except Failure:
+        return None
+    return answer.get("volumes")
 
 
 def _held(claim: Doc, volumes: Mapping[str, Doc]) -> Held:

@@ -25,7 +25,7 @@ from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import ONLY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import BACK_UP, PersistentVolumeClaim
-from edgek.api.kinds.pod import VOLUMES_KEPT, Pod
+from edgek.api.kinds.pod import UNKEPT, VOLUMES_KEPT, Pod
 from edgek.api.kinds.replicaset import ReplicaSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
@@ -46,7 +46,6 @@ _SYSTEM = re.compile(
     r"|(usr/)?(s?bin|lib(64)?)|usr/share/zoneinfo|var/log/(pods|containers|journal)"
     r"|etc/(localtime|timezone|hosts|hostname|resolv\.conf|machine-id|os-release))(/.*)?"
 )
-_UNKEPT = re.compile(r"""writes to ['"](.*?)['"], a VOLUME""")  # in the message of VOLUMES_KEPT
 
 
 @frozen(kw_only=True)
@@ -256,7 +255,7 @@ def _specs(
         if pod.spec.volumes or said:
             owner, node = workload_of(pod, snapshot), pod.spec.node_name or ""
             top = (owner and workload_of(owner, snapshot)) or owner or pod
-            paths = (path for listed in _UNKEPT.findall(said) for path in listed.split(", "))
+            paths = (path for listed in UNKEPT.findall(said) for path in listed.split(", "))
             here = Place(namespace=pod.key.namespace, kind=IMAGE, name="", node=node)
             yield top.key, pod.spec, node, [evolve(here, name=path) for path in paths]
     kinds: tuple[type[Object], ...] = (*WORKLOADS.values(), CronJob)

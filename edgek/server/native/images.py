@@ -2,6 +2,7 @@
 
 GET                     list them
 POST   [?name=NAME]     import the docker or OCI archive in the body, which may be of any size
+GET    ?volumes=NAME    the VOLUMEs of an image, or null if it is not here; POST pulls it first
 DELETE ?name=NAME       remove one
 """
 
@@ -18,6 +19,10 @@ async def serve(context: Context, _route: Route, request: Request) -> Answer:
         raise BadRequest("this host is a witness: it runs no pods and keeps no images")
     store = await context.images()
     name = request.query.get("name")
+    if image := request.query.get("volumes"):
+        while request.upload is not None and await request.upload():
+            pass
+        return Reply.json({"volumes": await store.volumes(image, pull=request.method == "POST")})
     if request.upload is not None:
         return Reply.json({"items": await store.load(request.upload, name)})
     if request.method == "DELETE":

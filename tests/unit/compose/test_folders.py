@@ -8,7 +8,7 @@ import yaml
 from edgek.api import manifest
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
-from edgek.compose.host import SOURCE, Held, Host
+from edgek.compose.host import IMAGE_VOLUME, SOURCE, Held, Host
 from edgek.errors import Invalid
 from edgek.sources import objects
 from edgek.sources.tree import Tree
@@ -154,3 +154,29 @@ def test_files_here_are_not_mounted_once_the_data_has_moved(root, web, refusal):
     with pytest.raises(Invalid) as raised:
         Applied(root, first.held(node="other", path="/volumes/x"), web=web)
     assert refusal in raised.value.errors[0].message
+
+
+def image_with(*paths, **more):
+    return Host(volumes_of=lambda _image, _pull: paths, **more)
+
+
+def test_a_volume_of_the_image_is_a_claim_unless_something_else_is_said(root):
+    web = {"volumes": ["/mnt/a:/a"], "tmpfs": ["/tmp"], "x-edgek": {"data": {"/cache": False}}}
+    host = image_with("/data/", "/a/below", "/tmp", "/cache")
+    result = Applied(root, host, web=web, many={"scale": 2})
+    assert result.named("PersistentVolumeClaim") == ["web-data"]
+    assert result.mounts()["/data"] == (claim("web-data"), None)
+    assert result.notes()["edgek.dev/fill-volumes"] == "web-data"
+    assert Applied(root, host, web=[]).spec("Deployment/web")["strategy"] == {"type": "Recreate"}
+
+
+def test_such_a_claim_stays_while_the_image_cannot_be_seen(root):
+    first = Applied(root, image_with("/data"), web=[])
+    assert first.marks("web-data")[IMAGE_VOLUME] == "web:/data"
+    assert Applied(root, Host(image_claims={"web": ["/data"]}), web=[]).docs == first.docs
+
+
+def test_an_apply_does_not_replace_a_container_that_has_the_only_copy(root):
+    result = Applied(root, image_with("/data", unkept={("web", "x", "/data")}), web=[])
+    assert result.docs == Applied(root, Host(), web=[]).docs
+    assert "edgek cp" in result.warnings[0].hint

@@ -5,8 +5,19 @@ import pytest
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
+from edgek.controllers.storage import folder_claims
 from edgek.store.api import Create
-from tests.support.storagekit import claim, claim_yaml, pod, pod_yaml, refusal, three_nodes, volumes
+from tests.support.storagekit import (
+    claim,
+    claim_yaml,
+    manifest,
+    pod,
+    pod_spec,
+    pod_yaml,
+    refusal,
+    three_nodes,
+    volumes,
+)
 
 
 def on_folder(name="data", path="/srv/app/data", node="n2"):
@@ -65,3 +76,29 @@ def test_a_folder_on_an_unknown_node_gets_no_volume_elsewhere(bench):
     bench.settle()
     assert "node gone, which is not in the cluster" in refusal(pod(bench))
     assert len(volumes(bench)) == 1
+
+
+@pytest.mark.parametrize(
+    ("namespace", "path", "node", "is_shared"),
+    [
+        ("other", "/srv/app/data/tv", "n2", True),
+        ("other", "/srv/app/data", "n1", False),
+        ("other", "/srv", "n2", False),
+        ("default", "/srv/app/data", "n2", False),
+    ],
+)
+def test_a_folder_that_another_project_mounts_is_shared(bench, namespace, path, node, is_shared):
+    spec = pod_spec(nodeName=node) | {"volumes": [{"name": "v", "hostPath": {"path": path}}]}
+    bench.apply(
+        manifest("Namespace", "other"),
+        manifest("Pod", "p", meta={"namespace": namespace}, spec=spec),
+    )
+    assert bool(folder_claims.why_shared(volumes(bench)[0], bench.snapshot)) == is_shared
+
+
+def test_two_projects_can_claim_one_folder_which_is_then_shared(bench):
+    meta = {"namespace": "other", "annotations": {FOLDER: "/srv/app/data", FOLDER_NODE: "n2"}}
+    bench.apply(manifest("Namespace", "other"), claim_yaml(meta=meta))
+    bench.settle()
+    reasons = {folder_claims.why_shared(each, bench.snapshot) for each in volumes(bench)}
+    assert {reason.split()[7] for reason in reasons} == {"other,", "default,"}

@@ -1,0 +1,43 @@
+"""Gives a service a claim for each VOLUME of its image, as Docker gives it an anonymous volume."""
+
+from __future__ import annotations
+
+import posixpath
+from pathlib import PurePosixPath
+
+from edgek.api.podspec import options
+from edgek.compose import extension, storage
+from edgek.compose.draft import Draft, Unit, dns_name
+from edgek.compose.host import IMAGE_VOLUME
+
+
+def mount(draft: Draft, unit: Unit) -> None:
+    """Call it when the service has its own mounts. Replicas would share a claim, and a Job ends."""
+    if unit.workload["kind"] == "Job" or unit.workload["spec"].get("replicas", 1) > 1:
+        return
+    host, at, answers = draft.site.host, unit.node["image"], extension.answers(unit)
+    had = host.image_claims.get(unit.name, ())
+    is_here = extension.setting(draft, unit, "nodeName").value in (None, draft.site.node)
+    found = host.volumes_of(at.value, is_here and unit.container["imagePullPolicy"] != "Never")
+    declared = {dns_name(v["name"].value or key) for key, v in draft.root["volumes"].items()}
+    for path in sorted(
+        {posixpath.normpath(f"/{p.lstrip('/')}") for p in (had if found is None else found)}
+    ):
+        if answers.get(path) is False or _is_mounted(unit, path):
+            continue
+        if (unit.name, at.value, path) in host.unkept and path not in {*had, *answers}:
+            message = f"what the running container has in {path}, a VOLUME, is lost at its restart"
+            draft.warn(at, message, "save it with `edgek cp`, then list the path under `volumes`")
+            continue
+        origin = unit.key + path
+        name, source = storage.claim(draft, origin + "/image" * (dns_name(origin) in declared), at)
+        draft.claims[name]["metadata"]["annotations"][IMAGE_VOLUME] = f"{unit.name}:{path}"
+        unit.claims.append(name)
+        unit.annotate(options.FILL_VOLUMES, storage.add_mount(draft, unit, at, name, source, path))
+
+
+def _is_mounted(unit: Unit, path: str) -> bool:
+    mounts = unit.container.get("volumeMounts", ())
+    tops = {PurePosixPath(m["mountPath"]): m.get("readOnly") for m in mounts}
+    place = PurePosixPath(path)
+    return place in tops or any(top in tops and not tops[top] for top in place.parents)
