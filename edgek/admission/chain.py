@@ -15,6 +15,7 @@ from attrs import evolve
 
 from edgek.admission import (
     autoscaled,
+    backups,
     feature_level,
     home,
     podsecurity,
@@ -199,6 +200,7 @@ STEPS: tuple[Step, ...] = (
     storage.protect,
     storage.keep_binding,
     storage.await_retention,
+    backups.include_folders,  # It must see whether the writer stated a home node.
     home.record,
     undo_with_data,
     autoscaled.keep_scale,

@@ -27,7 +27,7 @@ async def contents(context: Context, members: Members) -> list[Document]:
     # There is no await between these reads, so they show one revision.
     kinds = (kind for kind in KINDS.kinds if not kind.volatile)
     docs = [doc for kind in kinds for doc in context.store.list(kind.name).docs]
-    found_volumes, not_saved = volumes.listing(docs)
+    found_volumes, not_saved = volumes.listing(docs, context.cache.snapshot)
     header = {
         "cluster": cluster_of(context).describe()["cluster"],
         "node": context.config.node_name,

@@ -73,7 +73,7 @@ async def send(context: Context, job: Job) -> str:
     volume = lookup.named(snapshot, PersistentVolume, job.volume)
     assert limit is not None, "it has a default"
     tags += f",origin={volume.claim_uid()}:{volume.epoch()}"
-    one_pass = partial(save, "volume")
+    one_pass = partial(save, "volume", only=volume.only())
     async with _turns[volume.key.name]:  # Each schedule would take the other's pass for a change.
         return await sender.send_volume(one_pass, local, volume, job.parent, limit.seconds)
 

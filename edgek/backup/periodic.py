@@ -70,7 +70,7 @@ async def back_up(config: Config, folder: Folder) -> tuple[bool, str]:
         argv = [
             sys.executable, "-P", "-c", _PROGRAM, "--socket", str(config.socket), "backup",
             str(path), "--partial", "--passphrase-file", config.backup_passphrase_file,
-            "--output=json", *(["--volumes"] if config.backup_volumes else []),
+            "--output=json", *(["--volumes", "--skip-static"] if config.backup_volumes else []),
         ]  # fmt: skip
         # As a child of the agent, age would push the agent to its memory limit.
         async with open_zygote(config.exec_socket) as helper:

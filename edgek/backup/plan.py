@@ -8,6 +8,7 @@ is missing. Everything else is created with a new uid, and references to the old
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
+from pathlib import Path
 from typing import Any
 
 from attrs import define, evolve, field
@@ -18,10 +19,13 @@ from edgek.api.codec import structure_lenient
 from edgek.api.home import HOME, HOME_KEYS
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
+from edgek.api.kinds.pod import RESTORED_WITHOUT
+from edgek.api.kinds.storageclass import DEFAULT, PROVISIONER
 from edgek.api.kinds.volumereplica import RESTORED, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.backup import folders
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.errors import BadRequest, NotFound
@@ -33,7 +37,10 @@ _MADE_AGAIN = ("Pod", "EndpointSlice", "Endpoints")  # if they have a controller
 _SUSPENDED = ("BackupSchedule", "GitSource")  # They would save or change what is not checked yet.
 _RESUME = """-p '{"spec": {"suspend": false}}'"""
 _KEEP_STATUS = ("Namespace", "Service")  # A Service's status has its external address.
-_DROPPED_MARKS = (*HOME_KEYS, pv.HOLD, pv.MOVE, pv.MOVE_CANCELLED, pv.MOVE_FAILED)
+_DROPPED_MARKS = (
+    *HOME_KEYS, pv.HOLD, pv.MOVE, pv.MOVE_CANCELLED, pv.MOVE_FAILED, pv.INTO_PARTS, pv.PLACING,
+    RESTORED_WITHOUT,
+)  # fmt: skip
 _DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX)  # They are about the old cluster's volumes.
 _KEPT_META = ("name", "namespace", "generateName", "labels", "finalizers", "ownerReferences")
 # The cluster-wide objects that a namespace's objects may need, by the field that names them.
@@ -50,6 +57,7 @@ class Plan:
     edits: list[Replace] = field(factory=list)  # of the built-in namespaces
     kept: list[ObjectKey] = field(factory=list)  # They exist already.
     filled: dict[str, Document] = field(factory=dict)  # the new volume for each one with data
+    targets: list[folders.Target] = field(factory=list)  # of those that were folders
     warnings: list[str] = field(factory=list)
     notes: list[str] = field(factory=list)
 
@@ -67,10 +75,13 @@ def make(
     existing: Callable[[ObjectKey], Document | None],
     directory: Callable[[str], str],
     token: str,
+    default_class: str = DEFAULT,
+    moves: Mapping[str, str] = {},
 ) -> Plan:
     """`with_data` names the volumes whose files the backup has. `directory` gives this node's
     directory for a storage class. `token` is random, so that a new volume never has the name of a
-    directory that exists. Raises BadRequest or NotFound."""
+    directory that exists. `moves` has new prefixes of folders by their old ones. Raises BadRequest
+    or NotFound."""
     chosen = {key_of(doc): doc for doc in docs if _is_restored(doc)}
     if namespace:
         chosen = _of_namespace(chosen, namespace)
@@ -92,7 +103,14 @@ def make(
                 plan.kept.append(key)
         elif is_free or any(o in created or (o and key.kind == CLAIM) for o in owners):
             created[key] = _portable(doc, node)
-    for key in [key for key in created if key.kind == VOLUME]:
+    volumes = [key for key in created if key.kind == VOLUME]
+    homes = {k: at for k in volumes if k.name in with_data and (at := folders.path_of(created[k]))}
+    folders.check_moves(moves, homes.values())
+    for key, path in homes.items():
+        marks = created[key]["metadata"]["annotations"]
+        plan.targets.append(target := folders.target(docs, marks[pv.NODE], path, moves))
+        _for_folder(plan, created, key, node, str(target.path), default_class, not existing(key))
+    for key in volumes:
         _place_volume(plan, created, key, node, key.name in with_data, directory, token)
     for key, doc in created.items():
         if key.kind == VolumeReplica.KIND:
@@ -102,6 +120,7 @@ def make(
         elif key.kind in _SUSPENDED:
             created[key] = {**doc, "spec": {**doc["spec"], "suspend": True}}
             plan.notes.append(f"{key} is suspended; to resume it: {command('patch', key, _RESUME)}")
+    _note_waiting(plan, created, docs, node, existing)
     for doc in created.values():
         referents = {text: keys[text] for text in strings(doc) if text in keys}
         # An older Service or Ingress wins a conflict, which one of a running cluster must not lose.
@@ -242,6 +261,56 @@ def _portable(doc: Document, node: str) -> Document:
     return made
 
 
+def _for_folder(
+    plan: Plan, created: dict[ObjectKey, Document], key: ObjectKey, node: str, path: str,
+    default_class: str, is_free: bool,
+) -> None:  # fmt: skip
+    """Turn a volume into a provisioned one whose files go to `path`. A hand-made one also comes
+    back itself if its name `is_free`, so that its manifest still applies."""
+    doc = created[key]
+    marks, spec, ref = doc["metadata"]["annotations"], doc["spec"], doc["spec"]["claimRef"]
+    claim = ObjectKey(CLAIM, ref["namespace"], ref["name"])
+    is_made = claim in created and pvc.FOLDER in created[claim]["metadata"]["annotations"]
+    if is_made:
+        created[claim] = _marked(created[claim], {pvc.FOLDER: path, pvc.FOLDER_NODE: node})
+    if not (pv.PROVISIONED_BY in marks and pv.EPOCH in marks):
+        if is_free and not is_made:
+            created[key._replace(namespace="static")] = folders.static_at(doc, node, path)
+        spec = {k: v for k, v in spec.items() if k not in ("local", "nodeAffinity")}
+        spec |= {"storageClassName": default_class, "persistentVolumeReclaimPolicy": "Retain"}
+        own = {k: v for k, v in marks.items() if k.startswith((HOME, pv.NODE, pv.ONLY))}
+        doc = {**doc, "metadata": {**doc["metadata"], "labels": {}, "annotations": own}}
+    more = {pv.PROVISIONED_BY: PROVISIONER, pv.EPOCH: marks.get(pv.EPOCH, "1")}
+    created[key] = _marked({**doc, "spec": spec}, {**more, pv.INTO_FOLDER: path})
+    data = Path(path, marks.get(pv.ONLY, ""))
+    plan.notes.append(f"the data of claim {claim.namespace}/{claim.name} goes to {data}")
+
+
+def _note_waiting(
+    plan: Plan, created: dict[ObjectKey, Document], docs: Collection[Document], node: str,
+    existing: Callable[[ObjectKey], Document | None],
+) -> None:  # fmt: skip
+    """Mark the workloads whose data the backup lacks, and name those that cannot run."""
+    lacking = folders.lacking(docs)
+    refs = (doc["spec"].get("claimRef") or {} for doc in plan.filled.values())
+    here = {(ref.get("namespace"), ref.get("name")) for ref in refs}
+    for key, doc in created.items():
+        if lines := lacking.get(key):
+            created[key] = _marked(doc, {RESTORED_WITHOUT: "\n".join(dict.fromkeys(lines))})
+            plan.notes.append(
+                f"the pods of {key} do not start without the files of {', '.join(sorted({*lines}))}"
+                f"; to start them without: {command('annotate', key, f'{RESTORED_WITHOUT}-')}"
+            )
+        other, pin = folders.pinned(key, doc, node)
+        has_data = any((key.namespace, name) in here for name in strings(doc, "claimName"))
+        if other and (has_data or existing(ObjectKey("Node", "", other)) is None):
+            until = f"but its data is now on node {node}" if has_data else "which has yet to join"
+            plan.warnings.append(
+                f"{key} is pinned to node {other}, {until}, so its pods wait; to run them here, "
+                f"apply its Compose project on this host, or run: {pin}"
+            )
+
+
 def _place_volume(
     plan: Plan, created: dict[ObjectKey, Document], key: ObjectKey, node: str, has_data: bool,
     directory: Callable[[str], str], token: str,
@@ -273,6 +342,8 @@ def _place_volume(
     created[key] = doc
     if has_data:
         doc["metadata"]["annotations"][pv.CREATED] = "true"
+        if pv.INTO_FOLDER in marks:
+            doc["metadata"]["annotations"][pv.FROM_COPY] = pv.IN_DIRECTORY
         plan.filled[key.name] = doc
     claim = created.get(claim_key)
     if claim is not None and claim["spec"].get("volumeName") == key.name:

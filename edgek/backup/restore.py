@@ -5,7 +5,8 @@ from __future__ import annotations
 import logging
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from os.path import dirname
 
 from edgek.api.codec import structure_lenient
@@ -14,13 +15,15 @@ from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.kinds.user import User
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.backup import admit, images, volumes
+from edgek.backup import admit, folders, images, volumes
 from edgek.backup import plan as planning
 from edgek.backup.context import Context, cluster_of
 from edgek.backup.plan import Plan
+from edgek.cache import claims
 from edgek.controllers.nodes import restored
 from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.security.authority import Authority
+from edgek.storage.layout import mounts
 from edgek.storage.operations.context import admission, node_volumes
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Document, Write
@@ -48,7 +51,8 @@ def reading() -> Iterator[None]:
 
 async def objects(
     context: Context, docs: list[Document], *, namespace: str, staged: Mapping[str, str],
-    saved_images: Sequence[Document], certificate: bytes, dry_run: bool = False,
+    saved_images: Sequence[Document], certificate: bytes, moves: Mapping[str, str],
+    dry_run: bool = False,
 ) -> Document:  # fmt: skip
     """Restore a namespace, or with "" everything. `staged` has the names of the unpacked copies of
     the volumes that have data, and `certificate` is that of the backup's CA."""
@@ -56,7 +60,8 @@ async def objects(
     with reading():
         if not namespace:
             require_empty(context)
-        plan = _plan(context, docs, namespace, staged, local)
+        plan = _plan(context, docs, namespace, staged, moves, local)
+        await _check_targets(plan, local, context.config.node_name)
         view = admission(context, context.rights, plan.documents())
         await admit.check(plan, view, context.config)
         edits = () if namespace else _nodes(context, docs, plan)
@@ -78,6 +83,7 @@ async def objects(
         **_access(context, plan, namespace),
         "volumes": {n: dirname(doc["spec"]["hostPath"]["path"]) for n, doc in plan.filled.items()},
         "images": wanted,
+        "moves": moves,
     }
 
 
@@ -86,6 +92,7 @@ def _plan(
     docs: list[Document],
     namespace: str,
     staged: Mapping[str, str],
+    moves: Mapping[str, str],
     local: NodeVolumes,
 ) -> Plan:
     saved = {doc["metadata"]["name"]: doc for doc in docs if doc["kind"] == StorageClass.KIND}
@@ -98,8 +105,24 @@ def _plan(
 
     return planning.make(
         docs, node=context.config.node_name, namespace=namespace, with_data=staged,
-        existing=context.store.get, directory=directory, token=str(uuid.uuid4()),
+        existing=context.store.get, directory=directory, token=str(uuid.uuid4()), moves=moves,
+        default_class=claims.default_class(context.cache.snapshot),
     )  # fmt: skip
+
+
+async def _check_targets(plan: Plan, local: NodeVolumes, node: str) -> None:
+    """Raises Conflict for a missing disk, and notes the grants that the folders need."""
+    if not plan.targets:
+        return
+    mounted, denied = (await local.disks.inspect("/")).tables.host, {t.path for t in plan.targets}
+    folders.check_disks(plan.targets, partial(mounts.is_mounted, mounted))
+    for target in (target for target in plan.targets if target.had is None):
+        with suppress(Unavailable):
+            if (await local.disks.inspect(str(target.path))).writable:
+                denied.discard(target.path)
+    if needed := folders.grants(plan.targets, local.folders(), denied):
+        plan.notes.append(f"The folders and their pods wait until you run this on node {node}:")
+        plan.notes += (f"  {line}" for line in needed)
 
 
 def _nodes(context: Context, docs: list[Document], plan: Plan) -> tuple[Write, ...]:

@@ -78,7 +78,7 @@ async def run(me: str, store: Store, cache: Cache, hosts: Hosts, wall: Callable[
     def inputs(schedule: BackupSchedule) -> object:
         meta, secret = schedule.metadata, cache.snapshot.find(schedule.spec.secret())
         data = frozenset(secret.data.items()) if isinstance(secret, Secret) else None
-        return meta.uid, meta.generation, meta.annotations.get(RUN), data
+        return meta.uid, meta.generation, meta.annotations.get(RUN), schedule.saves_folders(), data
 
     with cache.changes({BackupSchedule, Secret}) as changes:
         async with trio.open_nursery() as nursery:
@@ -183,7 +183,7 @@ class _Leader:
             header = {**about["header"], "format": layout.FORMAT, "withVolumes": True}
             lines = [{"header": header, **parts, "missing": missing}, *docs]
             point = await hosts.put(schedule, ",".join((*tags, *marks)), lines)
-            warnings = [places.sentence(*gap) for gap in gaps[:GAPS_MAX]]
+            warnings = [places.lack(schedule, *gap) for gap in gaps[:GAPS_MAX]]
             if more := len(gaps[GAPS_MAX:]):
                 warnings.append(f"{more} more have no consistent copy; see `edgek data -A`")
             told = {place.volume for place, _ in gaps}
@@ -300,6 +300,8 @@ def _sources(
     used = {d["spec"].get("volumeName") for d in docs if d["kind"] == PersistentVolumeClaim.KIND}
     for item in about["volumes"]:
         name, claim = item["name"], f"{item['namespace']}/{item['claim']}"
+        if "folder" in item and not schedule.saves_folders():
+            continue
         if name in claims or (name not in used and _selects(schedule, item)):  # or it is retained
             tags = f"volume={name}", f"claim={claim}"
             yield _Source("volumes", item, f"claim {claim}", tags, Job(volume=name))

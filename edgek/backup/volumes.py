@@ -12,17 +12,18 @@ from functools import partial
 import orjson
 import trio
 
+from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import BACK_UP, PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.backup.context import Context
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import known_copies, replicas
+from edgek.controllers.storage import known_copies, places, replicas
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable, first_of
 from edgek.storage import programs
 from edgek.storage.layout import records
@@ -41,25 +42,33 @@ _UNPACKED = re.compile(r"\.restoring-[0-9a-f]{16}-[0-9a-f]{16}")
 _saving = set[str]()  # the names of the copies that are in use
 
 
-def listing(docs: Sequence[Document]) -> tuple[list[Document], list[str]]:
-    """Return the volumes whose data belongs in a backup, and a note on each other one with data."""
+def listing(docs: Sequence[Document], snapshot: Snapshot) -> tuple[list[Document], list[str]]:
+    """Return the volumes whose data belongs in a backup, and a note on each other one with data.
+    A static one has `folder`, its path, and is `unasked` unless its claim asks for its backup."""
+    folders = {place.volume: place.claim for place in places.of(snapshot) if place.is_data()}
     claims = {d["metadata"]["uid"]: d for d in docs if d["kind"] == "PersistentVolumeClaim"}
     found, notes = list[Document](), []
     for volume in (structure_lenient(d) for d in docs if d["kind"] == PersistentVolume.KIND):
         assert isinstance(volume, PersistentVolume)
         name, claim = volume.metadata.name, claims.get(volume.claim_uid())
         _, namespace, claim_name = volume.claim_key() or ("", "", "")
-        if not volume.is_provisioned() or volume.is_shared():
-            kind = "shared" if volume.is_shared() else "static"
-            notes += [f"the files of the {kind} volume {name} are left out"] if claim_name else []
-        elif claim is not None and claim["spec"].get("volumeName") != name:
+        item = {"name": name, "namespace": namespace, "claim": claim_name, "node": volume.node()}
+        if claim is not None and claim["spec"].get("volumeName") != name:
             notes.append(f"volume {name} is left out, because its claim uses another one")
+        elif user := folders.get(name):
+            is_asked = user.folder() or BACK_UP in user.metadata.annotations
+            found.append({**item, "folder": volume.data_path(), "unasked": not is_asked})
+        elif not volume.is_provisioned() or volume.is_shared():
+            kind = "shared" if volume.is_shared() else "static"
+            note = f"the files of the {kind} volume {name} are left out"
+            key = volume.claim_key()
+            if claim and key and places.is_copyable(volume, snapshot.list(Member)):
+                note += f"; to include them: {places.back_up_command(key)}"
+            notes += [note] if claim_name else []
         elif pv.CREATED in volume.metadata.annotations and (
             claim is not None or not volume.is_deleted_with_claim()
         ):
-            found.append(
-                {"name": name, "namespace": namespace, "claim": claim_name, "node": volume.node()}
-            )
+            found.append(item)
     return found, notes
 
 

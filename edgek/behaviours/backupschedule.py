@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api.advice import command
-from edgek.api.kinds.backupschedule import NO_FILES, RUN, RUNNING, BackupSchedule
+from edgek.api.kinds.backupschedule import FOLDERS, NO_FILES, RUN, RUNNING, BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.behaviours.base import Behaviour
@@ -50,7 +50,19 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
     remedy = "mount its disk; if it is meant to be empty, create any file in it"
     cautions = [Caution(text, remedy) for text in status.warnings if text.endswith(NO_FILES)]
     cautions += [Caution(f"its next run is {waiting}", _BRING_BACK)] * bool(waiting)
+    if FOLDERS not in schedule.metadata.annotations:
+        cautions += _without_folders(schedule, snapshot)
     return Settled(SETTLED, changes_in_s=left_s, warnings=tuple(cautions))
+
+
+def _without_folders(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caution]:
+    from edgek.controllers.storage import places
+
+    gaps = (place for place, as_path in places.gaps_of(schedule, snapshot) if not as_path)
+    if lacking := [p for p in gaps if p.is_data() and places.inclusion(p, schedule)]:
+        more = f" and {len(lacking) - 1} more" if lacking[1:] else ""
+        text = f"it saves no folders, and so lacks {lacking[0].title()}{more}"
+        yield Caution(text, schedule.folders_command())
 
 
 def _why(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Iterator[str]:
@@ -61,16 +73,16 @@ def _why(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Iterator[s
         node, due = home.home_of(schedule, snapshot), times.epoch_to_wire(schedule.next_run(now))
         yield f"node {node} leads the runs to {spec.repository}; the next is due at {due}"
     success, check = status.last_success_time, status.last_check_time
-    yield f"last complete backup: {times.to_wire(success) if success else 'none'}"
+    yield f"last successful backup: {times.to_wire(success) if success else 'none'}"
     yield f"data last read back: {times.to_wire(check) if check else 'never'}"
-    gaps = (places.sentence(*gap) for gap in places.gaps_of(schedule, snapshot))
+    gaps = (places.lack(schedule, *gap) for gap in places.gaps_of(schedule, snapshot))
     yield from dict.fromkeys((*status.problems[1:], *gaps, *status.warnings))
 
 
 def _loop(schedule: BackupSchedule, _snapshot: Snapshot, _now: float) -> ControlLoop:
     spec, phase, last = schedule.spec, schedule.status.phase, schedule.status.last_success_time
     desired = "suspended" if spec.suspend else f"a backup at {spec.schedule}"
-    action = Action("Made a complete backup", times.to_epoch(last)) if last else None
+    action = Action("Made a backup", times.to_epoch(last)) if last else None
     return ControlLoop(desired, f"last run: {(phase or 'none').lower()}", spec.repository, action)
 
 

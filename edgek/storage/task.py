@@ -15,10 +15,11 @@ import trio
 from edgek.api.kinds.node import Node, NodeStorage
 from edgek.api.kinds.persistentvolume import STOPPED, UPDATES_PREFIX, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.pod import RESTORED_WITHOUT
 from edgek.api.kinds.storageclass import BUILT_IN
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import RESTORE, WorkloadPolicy
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.cache import claims
 from edgek.mounts.model import Mount
@@ -85,6 +86,10 @@ class Storage:
         self, pod: Pod, protected: Callable[[], Awaitable[Protected]], *, first: bool
     ) -> Mapping[str, Source | str]:
         found: dict[str, Source | str] = {}
+        if first and RESTORED_WITHOUT in (owner := self._topmost(pod)).metadata.annotations:
+            from edgek.storage.volumes import restored
+
+            await restored.check(pod, owner, self.volumes.get(), self._context.snapshot)
         if any(volume.nfs or volume.host_path for volume in pod.spec.volumes):
             from edgek.storage.volumes import shares
 
@@ -98,6 +103,13 @@ class Storage:
         if first:
             await mounting.check_static(pod, volumes, snapshot, protected)
         return found | await mounting.sources(pod, volumes, snapshot, first=first)
+
+    def _topmost(self, obj: Object) -> Object:
+        for _ in range(2):  # A ReplicaSet and its Deployment, or a Job and its CronJob
+            if ref := obj.metadata.controller_ref():
+                key = ObjectKey(ref.kind, obj.key.namespace, ref.name)
+                obj = self._context.snapshot.find(key) or obj
+        return obj
 
     async def give(self, places: Iterable[Mount], uid: int) -> None:
         for mount in places:

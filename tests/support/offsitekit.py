@@ -60,7 +60,7 @@ class Repository:
         self.volumes, self.images, self.cluster, self.docs = volumes, [], "one", []
         self.exists, self.saved, self.files, self.failing = False, [], {}, {}
         self.calls, self.jobs, self.delay_s = [], [], lambda: 1
-        self.after_forget, self.empty = lambda: None, set()
+        self.after_forget, self.empty, self.folders = lambda: None, set(), set()
 
     def points(self):
         return layout.points(self.saved)
@@ -76,6 +76,7 @@ class FakeHosts:
         it = self.repository
         volumes = [
             {"name": f"pvc-{claim}", "namespace": "default", "claim": claim, "node": node}
+            | ({"folder": f"/srv/{claim}"} if claim in it.folders else {})
             for claim, node in it.volumes.items()
         ]
         about = {"header": {"cluster": it.cluster}, "volumes": volumes, "images": it.images}

@@ -53,6 +53,7 @@ PLACING = "edgek.dev/placing"  # the path that its node has begun to overwrite
 IN_DIRECTORY = "in-directory"  # the FROM_COPY of such a volume if its directory is filled already
 UPDATES_PREFIX = "edgek.dev/updates-"  # and a workload's uid: see `cache/update_marks.py`
 RESTORED_WITHOUT_DATA = "edgek.dev/restored-without-data"  # "true" if its backup lacked its files
+ACCEPTED = "accepted"  # its value once a person has let a static volume start empty
 
 
 @frozen(kw_only=True)

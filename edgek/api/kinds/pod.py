@@ -27,6 +27,8 @@ DEVICES_CURRENT = "edgek.dev/DevicesCurrent"  # Likewise: its /dev lacks a grant
 LIMITS_ENFORCED = "edgek.dev/LimitsEnforced"
 # A condition that a ready pod has only while a port that its Services need is closed.
 PORTS_OPEN = "edgek.dev/PortsOpen"
+# On a restored workload: a line for each host folder that its backup lacked.
+RESTORED_WITHOUT = "edgek.dev/restored-without"
 VOLUMES_KEPT = "edgek.dev/ImageVolumesKept"  # Only False: nothing is mounted at an image's VOLUME.
 UNKEPT = re.compile(r"""writes to ['"](.*?)['"], a VOLUME""")  # finds the paths in its message
 

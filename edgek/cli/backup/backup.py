@@ -6,7 +6,7 @@ import json
 import os
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from datetime import datetime
 from itertools import chain
@@ -40,7 +40,11 @@ edgek backup list --repository /mnt/usb --credentials keys/   those in any repos
 )
 @click.argument("words", metavar="[verify] FILE | list", nargs=-1, required=True)
 @common.passphrase_option
-@click.option("--volumes", is_flag=True, help="Include the data in volumes.")
+@click.option("--volumes", is_flag=True, help="Include the data in volumes and projects' folders.")
+@click.option(
+    "--skip-static", is_flag=True,
+    help="Leave out hand-made static volumes, unless their claims ask for a backup.",
+)  # fmt: skip
 @click.option(
     "--partial", is_flag=True,
     help="Write a new file even if an image or volume cannot be read, and exit with 3.",
@@ -49,8 +53,8 @@ edgek backup list --repository /mnt/usb --credentials keys/   those in any repos
 @repository.source_options
 @cluster.form_option
 def backup(
-    words: tuple[str, ...], passphrase_file: str | None, volumes: bool, partial: bool,
-    bytes_per_s: int, form: str, **source: str | None,
+    words: tuple[str, ...], passphrase_file: str | None, volumes: bool, skip_static: bool,
+    partial: bool, bytes_per_s: int, form: str, **source: str | None,
 ) -> None:  # fmt: skip
     """Write the whole cluster into one encrypted file, or verify such a file.
 
@@ -72,7 +76,10 @@ def backup(
             found = common.verified(file, passphrase, path)
     else:
         sys.stderr.write(age.warning(passphrase))
-        found = _create(path, passphrase, volumes, partial, bytes_per_s, notes)
+        found = _create(
+            path, passphrase, notes,
+            lambda writer: _write(writer, volumes, skip_static, partial, bytes_per_s),
+        )  # fmt: skip
     left_out = common.left_out(found)
     if form != "text":
         cluster.show({**_summary(found), "leftOut": left_out}, form)
@@ -90,12 +97,12 @@ def backup(
 
 
 def _create(
-    path: str, passphrase: bytes, volumes: bool, partial: bool, bytes_per_s: int, notes: list[str]
+    path: str, passphrase: bytes, notes: list[str], write: Callable[[archive.Writer], list[str]]
 ) -> Backup:
     _check_target(path)
     with draft(Path(path), shared=True) as file:
         with age.encrypting(file, passphrase, path) as plain:
-            notes += _write(archive.Writer(plain), volumes, partial, bytes_per_s)
+            notes += write(archive.Writer(plain))
         os.fsync(file.fileno())
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # Verify what the disk has.
         found = common.verified(file, passphrase, path)
@@ -125,7 +132,9 @@ def _check_target(path: str) -> None:
             raise Failure(f"write {path}: it exists and is not a backup", hint)
 
 
-def _write(writer: archive.Writer, volumes: bool, partial: bool, bytes_per_s: int) -> list[str]:
+def _write(
+    writer: archive.Writer, volumes: bool, skip_static: bool, partial: bool, bytes_per_s: int
+) -> list[str]:
     """Return the agent's warnings."""
     with closing(Client()) as client:
         lines = client.stream(f"{common.PATH}/cluster").lines()
@@ -155,7 +164,8 @@ def _write(writer: archive.Writer, volumes: bool, partial: bool, bytes_per_s: in
         lack(problem)
     # Volumes come first, so that their data is as close as possible to the objects in time.
     for item in about["volumes"] if volumes else ():
-        add("volumes", f"volumes/{item['name']}", _title(item), item, volume=item["name"])
+        if not (skip_static and item.get("unasked")):
+            add("volumes", f"volumes/{item['name']}", _title(item), item, volume=item["name"])
     for number, item in enumerate(about["images"]):
         query = {"id": item["id"], "node": item["node"]}
         add("images", f"images/{number}", f"image {item['name']}", item, **query)

@@ -6,7 +6,6 @@ import os
 import stat
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from typing import IO
 
 import click
@@ -93,15 +92,9 @@ def lacks(found: archive.Backup, namespace: str | None) -> list[str]:
 def left_out(found: archive.Backup, namespace: str | None = None) -> list[Doc]:
     """Describe each place of which the backup has no consistent copy. They are derived from its
     objects, so a backup of any version tells them."""
-    from edgek.api.codec import structure_lenient
     from edgek.api.kinds.backupschedule import BackupPath
-    from edgek.cache.index import Index
     from edgek.controllers.storage import places
 
-    objects = Index()
-    for doc in (doc for doc in found.objects if doc["kind"] not in ("Secret", "ConfigMap")):
-        with suppress(Exception):  # An object that this version cannot read must stop no backup.
-            objects.put(structure_lenient(doc))
     paths = [BackupPath(node=p["node"], path=p["path"]) for p in found.header.get("paths", ())]
     saved = {item["name"] for item in found.volumes}
     return [
@@ -110,7 +103,7 @@ def left_out(found: archive.Backup, namespace: str | None = None) -> list[Doc]:
             "node": place.node, "volume": place.volume, "savedAsPath": as_path,
             "message": places.sentence(place, as_path),
         }
-        for place, as_path in places.gaps(places.of(objects), saved, paths)
+        for place, as_path in places.gaps(places.of_documents(found.objects), saved, paths)
         if namespace in (None, place.namespace)
     ]  # fmt: skip
 

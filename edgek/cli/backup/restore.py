@@ -7,6 +7,7 @@ that was interrupted can be run again.
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 from collections.abc import Iterator
@@ -34,6 +35,13 @@ RESTART_S = 120.0
 CLAIM = "PersistentVolumeClaim"
 
 
+def _moves(_context: click.Context, _option: click.Parameter, words: list[str]) -> dict[str, str]:
+    pairs = [word.partition("=/") for word in words]
+    if not all(old.startswith("/") and sign for old, sign, _ in pairs):
+        raise click.BadParameter("expected OLD=NEW with two absolute paths")
+    return {os.path.normpath(old): os.path.normpath(f"/{new}") for old, _, new in pairs}
+
+
 @click.command(
     epilog=options.examples("""
 edgek restore shelf.age --passphrase-file pass.txt                    on a freshly installed host
@@ -49,6 +57,10 @@ edgek restore --schedule nightly --point 4be1d07a -n shop --claim db  one claim 
 @click.option("-n", "--namespace", metavar="NAME", help="Restore only this namespace.")
 @click.option("--claim", metavar="NAME", help="Restore only this claim of the namespace.")
 @click.option(
+    "--folder", "moves", metavar="OLD=NEW", multiple=True, callback=_moves,
+    help="Put the folders that were at or below OLD at NEW. It can be repeated.",
+)  # fmt: skip
+@click.option(
     "--partial", is_flag=True,
     help="Go on without a volume or image that the repository cannot give, and exit with 3.",
 )  # fmt: skip
@@ -56,7 +68,8 @@ edgek restore --schedule nightly --point 4be1d07a -n shop --claim db  one claim 
 @common.bandwidth_option
 def restore(
     path: str | None, passphrase_file: str | None, point: str | None, namespace: str | None,
-    claim: str | None, partial: bool, dry_run: bool, bytes_per_s: int, **source: str | None,
+    claim: str | None, moves: dict[str, str], partial: bool, dry_run: bool, bytes_per_s: int,
+    **source: str | None,
 ) -> None:  # fmt: skip
     """Rebuild a cluster on this empty host from a file of `edgek backup`, or from a repository.
 
@@ -82,7 +95,9 @@ def restore(
             file = stack.enter_context(common.opened(path))
             found = common.verified(file, passphrase, path)
         found = _only_claim(found, claim) if claim else found
-        plan = _send_objects(found, namespace, {}, dry_run=True)
+        plan = _send_objects(found, namespace, {}, moves, dry_run=True)
+        if moves and "moves" not in plan:
+            raise Failure("restore: the agent does not know --folder", "upgrade edgek on its host")
         if claim and f"{CLAIM} {claim}" in plan["kept"]:
             hint = f"`edgek volume recover {claim}` gives it the data of a copy"
             raise Failure(f"the claim {claim} exists, and is left as it is", hint)
@@ -95,7 +110,7 @@ def restore(
                 with age.decrypting(file, passphrase, path) as plain:
                     staged = _send_data(found, plan, plain, bytes_per_s)
             images = {"images": plan["images"]}
-            plan = _send_objects(found, namespace, staged, dry_run=False) | images
+            plan = _send_objects(found, namespace, staged, moves, dry_run=False) | images
     _report(found, plan, namespace, unread, dry_run=dry_run)
     if unread:
         raise SystemExit(common.PARTIAL)
@@ -157,12 +172,14 @@ def _access(plan: Doc, namespace: str | None) -> Iterator[str]:
 
 
 def _send_objects(
-    found: Backup, namespace: str | None, staged: dict[str, str], *, dry_run: bool
-) -> Doc:
+    found: Backup, namespace: str | None, staged: dict[str, str], moves: dict[str, str], *,
+    dry_run: bool,
+) -> Doc:  # fmt: skip
     request = {
         "namespace": namespace or "",
         "volumes": dict.fromkeys((v["name"] for v in found.volumes), "") if dry_run else staged,
         "images": found.images,
+        "moves": moves,
         "authority": found.authority["certificate"],
     }
     lines = (json.dumps(doc).encode() + b"\n" for doc in (request, *found.objects))

@@ -190,6 +190,7 @@ async def _objects(context: Context, request: Request) -> Answer:
         run = partial(
             restore.objects, namespace=str(asked["namespace"]), staged=dict(asked["volumes"]),
             saved_images=asked["images"], certificate=asked["authority"].encode(),
+            moves=dict(asked.get("moves", ())),
         )  # fmt: skip
     return Reply.json(await run(context, docs, dry_run=dry_run(request)))
 

@@ -105,6 +105,13 @@ def missing_volume(path: str) -> str:
     )
 
 
+def not_restored(path: str, accept: str) -> str:
+    return (
+        f"it was restored from a backup without the files of {path}, and this node has none there. "
+        f"Put them there, or start without them: `{accept}`"
+    )
+
+
 def static_path(found: Inspection, type_: str, mount_point: str | None, user: str) -> str:
     """Check the path of a static volume. `type_` is a hostPath type, and `mount_point` is that of
     the volume's disk when it was first used. Until then, a path that can be created may be missing.

@@ -208,6 +208,17 @@ def is_empty(path: str) -> bool:
         return next(entries, None) is None
 
 
+def has_files(path: str) -> bool:
+    """Return whether it is or holds anything but directories and the files that keep an empty one
+    in git. What cannot be read may do so."""
+    try:
+        with os.scandir(path) as entries:
+            found = (e for e in entries if e.name not in ("lost+found", ".gitkeep", ".gitignore"))
+            return any(not e.is_dir(follow_symlinks=False) or has_files(e.path) for e in found)
+    except OSError as error:
+        return error.errno != errno.ENOENT
+
+
 def written_at(path: str) -> float:
     """Return the newest modification time in a tree."""
     newest = os.stat(path).st_mtime
@@ -361,7 +372,7 @@ VERBS: Mapping[str, Callable[..., Any]] = {
     verb.__name__: verb
     for verb in (
         inspect, create, create_host_path, write_record, probe, trash, restore, expire, give,
-        apply_group, prepare, copies, is_empty, write_entry, written_at,
+        apply_group, prepare, copies, is_empty, has_files, write_entry, written_at,
     )
 }  # fmt: skip
 

@@ -24,7 +24,6 @@ from edgek.storage import programs
 from edgek.storage.offsite import layout
 from edgek.storage.programs import Send, Source, Start
 from edgek.storage.volumes import room
-from edgek.storage.volumes.directories import directory_of
 from edgek.storage.volumes.volumes import NodeVolumes
 
 LISTING_S = 120.0  # restic 0.18 would try for a quarter of an hour.
@@ -99,6 +98,7 @@ async def send_volume(
     restic reads the volume itself. If that was written to meanwhile, a last pass sends the changes
     while its containers are frozen. Only if that would take too long is a copy made and sent."""
     source, copies = await local.ensure(volume), local.copies
+    source = Path(await local.as_pods_see(str(source))) if volume.is_folder() else source
     freeze = partial(copies.freeze, volume, limit_s)
     outside = Unavailable(
         "its files changed while its containers were frozen",
@@ -126,6 +126,7 @@ async def send_volume(
 
 async def _has_room(local: NodeVolumes, volume: PersistentVolume, source: Path) -> bool:
     with suppress(Unavailable):  # `trashes` keeps the copy from making the disk short of space.
-        await room.require(local, directory_of(volume), source, "copy it", trashes=True)
+        home, data = local.directory_for(volume), source / volume.only()
+        await room.require(local, home, data, "copy it", trashes=True)
         return True
     return False

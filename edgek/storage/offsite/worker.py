@@ -14,7 +14,8 @@ import stat
 import struct
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -71,17 +72,23 @@ def _confine(source: str, access: dict[str, Any]) -> None:
     os.chdir(host.SCRATCH)
 
 
-def _volume(program: Restic, args: Sequence[str], had_files: bool) -> dict[str, Any]:
+def _volume(program: Restic, args: Sequence[str], had_files: bool, only: str) -> dict[str, Any]:
     """Make one pass over a volume. Say whether a file has `changed` meanwhile, and whether one was
     `unstable`, which means that it may have changed unnoticed.
 
     restic skips a file whose ctime is that in the parent snapshot. Each file that this snapshot may
     not match therefore gets a new ctime, so that the next pass reads it."""
-    listing.write(listing.walk(), _BEFORE)
+
+    def walk() -> Iterator[listing.Entry]:
+        """The directory of a single file changes with its other files."""
+        return islice(listing.walk(only=os.fsencode(only)), bool(only), None)
+
+    listing.write(walk(), _BEFORE)
     has_files = any(not stat.S_ISDIR(entry.mode) for entry in listing.read(_BEFORE))
-    snapshot, gone = _save(program, args, layout.DATA, has_files, had_files)
+    source = f"{layout.DATA}/{only}" if only else layout.DATA
+    snapshot, gone = _save(program, args, source, has_files, had_files)
     changed, unstable, doubtful = gone, False, []
-    for old, new in listing.pairs(listing.read(_BEFORE), listing.walk()):
+    for old, new in listing.pairs(listing.read(_BEFORE), walk()):
         differs = old is None or new is None or old[:8] != new[:8]
         unsure = any(entry is not None and entry.unstable for entry in (old, new))
         changed, unstable = changed or differs, unstable or unsure

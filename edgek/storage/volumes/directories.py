@@ -13,6 +13,7 @@ from typing import Any
 import trio
 
 from edgek.api import share
+from edgek.api.advice import command
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -243,7 +244,15 @@ class Directories:
             point = self.folders().disk(found.mount.point)
             source = volume.spec.host_path
             file = source is not None and source.type == "FileOrCreate"
-            if found.mode is None and CREATED in volume.metadata.annotations:  # It was restored.
+            marks, data = volume.metadata.annotations, os.path.join(found.path, volume.only())
+            lacked = marks.get(pv.RESTORED_WITHOUT_DATA)
+            if lacked not in (None, pv.ACCEPTED) and not await self.disks.change("has_files", data):
+                accept = f"{pv.RESTORED_WITHOUT_DATA}={pv.ACCEPTED} --overwrite"
+                accept = command("annotate", volume.key, accept)
+                raise Unavailable(checks.not_restored(volume.data_path(), accept))
+            if (
+                found.mode is None and CREATED in marks and lacked != pv.ACCEPTED
+            ):  # It was restored.
                 raise Unavailable(checks.missing_volume(path))
             if found.mode is None:
                 mode = {"mode": DOCKER_MODE} if self.folders().keeps_owners(Path(path)) else {}

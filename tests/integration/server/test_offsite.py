@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.manifest import load
 from edgek.backup import offsite, volumes
 from edgek.backup.context import Job
@@ -22,7 +23,7 @@ from edgek.runtime.exec.nsexec import open_zygote
 from edgek.server.context import Context
 from edgek.storage.offsite import layout, restic, sender
 from edgek.storage.volumes import disks
-from edgek.store.api import Apply
+from edgek.store.api import Apply, Replace
 from tests.integration.pods.test_copies import Side
 from tests.support import gitserver, netns
 from tests.support.offsitekit import backup_schedule
@@ -139,6 +140,20 @@ async def test_a_volume_is_frozen_only_if_it_is_written_and_no_mapped_write_is_m
     file.unlink()
     with pytest.raises(Unavailable, match="no files, but had some"):
         await node.send(volume="pvc-data", parent=third, filled=True)
+
+
+async def test_a_single_file_is_saved_without_its_neighbours(node, repository):
+    (project := repository.parent / "project").mkdir()
+    for name in ("app.conf", ".env"):
+        (project / name).write_text(name)
+    node.rig.claim("conf", hostPath={"path": str(project)})
+    doc = node.rig.store.get(key := node.rig.volume("pvc-conf").key)
+    meta = {**doc["metadata"], "annotations": {**doc["metadata"]["annotations"], ONLY: "app.conf"}}
+    node.rig.store.commit_now([Replace(key, {**doc, "metadata": meta}, base=doc)])
+    await node.context.cache.wait_revision(node.rig.store.revision())
+    await trio.sleep(0.1)  # A file that has just changed counts as being written.
+    listed = run(repository, "ls", await node.send(volume="pvc-conf")).decode().splitlines()
+    assert [line for line in listed if line.startswith("/")] == ["/data", "/data/app.conf"]
 
 
 @pytest.mark.parametrize("room", [True, False])

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from edgek.admission.batch import Batch
+from edgek.api.home import HOME
 from edgek.api.kinds.backupschedule import RUN
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
@@ -212,3 +213,16 @@ async def test_a_bad_field_is_refused_by_name(it, spec):
     (error,) = refusal.value.errors
     assert error.path.startswith(f"spec.{next(iter(spec))}")
     assert "hunter2" not in repr(error)
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+async def test_only_a_new_schedule_saves_folders_unasked(it, is_older):
+    it.repository.folders = {"b"}
+    if is_older:
+        (manifest,) = load(json.dumps(backup_schedule()).encode())
+        manifest.doc["metadata"]["annotations"] = {HOME: "n"}
+        await it.store.commit([Apply(KEY, manifest.doc)])
+    for run in "12":
+        await it.apply(run=run)
+    assert ("pvc-b" in it.repository.calls) is not is_older
+    assert it.cache.snapshot.find(KEY).saves_folders() is not is_older

@@ -63,7 +63,7 @@ def test_only_a_damaged_volume_is_left_out_and_on_request(monkeypatch, capsys, p
             raise Failure("it is damaged", reason=reason)
         return "copy"
 
-    def send(_found, _namespace, staged, *, dry_run):
+    def send(_found, _namespace, staged, _moves, *, dry_run):
         created.extend([] if dry_run else [staged])
         plan = {"volumes": {"bad": "/v", "good": "/v"} if dry_run else staged, "images": []}
         return plan | {"kept": [], "warnings": [], "created": 4, "node": "a"}

@@ -1,0 +1,106 @@
+"""What a backup lists of folders, and where a restore puts them."""
+
+from pathlib import Path
+
+import pytest
+
+from edgek.api.codec import structure_lenient
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds import persistentvolumeclaim as pvc
+from edgek.api.kinds.pod import RESTORED_WITHOUT
+from edgek.backup import folders, volumes
+from edgek.backup import plan as planning
+from edgek.cache.index import Index
+from edgek.errors import Conflict, NotFound
+from edgek.mounts.folders import Folders
+from tests.support.offsitekit import static_claim, writer
+
+GRANT = "sudo edgek host folder {} --keep-owners"
+
+
+def old_node(folder="/srv/app", disk="/"):
+    grant = {"type": "folder", "name": folder, "options": {"keeps": "owners", "disk": disk}}
+    meta = {"name": "old", "uid": "uid-old"}
+    return {"apiVersion": "v1", "kind": "Node", "metadata": meta, "status": {"grants": [grant]}}
+
+
+def restore(*docs, with_data=("disk",), **moves):
+    plan = planning.make(
+        docs, node="new", namespace="", with_data=with_data, existing=lambda _: None,
+        directory=lambda name: f"/{name}", token="t", moves=moves,
+    )  # fmt: skip
+    return plan, {write.key.name: structure_lenient(write.doc) for write in plan.writes}
+
+
+def listing(docs):
+    index = Index()
+    for doc in docs:
+        index.put(structure_lenient(doc))
+    return volumes.listing(docs, index)
+
+
+def test_a_backup_lists_folders_and_names_the_library_that_it_leaves_out():
+    for is_project in (True, False):
+        (item,), notes = listing(static_claim(project=is_project))
+        assert (item["folder"], item["unasked"], notes) == ("/srv/app/data", not is_project, [])
+    items, (note,) = listing(static_claim(read_only=True))
+    assert items == []
+    assert "left out; to include them: edgek annotate persistentvolumeclaim/data" in note
+
+
+@pytest.mark.parametrize(
+    ("moves", "path"),
+    [({}, "/srv/app/data"), ({"/srv": "/a", "/srv/app": "/opt/shop"}, "/opt/shop/data")],
+)
+def test_a_projects_folder_goes_to_its_path_on_this_node(moves, path):
+    _, made = restore(*static_claim(project=True), **moves)
+    assert made.keys() == {"app", "data", "pvc-t-0-new"}
+    claim, volume = made["data"], made["pvc-t-0-new"]
+    assert (claim.folder(), claim.metadata.annotations[pvc.FOLDER_NODE]) == (path, "new")
+    assert (claim.spec.volume_name, volume.is_provisioned()) == (volume.key.name, True)
+    marks = volume.metadata.annotations
+    assert (marks[pv.INTO_FOLDER], marks[pv.FROM_COPY]) == (path, pv.IN_DIRECTORY)
+
+
+def test_a_volume_that_was_made_by_hand_keeps_its_name():
+    _, made = restore(*static_claim(), **{"/srv": "/opt"})
+    disk = made["disk"]
+    assert (disk.path(), disk.node(), disk.is_folder()) == ("/opt/app/data", "new", True)
+    assert disk.epoch() < made["pvc-t-0-new"].epoch()
+
+
+def test_a_prefix_that_no_folder_has_is_refused():
+    with pytest.raises(NotFound, match="no folder to restore in /srv/ap"):
+        restore(*static_claim(), **{"/srv/ap": "/opt"})
+
+
+def test_the_grant_that_this_node_lacks_is_named():
+    def needed(*docs, own=(), denied=(), **moves):
+        plan, _ = restore(*static_claim(), *docs, **moves)
+        return folders.grants(plan.targets, Folders(own), denied)
+
+    assert needed(old_node()) == [GRANT.format("/srv/app")]
+    assert needed(old_node(), **{"/srv/app": "/opt/a b"}) == [GRANT.format("'/opt/a b'")]
+    assert needed(old_node(), **{"/srv/app/data": "/opt/db"}) == [GRANT.format("/opt/db")]
+    assert needed(old_node(), own=structure_lenient(old_node("/srv")).status.grants) == []
+    assert needed() == []
+    assert needed(denied={Path("/srv/app/data")}) == [GRANT.format("/srv/app/data")]
+
+
+def test_a_disk_that_is_not_mounted_is_refused_unless_the_place_is_named():
+    docs = *static_claim("/mnt/ssd/app/data"), old_node("/mnt/ssd/app", "/mnt/ssd")
+    targets = restore(*docs)[0].targets
+    with pytest.raises(Conflict, match="a disk at /mnt/ssd, and none is mounted there"):
+        folders.check_disks(targets, {"/"}.__contains__)
+    folders.check_disks(targets, {"/mnt/ssd"}.__contains__)
+    folders.check_disks(restore(*docs, **{"/mnt/ssd": "/mnt/ssd"})[0].targets, {"/"}.__contains__)
+
+
+def test_what_the_backup_lacks_is_marked_and_named():
+    pod = writer("/srv/a", "/var/run/docker.sock")
+    pod["metadata"] |= {"name": "other", "uid": "uid-other"}
+    plan, made = restore(*static_claim(project=True), pod, with_data=())
+    assert made["other"].metadata.annotations[RESTORED_WITHOUT] == "/srv/a"
+    assert made["disk"].metadata.annotations[pv.RESTORED_WITHOUT_DATA] == "true"
+    assert "do not start without the files of /srv/a" in plan.notes[0]
+    assert "has no data for claim default/data" in plan.warnings[0]
