@@ -19,7 +19,7 @@ from attrs import evolve
 from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place
+from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place, inclusion
 from edgek.errors import Conflict, EdgekError
 from edgek.printers.ages import human
 from edgek.server.context import Context
@@ -120,6 +120,8 @@ def _item(
     saved = max((part.time for part in parts if _holds(part, place)), default=None)
     may_see_path = not place.claim or place.is_of_project()
     may_see_path |= context.may("get", ObjectKey("PersistentVolume", "", ""))
+    schedules = [s for s in context.cache.snapshot.list(BackupSchedule) if not s.spec.suspend]
+    commands = (inclusion(place, each) for each in schedules if is_administrator(context))
     stale = [{"node": v.node(), "path": v.data_path()} for v in place.stale if may_see_path]
     return {
         "namespace": place.namespace, "kind": place.kind, "name": place.name, "node": place.node,
@@ -130,6 +132,8 @@ def _item(
         "lastBackup": saved and times.epoch_to_wire(saved), "lastBackupKnown": is_known,
         "scheduled": bool(place.schedules), "waived": place.waived, "readOnly": place.read_only,
         "claim": place.claim is not None, "staleFolders": stale,
+        "copyable": place.kind == CLAIM or place.copyable, "toInclude": max(commands, default=""),
+        "crashConsistent": any(map(place.is_copied_by, schedules)),
     }  # fmt: skip
 
 
@@ -142,7 +146,7 @@ def _row(item: Document, now: float) -> tuple[str, ...]:
     backup = age("lastBackup", awaited if item["scheduled"] else "none")
     if item["lastBackup"] and not item["scheduled"]:
         backup += " (no longer scheduled)"
-    elif item["scheduled"] and item["kind"] != CLAIM:
+    elif item["scheduled"] and not item["crashConsistent"]:
         backup += " (not crash-consistent)"
     size = "-" if item["sizeBytes"] is None else binary_size(item["sizeBytes"])
     kind, name = item["kind"], item["name"]
@@ -163,11 +167,14 @@ def _advice(items: Sequence[Document]) -> Iterator[str]:
                 f"{item['namespace']}/{item['name']} is now on node {item['node']}."
             )
     bare = [item for item in items if not item["scheduled"] and not item["waived"]]
-    kinds = {item["kind"] for item in bare}
+    for command in sorted({item["toInclude"] for item in bare} - {""}):
+        yield f"To have a BackupSchedule save the folders that it lacks, run: {command}"
+    kinds = {CLAIM if i["copyable"] else i["kind"] for i in bare if not i["toInclude"]}
+    bare = [item for item in bare if not item["copyable"]]
     if CLAIM in kinds:
         yield "To back up a claim, apply a BackupSchedule that selects it: `edgek help offsite`."
     if kinds & {FOLDER, STATIC, SHARE}:
-        yield "To back up a folder, static volume or share, list it in a BackupSchedule's `paths`:"
+        yield "To back up a share or a folder without a claim, list it in a schedule's `paths`:"
         for item in (item for item in bare if item["kind"] in (FOLDER, STATIC, SHARE)):
             entry = {"node": item["node"] or "NODE", "path": item["path"] or "PATH"}
             yield f"  - {json.dumps(entry, ensure_ascii=False)}"
