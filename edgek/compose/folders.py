@@ -16,7 +16,7 @@ from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, FOLDER, FOLDER_CLASS, FOLDER_NODE
 from edgek.compose import extension, storage
 from edgek.compose.draft import Draft, Node, Unit, dns_name
-from edgek.compose.host import DIRECTORY, FILE, SOURCE, Held
+from edgek.compose.host import FILE, SOURCE, SPECIAL, UNSEEN, Held
 from edgek.mounts.folders import is_personal
 
 
@@ -51,7 +51,7 @@ def choose(draft: Draft) -> None:
         draft.folders[bind.unit.key, bind.at["target"].value] = made[top].name, part
     for bind in binds:
         _refuse_stale(draft, bind, binds, made)
-    _note_grants(draft, [b for source, b in wanted.items() if not _is_held(draft, b)])
+    _note_grants(draft, [b for b in wanted.values() if not _is_held(draft, b)])
 
 
 def _binds(draft: Draft, unit: Unit) -> Iterator[_Bind]:
@@ -99,9 +99,9 @@ def _may_be_claim(draft: Draft, bind: _Bind) -> bool:
         draft.warn(bind.at, "it is not protected, as its host is not known", "add `nodeName`")
     if not node or not bind.path.startswith("/") or bind.path == "/":
         return False
-    if node == site.node and site.host.kind(bind.path) not in (DIRECTORY, FILE):
-        return False
-    return bind.is_data or (node == site.node and _holds(".", bind.source) and not bind.is_linked)
+    kind = site.host.kind(bind.path) if node == site.node else UNSEEN
+    is_own = kind != UNSEEN and _holds(".", bind.source) and not bind.is_linked
+    return kind != SPECIAL and (bind.is_data or is_own)
 
 
 def _is_ready(draft: Draft, bind: _Bind) -> bool:

@@ -14,7 +14,7 @@ from edgek.mounts.folders import is_personal
 
 SOURCE = "edgek.dev/compose-source"  # on a folder's claim: the path as the Compose file means it
 IMAGE_VOLUME = "edgek.dev/compose-image-volume"  # on the claim for a VOLUME: "SERVICE:PATH"
-DIRECTORY, FILE = "directory", "file"
+DIRECTORY, FILE, SPECIAL, UNSEEN = "directory", "file", "special", "unseen"
 
 
 class Held(NamedTuple):
@@ -54,12 +54,12 @@ class Host:
         return path if "\0" in path else os.path.realpath(path)
 
     def kind(self, path: str) -> str:
-        """What is missing becomes a directory. Return "" for a socket or what cannot be seen."""
+        """What is missing becomes a directory."""
         try:
             mode = os.stat(path).st_mode
         except (OSError, ValueError) as error:
-            return DIRECTORY if isinstance(error, FileNotFoundError) else ""
-        return DIRECTORY if stat.S_ISDIR(mode) else FILE if stat.S_ISREG(mode) else ""
+            return DIRECTORY if isinstance(error, FileNotFoundError) else UNSEEN
+        return DIRECTORY if stat.S_ISDIR(mode) else FILE if stat.S_ISREG(mode) else SPECIAL
 
     def is_on_disk_of(self, top: str, path: str) -> bool:
         below = (each for each in (Path(path), *Path(path).parents) if Path(top) in each.parents)

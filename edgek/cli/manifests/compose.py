@@ -78,7 +78,8 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
     if ctx.command.name == "convert":  # Its result must not take a service away from its files.
         with suppress(Failure):
             node = local_node()
-    asks = ctx.command.name not in _WITHOUT_AGENT or (ctx.command.name == "convert" and node)
+    verb = ctx.command.name
+    asks = verb not in (*_WITHOUT_AGENT, "delete") or (verb == "convert" and node)
     options = objects.Options(
         name=name, variables=os.environ, profiles=meta.get("edgek.profile", ()),
         env_files=meta.get("edgek.env_file", ()), node=node,

@@ -1,9 +1,8 @@
-"""The first volume of a claim that names a folder, and who else uses it. The functions are pure."""
+"""The first volume of a claim that names a folder of a node. The functions are pure."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from pathlib import PurePosixPath
 
 from edgek.api.core import Node
@@ -12,9 +11,7 @@ from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeSpec
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectMeta
-from edgek.api.pod import Pod
 from edgek.api.volume import HostPathVolumeSource
-from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 
@@ -71,32 +68,6 @@ def replaced(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[Persiste
     alone = (first for first, *later in _histories(volume(claim), snapshot) if not later)
     ours = (each for each in alone if each.spec.storage_class_name == pvc.FOLDER_CLASS)
     return tuple(v for v in ours if v.is_folder() and snapshot.tombstoned(v.claim_uid()))
-
-
-def why_shared(folder: PersistentVolume, snapshot: Snapshot) -> str:
-    """Explain why a static volume must be neither rolled back nor moved, or return "". A mount of
-    a directory above it, as a file browser has, does not count."""
-    own, top = folder.claim_key(), PurePosixPath(folder.data_path())
-    if own is None or not folder.is_folder():
-        return ""
-    others = {ns for ns, path in _host_paths(folder.node(), snapshot) if path.is_relative_to(top)}
-    for other in snapshot.indexed(PersistentVolume, "node", folder.node()):
-        claim = claims.claim_named_by(other, snapshot) if _overlaps(other, folder) else None
-        if claim is not None and claim.spec.volume_name == other.metadata.name:
-            others.add(claim.key.namespace)
-    if not (names := ", ".join(sorted(others - {own.namespace}))):
-        return ""
-    return f"{top} is also used in the namespace {names}, so it is neither rolled back nor moved"
-
-
-def _host_paths(node: str, snapshot: Snapshot) -> Iterator[tuple[str, PurePosixPath]]:
-    """Yield the namespace and path of each hostPath that may be mounted on the node."""
-    specs = [(pod.key, pod.spec) for pod in snapshot.list(Pod)]
-    specs += ((w.key, w.template().spec) for cls in WORKLOADS.values() for w in snapshot.list(cls))
-    for key, spec in specs:
-        if spec.node_name in (None, "", node):
-            sources = (each.host_path for each in spec.volumes)
-            yield from ((key.namespace, PurePosixPath(it.path)) for it in sources if it)
 
 
 def _histories(new: PersistentVolume, snapshot: Snapshot) -> list[list[PersistentVolume]]:

@@ -1,20 +1,20 @@
 """A claim that names a folder gets a static volume there."""
 
+import json
+
 import pytest
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
-from edgek.controllers.storage import folder_claims
 from edgek.store.api import Create
 from tests.support.storagekit import (
     claim,
     claim_yaml,
-    manifest,
     pod,
-    pod_spec,
     pod_yaml,
     refusal,
+    submit,
     three_nodes,
     volumes,
 )
@@ -52,8 +52,7 @@ def test_a_claim_that_is_made_again_gets_the_folder_again(bench):
     assert volume.claim_uid() == claim(bench).metadata.uid
 
 
-@pytest.mark.parametrize("path", ["/srv/app/data", "/srv/app", "/srv/app/data/db"])
-def test_a_new_claim_does_not_start_on_a_stale_folder(bench, path):
+def leave_newer_data(bench):
     spec = dict(bench.doc(pv.PersistentVolume, claim(bench).spec.volume_name, "")["spec"])
     bench.delete(PersistentVolumeClaim, "data")
     bench.settle()
@@ -62,6 +61,11 @@ def test_a_new_claim_does_not_start_on_a_stale_folder(bench, path):
     meta = {"name": "newer", "annotations": marks}
     doc = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": meta, "spec": spec}
     bench.commit(Create(ObjectKey("PersistentVolume", "", "newer"), doc))
+
+
+@pytest.mark.parametrize("path", ["/srv/app/data", "/srv/app", "/srv/app/data/db"])
+def test_a_new_claim_does_not_start_on_a_stale_folder(bench, path):
+    leave_newer_data(bench)
     bench.apply(on_folder(path=path), pod_yaml())
     bench.settle()
     assert "may be stale" in refusal(pod(bench))
@@ -71,34 +75,20 @@ def test_a_new_claim_does_not_start_on_a_stale_folder(bench, path):
     assert pod(bench).spec.node_name == "n2"
 
 
+def test_the_printed_patch_gives_it_the_newer_data(bench):
+    leave_newer_data(bench)
+    bench.apply(on_folder(), pod_yaml())
+    bench.settle()
+    assert """patch pv newer -p '{"spec":{"claimRef":{"uid":null}}}'""" in refusal(pod(bench))
+    doc = json.loads(json.dumps(bench.doc(pv.PersistentVolume, "newer", "")))
+    del doc["spec"]["claimRef"]["uid"]
+    submit(bench, json.dumps(doc), apply=False)
+    bench.settle()
+    assert (claim(bench).spec.volume_name, pod(bench).spec.node_name) == ("newer", "n3")
+
+
 def test_a_folder_on_an_unknown_node_gets_no_volume_elsewhere(bench):
     bench.apply(on_folder("far", node="gone"), pod_yaml(claims=["far"]))
     bench.settle()
     assert "node gone, which is not in the cluster" in refusal(pod(bench))
     assert len(volumes(bench)) == 1
-
-
-@pytest.mark.parametrize(
-    ("namespace", "path", "node", "is_shared"),
-    [
-        ("other", "/srv/app/data/tv", "n2", True),
-        ("other", "/srv/app/data", "n1", False),
-        ("other", "/srv", "n2", False),
-        ("default", "/srv/app/data", "n2", False),
-    ],
-)
-def test_a_folder_that_another_project_mounts_is_shared(bench, namespace, path, node, is_shared):
-    spec = pod_spec(nodeName=node) | {"volumes": [{"name": "v", "hostPath": {"path": path}}]}
-    bench.apply(
-        manifest("Namespace", "other"),
-        manifest("Pod", "p", meta={"namespace": namespace}, spec=spec),
-    )
-    assert bool(folder_claims.why_shared(volumes(bench)[0], bench.snapshot)) == is_shared
-
-
-def test_two_projects_can_claim_one_folder_which_is_then_shared(bench):
-    meta = {"namespace": "other", "annotations": {FOLDER: "/srv/app/data", FOLDER_NODE: "n2"}}
-    bench.apply(manifest("Namespace", "other"), claim_yaml(meta=meta))
-    bench.settle()
-    reasons = {folder_claims.why_shared(each, bench.snapshot) for each in volumes(bench)}
-    assert {reason.split()[7] for reason in reasons} == {"other,", "default,"}

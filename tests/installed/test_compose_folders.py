@@ -1,0 +1,72 @@
+"""A Compose project on ./data gets its grant as printed, and changes over with its data."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.installed import cache
+from tests.installed.host import eventually
+
+pytestmark = pytest.mark.long
+
+COMPOSE = """
+name: blog
+services:
+  db:
+    image: postgres:17
+    environment: {POSTGRES_PASSWORD: x}
+    volumes: ["./data:/var/lib/postgresql/data"]
+  web:
+    image: localhost/with-volume:1
+    volumes: ["./site.conf:/etc/nginx/sites-enabled/default:ro"]
+    depends_on: [db]
+"""
+SETUP = """
+    useradd -m -G edgek pi; chmod 700 /home/pi; echo 'pi ALL=NOPASSWD: ALL' > /etc/sudoers.d/pi
+    p='podman --storage-driver vfs --root /tmp/store'; $p load -qi /opt/images/nginx.tar
+    $p commit -q -c 'VOLUME /var/www/html' $($p create localhost/nginx:1) localhost/with-volume:1
+    $p save localhost/with-volume:1 | edgek image import -
+"""
+SITE = "server { listen 80; root /var/www/html; }"
+
+
+def test_from_host_paths_to_claims(boot):
+    host = boot("compose")
+    host.fetch_wheel()
+    host.run("v/bin/edgek install")
+    with cache.postgres().open("rb") as archive:
+        cache.sh(*host.command("edgek", "image", "import", "-"), stdin=archive)
+    host.run(SETUP)
+
+    def as_pi(script: str, folder: str = "blog") -> str:
+        return host.run("su pi -c 'bash -e' 2>&1", f"mkdir -p ~/{folder}; cd ~/{folder}; {script}")
+
+    def sql(query: str) -> str:
+        ask, done = (
+            f"edgek exec -n blog deploy/db -- psql -h 127.0.0.1 -AtU postgres -c '{query}'",
+            [],
+        )
+        eventually(lambda: done.append(host.attempt(ask)) or not done[-1].returncode, "PostgreSQL")
+        return done[-1].stdout
+
+    said = as_pi(f"echo '{COMPOSE}' > compose.yaml; echo '{SITE}' > site.conf; edgek apply -f .")
+    (grant,) = (line for line in said.splitlines() if "host folder" in line)
+    as_pi(grant)
+    host.settle()
+    sql("create table t as select 42")
+    host.run("edgek exec -n blog deploy/web -- sh -c 'echo kept > /var/www/html/page'")
+
+    assert "host folder" not in as_pi("edgek apply -f . --wait")
+    assert sql("select * from t") == "42\n"
+    assert host.run("edgek exec -n blog deploy/web -- cat /var/www/html/page") == "kept\n"
+    assert "nodeName" not in host.get("deploy/db -n blog")["spec"]["template"]["spec"]
+    assert "/home/pi/blog/site.conf (claim folder-site-conf)" in host.run("edgek data -n blog")
+
+    said = as_pi("cp ../blog/compose.yaml .; edgek apply -f .", "copy")
+    assert "the files here are not used" in said
+    assert "configured" not in said
+
+    host.run("edgek delete namespace blog")
+    eventually(lambda: host.attempt("edgek get namespace blog").returncode, "the deletion")
+    as_pi("edgek apply -f . --wait")
+    assert sql("select * from t") == "42\n"
