@@ -64,10 +64,12 @@ def obstacle(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
 
 
 def replaced(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[PersistentVolume, ...]:
-    """Return the volumes that deleted claims have left on this folder. They hold nothing else."""
+    """Return the volumes that deleted claims have left on this folder. They hold nothing else.
+    One that records an unfinished restore stays, and keeps pods off the folder."""
     alone = (first for first, *later in _histories(volume(claim), snapshot) if not later)
     ours = (each for each in alone if each.spec.storage_class_name == pvc.FOLDER_CLASS)
-    return tuple(v for v in ours if v.is_folder() and snapshot.tombstoned(v.claim_uid()))
+    whole = (each for each in ours if pv.PLACING not in each.metadata.annotations)
+    return tuple(v for v in whole if v.is_folder() and snapshot.tombstoned(v.claim_uid()))
 
 
 def _histories(new: PersistentVolume, snapshot: Snapshot) -> list[list[PersistentVolume]]:

@@ -193,8 +193,11 @@ def _rebind(
 
 
 def _next_epoch(volume: PersistentVolume, snapshot: Snapshot) -> int:
-    claim = claims.claim_named_by(volume, snapshot)
-    return max(volume.epoch(), claims.epoch_of(claim, snapshot) if claim is not None else 0) + 1
+    """A restore in place takes one more epoch when it ends, perhaps on a node that is cut off."""
+    if (claim := claims.claim_named_by(volume, snapshot)) is None:
+        return volume.epoch() + 1
+    ends = any(pv.INTO_FOLDER in v.metadata.annotations for v in claims.volumes_of(claim, snapshot))
+    return max(volume.epoch(), claims.epoch_of(claim, snapshot)) + 1 + ends
 
 
 def hold(
