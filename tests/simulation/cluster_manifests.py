@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.simulation.storage.drive import ROOT
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+from tests.simulation.storage.drive import FOLDERS, ROOT
 
 Doc = dict[str, Any]
 
@@ -23,6 +24,12 @@ def stateful_set(
 
 def claim(name: str, app: str, **spec: Any) -> Doc:
     return _doc("v1", "PersistentVolumeClaim", name, app, CLAIM_SPEC | spec)
+
+
+def folder_claim(name: str, app: str, node: str) -> Doc:
+    doc = claim(name, app)
+    doc["metadata"]["annotations"] = {FOLDER: f"{FOLDERS}/{name}", FOLDER_NODE: node}
+    return doc
 
 
 def deployment(name: str, app: str, image: str = "img:1") -> Doc:

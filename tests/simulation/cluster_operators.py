@@ -17,7 +17,7 @@ from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.home import HOME
 from edgek.api.kinds.cronjob import CronJob
-from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolume import PLACING, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey
@@ -193,7 +193,9 @@ class Operators:
             volume for volume in snapshot.list(PersistentVolume) if not volume.is_provisioned()
         ]
         staying = {"", *(machine.name for machine in self.world.staying)}
-        yield from (v for v in static if v.node() not in staying or v.status.phase == "Released")
+        whole = (volume for volume in static if PLACING not in volume.metadata.annotations)
+        yield from (v for v in static if v.node() not in staying)
+        yield from (v for v in whole if v.node() in staying and v.status.phase == "Released")
         available = any(volume.spec.claim_ref is None for volume in static)
         disputed = self.ledger.disputed(agent)
         for claim in snapshot.list(PersistentVolumeClaim):

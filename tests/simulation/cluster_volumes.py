@@ -89,7 +89,7 @@ class Volumes:
             emit=self._emit, pods=self, connect=partial(self._connect, Volumes._serve_copy),
             root=self._drive, helper=Workers(self._drive), leases=self,
         ))  # fmt: skip
-        self._api = server.Context(
+        self.api = server.Context(
             agent.config, store, agent.cache, None, dict, now=agent.wall,
             remote=partial(self._connect, Volumes._serve_member), volumes=self._node_volumes,
             replicas=lambda: self.storage.replicas.built,
@@ -236,6 +236,6 @@ class Volumes:
     async def serve_api(self, stream: End, peer: Peer) -> None:
         async def handle(request: Request) -> Answer:
             REQUEST.set(f"{request.method} {request.path.rpartition('/')[2]}")
-            return await app.handle(self._api, request)
+            return await app.handle(self.api, request)
 
         await Connection(stream, handle, ConnectionLimits(), Counters(), peer=peer).serve()

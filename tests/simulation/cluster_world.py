@@ -25,6 +25,7 @@ After each storm, when the weather has cleared and all are back
 from __future__ import annotations
 
 import os
+import re
 import traceback
 from collections import deque
 from collections.abc import Iterator
@@ -41,7 +42,7 @@ from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import Node, Service
 from edgek.api.meta import ObjectKey
 from edgek.controllers.ipam.delegation import own_blocks
-from edgek.controllers.storage import retention
+from edgek.controllers.storage import places, retention
 from edgek.errors import Unavailable
 from edgek.network import blocks
 from edgek.storage.volumes import trash
@@ -455,22 +456,23 @@ def small_limits() -> Iterator[None]:
     """So few log entries are kept that an absence of minutes ends in a snapshot. And an entry that
     all hosts adopt is decoded once: states are never mutated, and equal bytes mean equal states.
     The worlds that were made in the block end with it."""
-    places = (
+    limits = (
         (history, "REPLICATION_LOG_KEPT", 200),
         (history, "FOREIGN_LOG_KEPT_MIN", 200),
         *((module, "KEEP_S", data.KEEP_S) for module in (retention, trash)),
         *((module, "LEAST_S", data.LEAST_S) for module in (retention, trash)),
+        (places, "_SYSTEM", re.compile("/")),  # Simulated folders are below /proc.
         (adopt, "decode", lru_cache(DECODED_KEPT)(adopt.decode)),
     )
-    before = [getattr(module, name) for module, name, _ in places]
-    for module, name, value in places:
+    before = [getattr(module, name) for module, name, _ in limits]
+    for module, name, value in limits:
         setattr(module, name, value)
     _CLOSING.append(ExitStack())
     try:
         yield
     finally:
         _CLOSING.pop().close()
-        for (module, name, _), value in zip(places, before, strict=True):
+        for (module, name, _), value in zip(limits, before, strict=True):
             setattr(module, name, value)
 
 

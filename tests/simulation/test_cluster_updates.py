@@ -8,7 +8,7 @@ from tests.simulation.mutants.cluster import planted
 from tests.simulation.mutants.updates import BUGS
 from tests.simulation.seeds import seeds
 from tests.simulation.updates import trials
-from tests.simulation.updates.world import SHAPES
+from tests.simulation.updates.world import FOLDERS, SHAPES
 
 pytestmark = pytest.mark.slow
 
@@ -26,6 +26,7 @@ def name_of(value):
         ("deployment-with-data", "sound", trials.power_cut),
         ("deployment-with-data", "crashes", trials.power_cut),
         ("statefulset-with-data", "serves-and-crashes", trials.blackout),
+        pytest.param(FOLDERS, "serves-and-crashes", trials.power_cut, marks=pytest.mark.long),
     ],
     ids=name_of,
 )
@@ -55,7 +56,7 @@ def test_an_undo_with_data_survives_an_accident_and_a_restart(shape, accident):
         assert trials.run(seed, shape, trials.undone_by_hand, accident) == "", seed
 
 
-@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("shape", [*SHAPES, pytest.param(FOLDERS, marks=pytest.mark.long)])
 def test_updates_survive_a_storm(shape):
     for seed in seeds(1):
         assert trials.run(seed, shape, trials.storm) == "", seed

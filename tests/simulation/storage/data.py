@@ -5,12 +5,17 @@ last copy   edgek removes no write that no other disk has. A person may purge it
 back        a claim's epoch never falls, and a volume that neither a person nor a policy chose has
             all the writes of the one before it
 silent      each write that a claim lacks is in the time span of a loss that a person was shown
+kept        and it is in a volume, a folder, a copy that edgek lists or a backup, unless an
+            accident, a person or the end of its retention took the last of those
+half        nothing starts on a folder, or copies it, while a restore has written only a part
+folder      edgek neither removes nor renames a person's folder, and rewrites none that is mounted
 writers     a pod stops once its node knows that its volume is no longer the claim's
 """
 
 from __future__ import annotations
 
 import os
+import re
 from collections import defaultdict
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
@@ -23,6 +28,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.controllers.storage import losses, replicas
+from edgek.storage.copies.interface import SNAPSHOT_PREFIX
 from edgek.storage.layout.on_disk import REMOVING, TRASH
 from edgek.store.api import Create, Replace, Write
 from tests.simulation.host import Broken
@@ -35,10 +41,17 @@ if TYPE_CHECKING:
 
 REQUEST = ContextVar("request", default="")  # "METHOD last-part-of-the-path" of a person's command
 REMOVALS = ("DELETE snapshot", "POST purge", "DELETE trash")
+WRITING = "begins to overwrite a folder"  # ends a line of the trace
 WRITE_S = 30.0  # between two writes of a pod, on average
 LEAST_S, KEEP_S = 300.0, 900.0  # in the trash; they are an hour and a day outside the simulation
 STOP_S = 45.0  # A node may be paused several times in a row.
 SLACK_S = 2.0  # Losses are told in whole seconds.
+# Where a person can get at data: a backup or a static volume, a folder, a volume or an orphan, the
+# trash, a snapshot or a replica. A draft, or the copy that a move or a restore works with, is not.
+LISTED = re.compile(
+    r"/[^/]+/([^/]+|project/[^/]+|state/volumes/([^./][^/]*|\.edgek/trash/[^/]+"
+    rf"|\.edgek/copies/({SNAPSHOT_PREFIX}|{replicas.PREFIX})[^/]+/\d+/data))"
+)
 
 
 @frozen
@@ -67,6 +80,8 @@ class Data:
         self._open = defaultdict[str, set[int]](set)  # by claim uid: those not known to be lost
         self._expected = defaultdict[str, set[int]](set)  # by volume name
         self._shown = defaultdict[str, list[losses.Loss]](list)  # by claim uid
+        self._destroyed: set[int] = set()  # writes whose last listed copy went for a good reason
+        self._half: set[str] = set()  # folders that a restore has begun to overwrite
         self._trashed: dict[str, float] = {}  # the path of an entry -> since when
         self._superseded: dict[Container, tuple[Agent, float]] = {}
 
@@ -76,8 +91,9 @@ class Data:
         highest = agent.machine.epochs.get(mount.claim_uid, 0)
         if volume.epoch() < highest:
             raise Broken(f"back: {agent.name} mounts {mount.volume} after epoch {highest}")
-        found = drive.read(agent.machine.drive.real(mount.path))
-        if volume.is_provisioned() and (missing := self._expected[mount.volume] - found):
+        self.check_whole(directory := agent.machine.drive.real(mount.path), "a pod")
+        found = drive.read(directory)
+        if _is_followed(volume) and (missing := self._expected[mount.volume] - found):
             raise Broken(f"back: nobody chose {mount.volume}, which lacks {self._told(missing)}")
         self._expected[mount.volume] = found
 
@@ -139,7 +155,10 @@ class Data:
             each.spec.auto_promote for each in replicas.replicas_of(claim.key, agent.snapshot)
         )
         deleted = any(volume.metadata.uid in self.world.ledger.released for volume in before)
-        if REQUEST.get() == "POST rollback":  # It says itself where the replaced data is.
+        placed = [v for v in before if pv.INTO_FOLDER in v.metadata.annotations]
+        if placed and pv.PROVISIONED_BY not in marks:  # The folder must have what was chosen.
+            self._expected[name] = had | drive.read(agent.machine.drive.real(placed[0].path()))
+        elif REQUEST.get() == "POST rollback":  # It says itself where the replaced data is.
             self._open[claim.metadata.uid] -= had
         elif not (REQUEST.get() or policy or deleted):
             self._expected[name] |= had
@@ -155,7 +174,7 @@ class Data:
         snapshot, kept = world.agents[0].snapshot, defaultdict[str, set[int]](set)
         for claim in snapshot.list(PersistentVolumeClaim):
             uid, volume = claim.metadata.uid, claims.volume_of(claim, snapshot)
-            if volume is None or not volume.is_provisioned():
+            if volume is None or not _is_followed(volume):
                 continue
             found = drive.read(world.machines[volume.node()].drive.real(volume.spec.host_path.path))
             silent = {n for n in self._open[uid] - found if not self._was_told(self.writes[n])}
@@ -164,6 +183,9 @@ class Data:
                     f"silent: {claim.key} is Settled on {volume.metadata.name} without "
                     f"{self._told(silent)}; shown: {self._shown[uid]}"
                 )
+            missing = {n for n in self._open[uid] - found if not self.writes[n].erased}
+            if (missing := missing - self._destroyed) and (missing := missing - self._listed()):
+                raise Broken(f"kept: {claim.key} lacks {self._told(missing)}, which no copy has")
             kept[uid] = self._open[uid] & found
         self._open = kept
         self._shown.clear()
@@ -186,7 +208,50 @@ class Data:
             self.writes[number].erased = True
         self._expected[os.path.basename(directory)].clear()
 
+    def destroying(self, tree: str) -> None:
+        """The tree is about to be removed, for a reason for which edgek is not to blame."""
+        if going := {number for _, writes in drive.contents(tree) for number in writes}:
+            self._destroyed |= going - self._listed(outside=tree)
+
+    def _listed(self, outside: str = "-") -> set[int]:
+        top = self.world.directory
+        return {
+            number
+            for place, writes in drive.contents(top)
+            if LISTED.fullmatch(place.removeprefix(top).replace("/unmounted/", "/state/volumes/"))
+            and not f"{place}/".startswith(f"{outside}/")
+            for number in writes
+        }
+
+    def check_whole(self, directory: str, user: str) -> None:
+        if directory in self._half:
+            raise Broken(f"half: {user} uses {directory.removeprefix(self.world.directory)}")
+
+    def overwriting(self, machine: Machine, folder: str) -> None:
+        """A restore is about to replace the files of a folder."""
+        mounts = (mount for box in machine.containers.values() for mount in box.mounts)
+        if any(machine.drive.real(mount.path) == folder for mount in mounts):
+            raise Broken(f"folder: {machine.name} rewrites a folder that a pod has mounted")
+        last = drive.read(folder) - self._outside(self.world.directory, folder)
+        if last and folder not in self._half:
+            raise Broken(f"last copy: {machine.name} overwrites a folder with {self._told(last)}")
+        self._half.add(folder)
+        self.world.note(f"{machine.name} {WRITING}")
+
+    def overwritten(self, folder: str) -> None:
+        self._half.remove(folder)
+
+    def checked_by_hand(self) -> None:
+        """A person was told that files may be missing in a folder, and goes on with it."""
+        self._half.clear()
+
+    def _check_no_folder(self, machine: Machine, tree: str) -> None:
+        folders = machine.drive.real(drive.FOLDERS)
+        if os.path.commonpath((tree, folders)) in (tree, folders):
+            raise Broken(f"folder: {machine.name} takes {tree.removeprefix(machine.drive.home)}")
+
     def renaming(self, machine: Machine, source: str, target: str) -> None:
+        self._check_no_folder(machine, source)
         now, name = self.world.net.now, os.path.basename(source)
         if f"/{TRASH}/" in target:
             self.world.note(f"{machine.name} moves {name} into the trash")
@@ -198,11 +263,14 @@ class Data:
             self._check_removal(machine, source, has_expired=now >= since + LEAST_S - SLACK_S)
 
     def removing(self, machine: Machine, tree: str) -> None:
+        self._check_no_folder(machine, tree)
         if REMOVING not in tree:
             self._check_removal(machine, tree, has_expired=False)
 
     def _check_removal(self, machine: Machine, tree: str, *, has_expired: bool) -> None:
         going = {number for _, writes in drive.contents(tree) for number in writes}
+        if has_expired or REQUEST.get() in REMOVALS:
+            self.destroying(tree)
         if not going or REQUEST.get() in REMOVALS:
             return
         beside = os.path.dirname(tree)  # It is cheap to look at the next generation first.
@@ -237,3 +305,8 @@ class Data:
 
     def _told(self, numbers: set[int]) -> str:
         return f"{len(numbers)} writes, the last being {self.writes[max(numbers)]}"
+
+
+def _is_followed(volume: PersistentVolume) -> bool:
+    """A static volume that people made by hand goes from claim to claim, with its files."""
+    return volume.is_provisioned() or volume.path().startswith(drive.FOLDERS)

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 ROOT = "/proc/self/cwd"
 STATE = f"{ROOT}/state"
 VOLUMES = f"{STATE}/volumes"
+FOLDERS = f"{ROOT}/project"  # has the folders of people
 CONTENT = "writes"
 SIZE_BYTES, WRITE_BYTES = 64 << 30, 1 << 20
 FREE_BYTES = 32 << 30
@@ -126,6 +127,7 @@ class Drive:
 
     def die(self) -> None:
         """All is lost, and an empty disk takes its place."""
+        self.world.data.destroying(self.volumes)
         shutil.rmtree(self.volumes)
         os.mkdir(self.volumes)
 

@@ -14,11 +14,13 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from edgek.api.core import Node
-from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolume import PLACING, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.behaviours import registry as behaviours
+from edgek.cache import claims
+from edgek.controllers.storage.folders import why_unfinished
 from edgek.controllers.storage.losses import Loss
 from edgek.explain.settled import UNSETTLED
 from tests.simulation.host import Broken
@@ -61,6 +63,9 @@ def _messages(agent: Agent) -> Iterator[str]:
                 yield from behaviours.explain(obj, snapshot, now)
     for pod in snapshot.on_node(agent.name):
         yield agent.volumes.obstacle(pod).unheard
+        for claim in filter(None, claims.claims_of(pod, snapshot).values()):
+            if (volume := claims.volume_of(claim, snapshot)) and volume.is_folder():
+                yield why_unfinished(volume, snapshot)  # A real pod has this in its status.
 
 
 def orphans(agent: Agent) -> list[str]:
@@ -78,6 +83,8 @@ class Keepers:
             "sudo install -d": self._prepare_disks, "edgek volume rm CLAIM:PATH": self._make_room,
             "edgek volume purge ENTRY": lambda agent, _: self._purge(agent),
             "edgek volume delete-snapshot": lambda a, _: self._use_snapshot(a, "delete-snapshot"),
+            "edgek patch pv ": self._last_resort, "edgek delete pv ": self._last_resort,
+            "edgek annotate pv ": self._last_resort,
         }  # fmt: skip
 
     # --- advice ----------------------------------------------------------------------------------
@@ -90,7 +97,8 @@ class Keepers:
         for command in commands:
             known = [how for start, how in self._known.items() if command.startswith(start)]
             if not known:
-                raise Broken(f"advice: nobody knows how to carry out `{command}`")
+                said = next((text for text in _messages(agent) if command in text), "")
+                raise Broken(f"advice: nobody knows how to carry out `{command}`: {said}")
             if not agent.gone:
                 known[0](agent, command)
         return commands
@@ -118,6 +126,14 @@ class Keepers:
             for hint in (m[1] for m in hints if m[1] and not m[1].startswith(READING)):
                 self.insist(agent, hint)
 
+    def go_back(self, agent: Agent, claim: str, kind: str = "") -> terminal.Result | None:
+        """Recover from the best usable copy of that kind, or from any one."""
+        items = (self._json(agent, command := f"edgek volume recover {claim}") or {}).get("items")
+        usable = [item for item in items or () if item["reachable"] and not item["problem"]]
+        if not (ids := [item["id"] for item in usable if kind in ("", item["kind"])]):
+            return None
+        return self.insist(agent, f"{command} --from {ids[0] if kind else self.rng.choice(ids)}")
+
     def _dismiss(self, agent: Agent, command: str) -> None:
         name = command.split()[2].removeprefix("pvc/")
         claim = agent.snapshot.get(PersistentVolumeClaim, "default", name)
@@ -125,6 +141,14 @@ class Keepers:
         if claim is not None:
             ends = (map(times.to_epoch, map(times.from_wire, span)) for span in spans)
             self.world.data.shown(claim, *(Loss("it was dismissed", *each) for each in ends))
+
+    def _last_resort(self, agent: Agent, command: str) -> None:
+        """It is one of several remedies, so the person first sees whether it is still needed."""
+        self.world.net.run(CHECKED_S if self.world.is_calm else 1.0)
+        if not agent.gone and command in advice(agent):
+            if command.endswith(f"{PLACING}-"):
+                self.world.data.checked_by_hand()
+            terminal.run(agent, command + " --wait=false" * ("delete" in command))
 
     def _prepare_disks(self, _: Agent, command: str) -> None:
         """It is advised if the disk was replaced, and the person knows where that is so."""
@@ -210,7 +234,8 @@ class Keepers:
 
     def remove_directory(self, machine: Machine, name: str) -> None:
         self.world.note(f"{name} vanishes from {machine.name}")
-        shutil.rmtree(f"{machine.drive.volumes}/{name}")
+        self.world.data.destroying(directory := f"{machine.drive.volumes}/{name}")
+        shutil.rmtree(directory)
         self.noticed_at = self.world.net.now + CHECKED_S
 
     def empty(self, machine: Machine, name: str) -> None:

@@ -14,7 +14,7 @@ from typing import Any
 import trio
 
 from edgek.runtime.exec.nsexec import STDERR, STDOUT
-from edgek.storage.copies import stored, wire
+from edgek.storage.copies import in_place, stored, wire
 from edgek.storage.copies.wire import Failed
 from edgek.storage.layout import on_disk
 from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
@@ -75,8 +75,10 @@ class _Worker:
         try:
             if do in ("send", "receive"):
                 await (self._send if do == "send" else self._take)(**job)
+            elif do == "put":
+                await self._put(**job)
             else:
-                getattr(stored, do)(**job)
+                getattr(in_place if do == "check" else stored, do)(**job)
         except (Failed, OSError) as error:
             message, hint = error.args if isinstance(error, Failed) else (error.strerror, "")
             if do == "receive":
@@ -99,9 +101,24 @@ class _Worker:
         message, self._unread = self._unread[head.size : end], self._unread[end:]
         return json.loads(message)
 
+    async def _put(self, folder: str, parts: list[str], source: str) -> None:
+        """As `in_place.put`, which removes the folder's files and then copies the new ones."""
+        drive, data = self._drive, self._drive.world.data
+        os.stat(source)
+        writes, modified = sorted(read(source)), modified_at(source)
+        os.makedirs(folder, exist_ok=True)
+        data.overwriting(drive.machine, drive.real(folder))
+        for count in (0, len(writes) // 2, len(writes)):
+            if count and not drive.free:
+                raise Failed("No space left on device", "")
+            fill(folder, writes[:count], modified)
+            await drive.work()
+        data.overwritten(drive.real(folder))
+
     async def _send(self, source: str) -> None:
         while (await self._hear())["do"] == "list":
             os.stat(source)
+            self._drive.world.data.check_whole(self._drive.real(source), "a copy")
             taken_at = time.time()
             self._say("files", writes=sorted(read(source)), modified=modified_at(source))
         self._say("commit", taken_at=taken_at)

@@ -60,6 +60,7 @@ class Shape:
     kind: str
     pods: int
     has_data: bool = False
+    in_folders: bool = False
 
     def manifest(self, image: str) -> Doc:
         if self.kind == "DaemonSet":
@@ -85,6 +86,7 @@ SHAPES = {
     "deployment-with-data": Shape("Deployment", 1, has_data=True),
     "statefulset-with-data": Shape("StatefulSet", 2, has_data=True),
 }
+FOLDERS = "deployment-with-folders"  # Only the long tests take this shape.
 
 
 class Decisions(Ledger):
@@ -165,7 +167,11 @@ class UpdateWorld(ClusterWorld):
     PODS, LEDGER, DATA = Programs, Decisions, VersionedData
 
     def __init__(self, seed: int | str, shape: str) -> None:
-        self.shape = SHAPES[shape]
+        self.shape = (
+            Shape("Deployment", 1, has_data=True, in_folders=True)
+            if shape == FOLDERS
+            else SHAPES[shape]
+        )
         self.key = ObjectKey(self.shape.kind, "default", APP)
         self.runs: dict[tuple[str, str], Run] = {}  # by node and pod uid
         self.pulled: set[tuple[str, str]] = set()  # nodes and their images
@@ -184,7 +190,9 @@ class UpdateWorld(ClusterWorld):
         names = CLAIMS if self.shape.has_data and self.shape.kind == "Deployment" else ()
         agent = self.rng.choice(self.agents)
         self.operators.apply(agent, manifests.policy(APP, rollback=rules))
-        self.operators.apply(agent, *(manifests.claim(name, APP) for name in names))
+        folder = partial(manifests.folder_claim, node=agent.name)
+        claim = folder if self.shape.in_folders else manifests.claim
+        self.operators.apply(agent, *(claim(name, APP) for name in names))
         self.apply(agent, FIRST)
         self.await_(lambda: FIRST in self.ledger.passed, "the first version does not pass")
         self.net.run(1.0)

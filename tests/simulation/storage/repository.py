@@ -1,0 +1,149 @@
+"""Stands in for the worker that runs restic (`edgek/storage/offsite/worker.py`), and for the
+repository. The schedules, the choice of a backup and the recovery from it are the real ones."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from edgek.runtime.exec.nsexec import STDERR, STDOUT
+from edgek.storage.offsite import layout, restic
+from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
+from tests.simulation.storage.workers import COPY_S
+
+if TYPE_CHECKING:
+    from tests.simulation.cluster_world import ClusterWorld
+
+
+class Repository:
+    """Each snapshot of a volume is a directory beside the hosts' disks, so the checks see it."""
+
+    def __init__(self, world: ClusterWorld) -> None:
+        self.world, self.directory = world, f"{world.directory}/repository"
+        self.snapshots: dict[str, dict[str, Any]] = {}  # as restic lists them, by id
+        self.exists = self.is_down = False
+
+    def add(self, args: Sequence[str], at: float) -> str:
+        tags = [t for a in args if a.startswith("--tag=") for t in a.partition("=")[2].split(",")]
+        id_, time = os.urandom(4).hex(), datetime.fromtimestamp(at, UTC).isoformat()
+        self.snapshots[id_] = {"id": id_, "time": time, "tags": tags}
+        os.makedirs(f"{self.directory}/{id_}")
+        return id_
+
+    def forget(self, id_: str) -> None:
+        if self.snapshots.pop(id_, None):
+            self.world.data.destroying(f"{self.directory}/{id_}")
+            shutil.rmtree(f"{self.directory}/{id_}")
+
+
+class Restic:
+    """Implements what backups need of `PodIO`."""
+
+    def __init__(self, drive: Drive, repository: Repository) -> None:
+        self.drive, self.repository = drive, repository
+
+    async def start_as_root(self, argv: Sequence[str]) -> _Session:
+        await self.drive.work()
+        return _Session(self, argv)
+
+    async def answer(self, job: dict[str, Any]) -> Any:
+        """Raises OSError with the worker's message."""
+        drive, repository, args = self.drive, self.repository, job["args"]
+        if repository.is_down:
+            raise OSError("the repository does not answer")
+        if args[0] == "init":
+            repository.exists = True
+            return None
+        if not repository.exists:
+            raise OSError(restic.MISSING)
+        if job["do"] == "volume":
+            return await self._save(job)
+        match args:
+            case ["snapshots", *_]:
+                return [*repository.snapshots.values()]
+            case ["backup", *_]:
+                return {"snapshot_id": repository.add(args, drive.wall())}
+            case ["stats", *_, id_]:
+                return {"total_size": len(read(self._saved(id_))) * WRITE_BYTES}
+            case ["restore", "--no-lock", target, id_]:
+                return await self._restore(id_, target.removeprefix("--target="))
+            case ["forget", "--prune", *ids]:
+                return [*map(repository.forget, ids)]
+            case ["check", *_] | ["restore", "--help"]:
+                return None
+        raise NotImplementedError(f"the simulation does not know `restic {' '.join(args)}`")
+
+    def _saved(self, id_: str) -> str:
+        if id_ not in self.repository.snapshots:
+            raise OSError(f"the repository has no snapshot {id_}")
+        return f"{self.repository.directory}/{id_}"
+
+    async def _transfer(self) -> None:
+        rng = self.drive.world.rng
+        await trio.sleep(rng.uniform(0, rng.choice(COPY_S)))
+        await self.drive.work()
+
+    async def _save(self, job: dict[str, Any]) -> Any:
+        """A volume is read in one instant, as by the workers that copy."""
+        drive, source = self.drive, self.drive.real(job["source"])
+        os.stat(source)
+        drive.world.data.check_whole(source, "a backup")
+        at, writes, modified = drive.wall(), read(source), modified_at(source)
+        if job["had_files"] and not writes:
+            raise OSError("it has no files, but had some in its last backup")
+        await self._transfer()
+        id_ = self.repository.add([*job["args"], *[f"--tag={layout.EMPTY}"] * (not writes)], at)
+        fill(self._saved(id_), sorted(writes), modified)
+        return {"snapshot": id_, "changed": False, "unstable": False}
+
+    async def _restore(self, id_: str, target: str) -> None:
+        writes, modified = sorted(read(self._saved(id_))), modified_at(self._saved(id_))
+        os.mkdir(target := self.drive.real(target))
+        os.mkdir(data := f"{target}/{layout.DATA}")
+        fill(data, writes[: len(writes) // 2], modified)
+        await self._transfer()
+        if not self.drive.free:
+            raise OSError("no space left on device")
+        if self.repository.is_down:
+            raise OSError("the repository does not answer")
+        fill(data, writes, modified)
+
+
+class _Session:
+    """The worker's process, or that of `sync`."""
+
+    def __init__(self, program: Restic, argv: Sequence[str]) -> None:
+        self._program, self._input, self._closed = program, b"", trio.Event()
+        self._has_answered, self._code = argv[0] == "sync", 0
+
+    async def __aenter__(self) -> _Session:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        pass
+
+    async def send_stdin(self, data: bytes) -> None:
+        self._input += data
+
+    async def close_stdin(self) -> None:
+        self._closed.set()
+
+    async def receive(self) -> tuple[int, bytes] | None:
+        await self._closed.wait()
+        if self._has_answered:
+            return None
+        self._has_answered = True
+        try:
+            return STDOUT, json.dumps(await self._program.answer(json.loads(self._input))).encode()
+        except OSError as error:
+            self._code = 1
+            return STDERR, (error.strerror or str(error)).encode()
+
+    async def wait(self) -> int:
+        return self._code
