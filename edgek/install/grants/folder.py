@@ -435,9 +435,11 @@ def _open(folder: Folder, *, create: bool = False) -> Iterator[int]:
         for name in folder.path.parts[1:]:
             if makes := create and not os.access(name, os.F_OK, dir_fd=fd):
                 os.mkdir(name, 0o755, dir_fd=fd)
-            fd = stack.enter_context(opened(name, flags, fd))
-            if makes and not os.listdir(fd):
-                os.fchown(fd, folder.owner, folder.groups[0])
+            above, fd = os.fstat(fd), stack.enter_context(opened(name, flags, fd))
+            if makes and not os.listdir(fd):  # A project's folder in a home must be the login's.
+                inherits = folder.keeps_owners and _is_login(above.st_uid)
+                own = folder.owner, folder.groups[0]
+                os.fchown(fd, *((above.st_uid, above.st_gid) if inherits else own))
         yield fd
 
 
