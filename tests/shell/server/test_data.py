@@ -12,7 +12,7 @@ from edgek.errors import Unavailable
 from edgek.server.native import data
 from edgek.storage.offsite.layout import Saved
 from edgek.store.api import Create
-from tests.support.offsitekit import backup_schedule, writer
+from tests.support.offsitekit import backup_schedule, static_claim, writer
 from tests.support.serverkit import serving
 
 pytestmark = pytest.mark.slow
@@ -73,3 +73,23 @@ async def test_only_copies_of_this_cluster_and_this_claim_count(monkeypatch):
         assert answer["warnings"][0].endswith("nightly are unknown: it is not mounted")
         status = (await client.ask("GET", "/apis/edgek.dev/v1/status")).json()
     assert "5 places, 2 in no BackupSchedule" in "".join(status_page.lines(status))
+
+
+@pytest.mark.parametrize("saves", ["true", "false"])
+async def test_a_folder_with_a_claim_needs_no_path_in_a_schedule(monkeypatch, saves):
+    async def unread(_):
+        return [], ["unknown"]
+
+    monkeypatch.setattr(data, "_backups", unread)
+    schedule = backup_schedule()
+    schedule["metadata"]["annotations"] = {"edgek.dev/folders": saves}
+    volume, claim, pod = static_claim(project=True)
+    async with serving() as world:
+        for doc in (claim, volume, pod, schedule):
+            meta = {name: value for name, value in doc["metadata"].items() if name != "uid"}
+            key = ObjectKey(doc["kind"], meta.get("namespace", ""), meta["name"])
+            await world.store.commit([Create(key, {**doc, "metadata": meta})])
+        answer = (await (await world.client()).ask("GET", "/apis/edgek.dev/v1/data")).json()
+    notes = "\n".join(answer["notes"])
+    assert answer["table"][1][-1] == ("scheduled" if saves == "true" else "none")
+    assert ("edgek.dev/folders=true" in notes, "`paths`" in notes) == (saves == "false", False)
