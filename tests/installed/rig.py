@@ -89,6 +89,14 @@ class Rig:
     def address(self) -> str:
         return json.loads((self.folder / "plug.json").read_text())["address"]
 
+    @property
+    def switch(self) -> str:
+        return str(json.loads((self.folder / "plug.json").read_text())["switch"])
+
+    def path(self, inside: str) -> Path:
+        """Where this machine finds a file of the running rig."""
+        return Path(f"/proc/{self._init()}/root{inside}")
+
     def up(self, switch: str = "", hostname: str = "", wheel: Path | None = None) -> None:
         """Boot it, with `wheel` (by default one of the working tree) in /opt/wheels."""
         if reason := lacking():
@@ -214,18 +222,21 @@ class Rig:
 
     def cut_power_and_boot(self) -> None:
         """It keeps its files, and gets the lowest free address of its switch."""
-        switch = json.loads((self.folder / "plug.json").read_text())["switch"]
-        self._cut_power()
+        switch = self.switch
+        self.cut_power()
+        self.boot_again(switch)
+
+    def boot_again(self, switch: str) -> None:
         shutil.rmtree(self.folder / "work/work")  # A mark in it forbids a second volatile mount.
         self._plug_in(switch.removeprefix("edgek-switch."))
         self._boot(cache.system(), cache.images())
 
     def down(self) -> None:
         """End all its processes and remove all its files. It need not be running."""
-        self._cut_power()
+        self.cut_power()
         sh("rm", "-rf", "--one-file-system", self.folder)
 
-    def _cut_power(self) -> None:
+    def cut_power(self) -> None:
         if self.cgroup.exists():
             (self.cgroup / "cgroup.kill").write_text("1")
             while self._populated():
