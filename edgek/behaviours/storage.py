@@ -108,17 +108,17 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=tuple(
             Caution(
                 f"its folder {each.data_path()} on node {each.node()} is stale: pods do not use it",
-                _how_to_return(claim, volume, each),
+                _how_to_return(volume, each, snapshot),
             )
             for each in left
         ))  # fmt: skip
     return Settled(SETTLED, f"bound to volume {volume.metadata.name}{where}")
 
 
-def _how_to_return(
-    claim: PersistentVolumeClaim, now: PersistentVolume, old: PersistentVolume
-) -> str:
-    move = f"edgek volume move {claim.key.namespace}/{claim.key.name} {old.node()}"
+def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snapshot) -> str:
+    from edgek.controllers.storage import move_checks
+
+    move = move_checks.command(move_checks.with_companions([now], snapshot), old.node())
     back = f"bring the data back into it with `{move}`, or " if now.node() != old.node() else ""
     return f"{back}forget it with `{command('delete', old.key)}`, which keeps its files"
 

@@ -94,7 +94,7 @@ def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node,
         inside(node, "wiki", "cd /data; echo old > page; echo A=1 > .env")
         node.edgek("volume", "snapshot", "wiki", "one")
         inside(node, "wiki", "cd /data; echo new > page; echo A=2 > .env; touch db/later")
-        inode = folder.stat().st_ino
+        inode, taken = folder.stat().st_ino, (folder / "page").stat().st_mtime
 
         said = node.edgek("volume", "restore", "wiki", "one")
         assert [(folder / name).read_text() for name in ("page", ".env")] == ["old\n", "A=2\n"]
@@ -105,11 +105,14 @@ def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node,
         (entry,) = [e for e in node.json("volume", "trash")["items"] if e["claim"] == "wiki"]
         assert "edgek dismiss pvc/wiki" in entry["kept"]
         node.edgek(*said.splitlines()[-1].split()[1:])
-        assert node.edgek("volume", "cat", "wiki-old:page") == "new\n"
+        until(lambda: inside(node, "wiki", "cat /data/page"), "new\n")
+        marks = node.json("get", "pvc", "wiki")["metadata"]["annotations"]
+        (loss,) = (json.loads(text) for key, text in marks.items() if "/loss-" in key)
+        assert loss["since"] >= int(taken)
     finally:
-        node.edgek("delete", "pod,pvc", "wiki", "wiki-old", "--ignore-not-found")
+        node.edgek("delete", "pod,pvc", "wiki", "--ignore-not-found")
         node.edgek("delete", "pv", "wiki-folder")
-    assert (folder / "page").read_text() == "old\n"
+    assert (folder / "page").read_text() == "new\n"
     for entry in node.json("volume", "trash")["items"]:
         if entry["claim"] == "wiki":
             node.edgek("volume", "purge", entry["name"], "--yes")

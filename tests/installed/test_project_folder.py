@@ -7,6 +7,7 @@ the figures. A rig's power cut ends all its processes at once, but keeps what th
 from __future__ import annotations
 
 import json
+import re
 import time
 from itertools import pairwise
 
@@ -154,11 +155,13 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     assert attic.run("edgek exec -n shop deploy/db -- cat /etc/motd") == "hi\n"
 
     pi.boot_again(attic.switch)
-    attic.run("edgek dismiss pvc --all -n shop || edgek dismiss pvc/folder-data -n shop")
+    attic.run("edgek dismiss pvc/folder-data pvc/folder-motd-txt -n shop")
     eventually(lambda: "is stale" in pi.attempt("edgek data -n shop").stdout, "the warning")
     assert pi.run(OWNERS) == owners
     began = time.time()
-    attic.run(f"edgek volume move {' '.join(CLAIMS)} pi")
+    pi.run("echo edited > /srv/shop/motd.txt")
+    attic.run(re.search(r"`(edgek volume move .*?)`", attic.attempt("edgek status").stdout)[1])
+    assert pi.run("cat /srv/shop/motd.txt") == "edited\n"
     assert lost(attic) == missing
     print(f"move: no more rows lost, {longest_pause(attic, began)} s")
     assert pi.run(OWNERS) == owners

@@ -26,7 +26,8 @@ from edgek.document import Doc
 from edgek.util import draining
 
 T = TypeVar("T")
-VOLUME_EPOCH = "edgek.dev/epoch"  # Only a volume that edgek provisioned has this annotation.
+PROVISIONED = {"edgek.dev/epoch", "pv.kubernetes.io/provisioned-by"}  # annotations of a volume
+FOLDER_CLASS = "edgek-folder"  # of a Compose project's claims
 DEFAULT = click.core.ParameterSource.DEFAULT
 
 
@@ -113,7 +114,7 @@ class _Move(NamedTuple):
 def _planned_moves(
     client: Client, found: dict[str, list[Doc]], bandwidth: str, only_used: bool
 ) -> list[_Move]:
-    """Group the nodes' provisioned volumes by their pods. Raises Failure if one cannot move."""
+    """Group the nodes' volumes and folders by their pods. Raises Failure if one cannot move."""
     pods, moves = [pod for pods in found.values() for pod in pods], list[_Move]()
 
     def users(namespace: str, claims: list[str]) -> list[Doc]:
@@ -125,7 +126,10 @@ def _planned_moves(
         meta, volume = claim["metadata"], volumes.get(claim["spec"].get("volumeName"))
         namespace, name = meta["namespace"], meta["name"]
         marks = (volume["metadata"].get("annotations") if volume else None) or {}
-        if marks.get(draining.VOLUME_NODE) not in found or VOLUME_EPOCH not in marks:
+        is_ours = (
+            marks.keys() >= PROVISIONED or claim["spec"].get("storageClassName") == FOLDER_CLASS
+        )
+        if marks.get(draining.VOLUME_NODE) not in found or not is_ours:
             continue
         ends = "deletionTimestamp" in meta or draining.controller_kind(claim) == "Pod"
         known = any(m.namespace == namespace and name in m.state["claims"] for m in moves)

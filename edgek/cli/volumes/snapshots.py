@@ -163,12 +163,16 @@ def atomicity(snapshot: Record) -> str:
 def trash_note(place: Place, done: Record) -> str:
     claim = place.name if place.namespace == "default" else f"{place.namespace}/{place.name}"
     name = done.get("spareName") or f"{place.name}-old"  # An older node suggests none.
-    stays = "for a day, or for at least an hour if the disk runs short"
-    if done.get("folder"):
-        stays = f"until you run `edgek dismiss pvc/{place.name} -n {place.namespace}`"
+    if folder := places.one_line(done.get("folder", "")):
+        return (
+            f"The files in {folder} were replaced, also those that you had added or edited. They "
+            f"stay in the trash until you run `edgek dismiss pvc/{place.name} -n {place.namespace}`"
+            f". To put them back:\n  edgek volume recover {claim} --from {done['copy']}\n"
+        )
     return (
-        f"Its previous data stays in the trash {stays}. To get it back:\n"
-        f"  edgek volume undelete {claim} --entry {done['oldVolume']} --as {name}\n"
+        "Its previous data stays in the trash for a day, or for at least an hour if the disk runs "
+        f"short. To get it back:\n  edgek volume undelete {claim} --entry {done['oldVolume']} "
+        f"--as {name}\n"
     )
 
 

@@ -90,10 +90,10 @@ def aimed(
         return new
     is_bound, node = home in claims.volumes_of(claim, snapshot), snapshot.get(Node, "", home.node())
     report = report_on(node, home) if node is not None else None
-    is_moved = marks.get(pv.MOVED, "").endswith(f"-{new.epoch()}")
-    if not is_bound and (not is_moved or report is None or report.problem):
+    if not is_bound and (not is_moved(new) or report is None or report.problem):
         return new
-    parts = written_parts(claim, snapshot) if is_bound and not home.only() else [""]
+    parts = written_parts(claim, snapshot)  # Only a restore replaces a folder that is only read.
+    parts = [""] if (home.only() if parts else is_bound) else parts
     made: PersistentVolume = with_annotations(new, {
         pv.INTO_FOLDER: home.path(), pv.ONLY: home.only() or None,
         pv.INTO_PARTS: None if parts == [""] else json.dumps(parts),
@@ -102,17 +102,25 @@ def aimed(
     return evolve(made, spec=evolve(made.spec, persistent_volume_reclaim_policy="Retain"))
 
 
+def is_moved(volume: PersistentVolume) -> bool:
+    """Return whether its epoch began with all the data of another volume."""
+    return volume.metadata.annotations.get(pv.MOVED, "").endswith(f"-{volume.epoch()}")
+
+
 def written_parts(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[str]:
-    """Return the topmost paths that the claim's pods and workloads mount writable, or [""]."""
-    namespace, found = claim.key.namespace, set[PurePosixPath]()
+    """Return the topmost paths that the claim's pods and workloads mount writable. It is [""],
+    for all of it, if nothing mounts the claim."""
+    namespace, found, is_mounted = claim.key.namespace, set[PurePosixPath](), False
     specs = [w.template().spec for cls in WORKLOADS.values() for w in snapshot.list(cls, namespace)]
     for spec in (*specs, *(pod.spec for pod in claims.users_of(claim, snapshot))):
         sources = ((v.name, v.persistent_volume_claim) for v in spec.volumes)
-        names = {n for n, s in sources if s and s.claim_name == claim.key.name and not s.read_only}
-        mounts = (m for c in spec.every_container for m in c.volume_mounts if m.name in names)
-        found |= {PurePosixPath(m.sub_path or "") for m in mounts if not m.read_only}
+        own = {name: s for name, s in sources if s and s.claim_name == claim.key.name}
+        for mount in (m for c in spec.every_container for m in c.volume_mounts if m.name in own):
+            is_mounted = True
+            if not mount.read_only and not own[mount.name].read_only:
+                found.add(PurePosixPath(mount.sub_path or ""))
     tops = sorted(str(path) for path in found if found.isdisjoint(path.parents))
-    return [""] if tops in ([], ["."]) else tops
+    return [""] if tops == ["."] or not is_mounted else tops
 
 
 def parts_of(volume: PersistentVolume) -> list[str]:
@@ -145,11 +153,14 @@ def entry_name(former: PersistentVolume) -> str:
 def why_unfinished(volume: PersistentVolume, snapshot: Snapshot) -> str:
     """Explain why a folder must not be used, because a restore has not ended there."""
     own = PurePosixPath(volume.data_path())
-    for other in snapshot.indexed(PersistentVolume, "node", volume.node()):
+    here = snapshot.indexed(PersistentVolume, "node", volume.node())
+    for other in sorted(here, key=PersistentVolume.is_folder):
         path = other.metadata.annotations.get(pv.PLACING)
         if other.claim_uid() == volume.claim_uid() and other.epoch() < volume.epoch():
             continue  # That restore has ended, and its ordinary volume is about to go.
         if path and (own.is_relative_to(path) or PurePosixPath(path).is_relative_to(own)):
+            if pv.INTO_FOLDER in other.metadata.annotations and claims.claim_of(other, snapshot):
+                return f"a restore into {path} has not ended yet"
             return (
                 f"a restore into {path} has not ended, so files may be missing there. If it was "
                 f"given up, check them and run `edgek annotate pv {other.key.name} {pv.PLACING}-`"

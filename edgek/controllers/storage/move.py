@@ -25,12 +25,13 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import switch
+from edgek.controllers.storage import folders, switch
 from edgek.controllers.storage.known_copies import advice
 from edgek.store.api import Write
 
 HOLD_REASON = "its volume is being moved"
 CANCELLED = "it was cancelled"
+INCOMPLETE = "one of the volumes that move together was deleted or given another move"
 PROGRESS, PROBLEM = "Moving", "MoveStalled"  # a volume's status.reason, with a status.message
 
 
@@ -82,7 +83,7 @@ def why_over(move: Move, snapshot: Snapshot) -> str:
     if any(v.metadata.annotations.get(pv.MOVE_CANCELLED) == move.id for v in volumes):
         return CANCELLED
     if len(volumes) < len(move.volumes):
-        return "one of the volumes that move together was deleted or given another move"
+        return INCOMPLETE
     for volume in volumes:
         claim = claims.claim_of(volume, snapshot)
         if claim is None or claim.metadata.deletion_timestamp is not None:
@@ -128,7 +129,8 @@ def state(volume: PersistentVolume, snapshot: Snapshot) -> tuple[str, bool]:
     stalled = status.reason == PROBLEM
     if pv.FROM_COPY in volume.metadata.annotations:
         node = volume.node()
-        if node not in away and (path := volume.metadata.annotations.get(pv.INTO_FOLDER)):
+        if node not in away and pv.INTO_FOLDER in volume.metadata.annotations:
+            path = folders.target_of(volume)
             if stalled:
                 return f"its data cannot be put into {path}: {status.message}", True
             return f"its data is being put into {path} on node {node}", False

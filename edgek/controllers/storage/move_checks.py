@@ -44,12 +44,17 @@ def why_immovable(volumes: Volumes, snapshot: Snapshot) -> str:
             whose = "" if volume in volumes else ", which its pod also uses,"
             return f"claim {_claim_name(volume)}{whose} {problem}"
     if len(every) > len(volumes):
-        names = " ".join(map(_claim_name, every))
         others = ", ".join(map(_claim_name, every[len(volumes) :]))
-        return f"its pod also uses {others}; move them together: edgek volume move {names} NODE"
+        return f"its pod also uses {others}; move them together: {command(every, 'NODE')}"
     if len({volume.node() for volume in volumes}) > 1:
         return "the volumes are on different nodes; move them one by one"
     return ""
+
+
+def command(volumes: Volumes, node: str) -> str:
+    keys = [key for volume in volumes if (key := volume.claim_key())]
+    where = "" if keys[0].namespace == "default" else f" -n {keys[0].namespace}"
+    return f"edgek volume move {' '.join(key.name for key in keys)} {node}{where}"
 
 
 def why_unfit(volumes: Volumes, name: str, snapshot: Snapshot) -> str:

@@ -6,6 +6,7 @@ from attrs import evolve
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
 from edgek.api.volume import HostPathVolumeSource
 from edgek.cache import claims
@@ -21,15 +22,22 @@ def has_begun(volume: PersistentVolume) -> bool:
     return volume.metadata.annotations.get(pv.PLACING) == folders.target_of(volume)
 
 
-def begin(volume: PersistentVolume, snapshot: Snapshot, *, trashed: bool) -> tuple[Write, ...]:
-    """With `trashed`, the writes that only the folder had are now in its entry of the trash."""
+def begin(
+    volume: PersistentVolume, snapshot: Snapshot, *, trashed: bool, written_at: float = 0
+) -> tuple[Write, ...]:
+    """With `trashed`, the writes that only the folder had are now in its entry of the trash. It is
+    a loss if a stale folder was last written after the data had left it."""
     former = folders.former_of(volume, snapshot)
     mark: dict[str, str | None] = {pv.PLACING: folders.target_of(volume)}
     marked = filter(None, (volume, former))
     writes = [w for v in marked for w in edit(v, with_annotations(v, mark), expected=True)]
     if former and trashed and (claim := claims.claim_named_by(volume, snapshot)):
         name, entry = former.key.name, folders.entry_name(former)
-        moved = (evolve(loss, copy=entry) for loss in losses.of(claim) if loss.copy == name)
+        moved = [evolve(loss, copy=entry) for loss in losses.of(claim) if loss.copy == name]
+        left = former.time(pv.WRITTEN_AT) or former.time(pv.ACCOUNTED_UNTIL) or written_at
+        if int(written_at) > left:
+            cause = f"its data came back into {former.data_path()}, which had changed meanwhile"
+            moved.append(losses.Loss(cause, left, int(written_at), former.node(), entry))
         changes = losses.regained(claim, name) | losses.marks(*moved)
         writes += edit(claim, with_annotations(claim, changes))
     return tuple(writes)
@@ -52,10 +60,11 @@ def end(volume: PersistentVolume, target: str, snapshot: Snapshot) -> tuple[Writ
         for key in marks
         if key.startswith(pv.UPDATES_PREFIX)
     }
+    began = str(int(times.to_epoch(made))) if (made := volume.metadata.creation_timestamp) else None
     new = with_annotations(former or _static(volume), {
         **switch.ENDS_WITH_SWITCH, **updates, pv.EPOCH: str(epoch), pv.CREATED: "true",
-        pv.PLACING: None, pv.RESTORED_WITHOUT_DATA: None, pv.REPLACED: marks.get(pv.REPLACED),
-        pv.MOVED: f"{volume.epoch()}-{epoch}",
+        pv.PLACING: None, pv.RESTORED_WITHOUT_DATA: None, pv.MOVED: f"{volume.epoch()}-{epoch}",
+        pv.REPLACED: marks.get(pv.REPLACED, began),
     })  # fmt: skip
     return (
         *(edit(former, new, expected=True) if former else [create(new)]),

@@ -26,7 +26,7 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import pod_grace_s, with_annotations
-from edgek.controllers.storage import losses, promotion, replicas, switch
+from edgek.controllers.storage import folders, losses, promotion, replicas, switch
 from edgek.controllers.storage.known_copies import (
     BACKUP,
     BOUND,
@@ -99,14 +99,14 @@ def lost_since(
     is_taken = len(bound) == 1 and copy.epoch == bound[0].epoch() and copy.kind != RELEASED
     # A replaced volume may have been written to later, but it has nothing of any successor's.
     later = [v for v in claims.every_volume_of(claim, snapshot) if v.epoch() > copy.epoch]
-    starts = [] if is_taken else [v.metadata.creation_timestamp for v in (*others, *later)]
+    starts = [] if is_taken else [_made(v) for v in (*others, *later)]
     own = snapshot.get(PersistentVolume, "", copy.name)
     replaced_at = own.time(pv.ACCOUNTED_UNTIL) if own is not None else None
-    first = min(map(times.to_epoch, filter(None, starts)), default=now)
+    first = min(filter(None, starts), default=now)
     # One that had a rival also lacks what the rival's side wrote before it made its own switch.
     if own is not None and (copy.kind == BOUND or first < (replaced_at or 0)):
-        starts.append(own.metadata.creation_timestamp)
-    ends = [copy.time or now, replaced_at or now, *map(times.to_epoch, filter(None, starts))]
+        starts.append(_made(own))
+    ends = [copy.time or now, replaced_at or now, *filter(None, starts)]
     if not is_taken:
         # The copy also lacks what its own recovery left out, and the other side of a partition may
         # have gone on with that.
@@ -114,6 +114,14 @@ def lost_since(
         before = (loss for loss in losses.of(claim) if int(loss.until) <= began)
         ends += [loss.since for loss in before if loss.copy != copy.name]
     return min(now - 1, *(promotion.complete_until(claim, end, now) for end in ends))
+
+
+def _made(volume: PersistentVolume) -> float:
+    """Return when the volume got its first data. For a restored folder, that is the restore."""
+    if volume.is_folder() and folders.is_moved(volume):
+        return _began(volume)
+    created = volume.metadata.creation_timestamp
+    return times.to_epoch(created) if created else 0
 
 
 def _began(volume: PersistentVolume) -> float:

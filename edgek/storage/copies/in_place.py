@@ -17,7 +17,7 @@ from edgek.storage.copies import host
 from edgek.storage.copies.listing import lstat
 from edgek.storage.copies.wire import Failed
 
-_OWN = re.compile(r"\.git|\.env|lost\+found|(docker-)?compose(\..+)?\.ya?ml")
+_OWN = re.compile(r"\.git|.*\.env|\.env\..+|lost\+found|(docker-)?compose(\..+)?\.ya?ml")
 _DRAFT = ".edgek-draft"
 _NOBODY = 65534  # is also shown for an owner that the user namespace does not have
 _NAMES_MAX = 2000  # in one command

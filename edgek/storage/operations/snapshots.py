@@ -16,6 +16,8 @@ from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.controllers.storage.folders import entry_name
+from edgek.controllers.storage.known_copies import TRASH, KnownCopy
+from edgek.controllers.storage.recovery import short_name
 from edgek.errors import BadRequest, Unavailable
 from edgek.storage import archive, programs
 from edgek.storage.copies.interface import Copy, Progress
@@ -69,7 +71,9 @@ def replaced(context: Context, volume: PersistentVolume) -> Document:
     key, snapshot = volume.claim_key(), context.cache.snapshot
     spare = trash.spare_name(key, volume.epoch(), snapshot) if key is not None else ""
     if volume.is_folder():
-        return {"oldVolume": entry_name(volume), "spareName": spare, "folder": volume.data_path()}
+        name = entry_name(volume)
+        copy = short_name(KnownCopy(kind=TRASH, name=name, node=volume.node(), time=None, epoch=0))
+        return {"oldVolume": name, "spareName": spare, "folder": volume.data_path(), "copy": copy}
     return {"oldVolume": volume.metadata.name, "spareName": spare}
 
 

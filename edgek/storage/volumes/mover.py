@@ -38,6 +38,7 @@ log = logging.getLogger(__name__)
 FAILURES_MAX = 3  # while the target is reachable; each may have stopped the pods
 RETRY_S = 10.0  # This is long enough to notice that a target that failed is unreachable.
 REPORT_S = 1.0
+ARRIVAL_S = 3.0
 STOP_S = 120.0  # for the pods of a superseded volume
 COMMITS_MAX = 5  # when a volume changes between reading and writing it
 _PHASES = {"Copying": "copying", "Finishing": "copying the rest", "Verifying": "verifying"}
@@ -143,6 +144,8 @@ class Mover:
                     self._failures.setdefault(move, []).append(problem)
         finally:
             del self._attempts[move]
+        if left := [v for v in self._named(move.volumes) if v.is_folder() and not steps.move_of(v)]:
+            await self._report([volume.key.name for volume in left], None, None)
 
     async def _try(self, move: Move, attempt: _Attempt) -> str:
         """Copy the volumes and switch their claims. Return what went wrong, or ""."""
@@ -206,6 +209,10 @@ class Mover:
         await self._commit(writes)
 
     async def _give_up(self, move: Move, why: str) -> None:
+        if why == steps.INCOMPLETE:  # The request may have reached only some of its volumes yet.
+            await trio.sleep(ARRIVAL_S)
+            if not (why := self._why_over(move)):
+                return
         await self._report(move.volumes, None, None)
         await self._commit(lambda: steps.give_up(move, why, self._context.snapshot))
         self._failures.pop(move, None)

@@ -37,8 +37,9 @@ class Placing:
     async def prepare(self, folder: PersistentVolume) -> None:
         """Check that the folder's files can be replaced, and copy them ahead while its pods run."""
         claim = claims.claim_of(folder, self._context.snapshot)
-        parts = folders.written_parts(claim, self._context.snapshot) if claim else [""]
-        await self._check(folder.path(), [folder.only()] if folder.only() else parts, "", folder)
+        parts = folders.written_parts(claim, self._context.snapshot) if claim else []
+        parts = parts if parts and not folder.only() else [folder.only()]
+        await self._check(folder.path(), parts, "", folder)
         if await self._exists(folder):
             await self._snapshots.note(_copy_name(folder), "")
             await self._copy(folder)
@@ -66,17 +67,22 @@ class Placing:
                 raise Conflict(f"the volume {name} was deleted meanwhile")
             return found
 
-        def begin(trashed: bool) -> Sequence[Write]:
+        def begin(trashed: bool, written_at: float) -> Sequence[Write]:
             if latest().metadata.annotations.get(pv.INTO_FOLDER) != path:
                 raise Conflict("its folder was changed meanwhile")
-            return placing.begin(latest(), snapshot, trashed=trashed)
+            return placing.begin(latest(), snapshot, trashed=trashed, written_at=written_at)
 
         await volumes.wait_stopped(volume)
-        has_begun = placing.has_begun(volume)
+        has_begun, is_moved = placing.has_begun(volume), folders.is_moved(volume)
+        if not parts and (has_begun or not former or not await self._exists(former)):
+            parts = [volume.metadata.annotations.get(pv.ONLY, "")]
         await self._check(path, parts, source, used, replaces=has_begun)
-        if not has_begun:
-            trashed = bool(used and await self._trash(used))
-            await self._snapshots.commit(partial(begin, trashed))
+        if parts and not has_begun:
+            trashed, written_at = False, 0.0
+            if used and (trashed := await self._trash(used, keep=not is_moved)):
+                data = await volumes.data_of(used)
+                written_at = await volumes.disks.written_at(data) if is_moved else 0
+            await self._snapshots.commit(partial(begin, trashed, written_at))
         folder = await volumes.as_pods_see(path)
         await self._copies.run("write", "put", folder=folder, parts=parts, source=source)
         await self._snapshots.commit(lambda: placing.end(latest(), target, snapshot))
@@ -112,8 +118,9 @@ class Placing:
             hint = grant if error.hint == DENIED else error.hint
             raise Unavailable(error.message, hint=hint) from error
 
-    async def _trash(self, folder: PersistentVolume) -> bool:
-        """Put a copy of the folder into the trash, unless it is gone or half written."""
+    async def _trash(self, folder: PersistentVolume, *, keep: bool) -> bool:
+        """Put a copy of the folder into the trash, unless it is gone or half written. With `keep`,
+        it stays until it is dismissed, even if no loss names it."""
         volumes, name = self._volumes, _copy_name(folder)
         if not await self._exists(folder) or pv.PLACING in folder.metadata.annotations:
             return False
@@ -121,7 +128,8 @@ class Placing:
             if not await self._copy(folder):
                 hint = "stop what else uses it, such as a container of Docker's"
                 raise Conflict("its files change although the pods are stopped", hint=hint)
-            about = {"entry": folders.entry_name(folder), "folder": folder.data_path()}
+            path = folder.data_path() if keep else ""
+            about = {"entry": folders.entry_name(folder), "folder": path}
             await self._copies.discard(name, volumes.record(folder), about)
         return True
 

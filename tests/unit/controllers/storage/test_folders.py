@@ -7,7 +7,8 @@ from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.behaviours import registry
 from edgek.cache import claims
-from edgek.controllers.storage import folders, placing, switch
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage import folders, losses, placing, switch
 from edgek.errors import Conflict
 from tests.support.storagekit import (
     claim,
@@ -72,7 +73,7 @@ def test_on_another_node_the_data_is_an_ordinary_volume_and_the_folder_is_stale(
     bench.run_all()
     assert "/srv/disk is stale" in state(bench, volume(bench))
     (warning,) = registry.settled(claim(bench), bench.snapshot, bench.now).warnings
-    assert "edgek volume move default/data n1" in warning.remedy
+    assert "`edgek volume move data n1`" in warning.remedy
 
 
 def test_a_failover_to_its_host_does_not_write_into_a_stale_folder():
@@ -80,6 +81,30 @@ def test_a_failover_to_its_host_does_not_write_into_a_stale_folder():
     switched(bench, "n2")
     report(bench, "n1", volumes=[{"name": "disk", "path": "/srv/disk"}])
     assert pv.INTO_FOLDER not in switched(bench, "n1").metadata.annotations
+
+
+def moved_home(bench):
+    switched(bench, "n2")
+    report(bench, "n1", volumes=[{"name": "disk", "path": "/srv/disk"}])
+    bench.commit(*edit(volume(bench), with_annotations(volume(bench), {pv.WRITTEN_AT: "100"})))
+    new = with_annotations(switch.successor(bound(bench), "n1", bench.snapshot), {pv.MOVED: "2-3"})
+    bench.commit(*switch.switch([new], bench.snapshot, keep=False))
+    return bound(bench)
+
+
+@pytest.mark.parametrize(("written_at", "spans"), [(100.5, []), (160, [(100, 160)])])
+def test_a_move_home_reports_what_was_changed_in_the_stale_folder(written_at, spans):
+    bench = site()
+    new = moved_home(bench)
+    bench.commit(*placing.begin(new, bench.snapshot, trashed=True, written_at=written_at))
+    found = [(loss.since, loss.until, loss.copy) for loss in losses.of(claim(bench))]
+    assert found == [(*span, "disk-e1-replaced") for span in spans]
+
+
+def test_a_move_home_leaves_a_folder_that_is_only_read_as_it_is():
+    reader = user("app", {"persistentVolumeClaim": {"claimName": "data"}}, {"readOnly": True})
+    assert folders.parts_of(moved_home(site(reader))) == []
+    assert folders.parts_of(switched(site(reader), "n1")) == [""]
 
 
 @pytest.mark.parametrize(

@@ -227,6 +227,20 @@ async def test_a_target_that_was_cordoned_meanwhile_gets_nothing(autojump_clock)
     assert world.outcome() == "n2"
 
 
+async def test_a_request_that_reaches_its_volumes_one_by_one_is_carried_out(autojump_clock):
+    world = World()
+    first, second = bound(world.bench, *NAMES)
+    world.bench.commit(*move.request(world.move, [first]))
+    async with trio.open_nursery() as world.nursery:
+        for node in ("n2", "n3"):
+            world.nursery.start_soon(world.agent, node, 0)
+        await trio.sleep(1)
+        world.bench.commit(*move.request(world.move, [second]))
+        await trio.sleep(200)
+        world.nursery.cancel_scope.cancel()
+    assert [volume.node() for volume in bound(world.bench, *NAMES)] == ["n3", "n3"]
+
+
 async def test_a_claim_that_is_deleted_ends_its_move(autojump_clock):
     world = World({8: lambda w: w.bench.delete(PersistentVolumeClaim, "logs")})
     await world.run()
