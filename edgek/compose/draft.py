@@ -94,6 +94,7 @@ class Draft:
     claimed: set[tuple[str, str]] = Factory(set)  # (service, target) of bind mounts to make claims
     # By service and target, the claim and the sub-path of each bind mount that is data.
     folders: dict[tuple[str, str], tuple[str, str]] = Factory(dict)
+    links: dict[tuple[str, str], str] = Factory(dict)  # by service and target, where a source leads
     objects: dict[tuple[str, str], tuple[Doc, Node]] = Factory(dict)  # by kind and name
     # By the id of a mapping and a key. The mapping is kept, so that its id is not used again.
     _marks: dict[tuple[int, str], tuple[Doc, Spot]] = Factory(dict)

@@ -16,7 +16,7 @@ from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, FOLDER, FOLDER_CLASS, FOLDER_NODE
 from edgek.compose import extension, storage
 from edgek.compose.draft import Draft, Node, Unit, dns_name
-from edgek.compose.host import FILE, SOURCE, SPECIAL, UNSEEN, Held
+from edgek.compose.host import DIRECTORY, FILE, SOURCE, SPECIAL, UNSEEN, Held
 from edgek.mounts.folders import is_personal
 
 
@@ -71,7 +71,19 @@ def _binds(draft: Draft, unit: Unit) -> Iterator[_Bind]:
         named = posixpath.normpath(posixpath.join(root, source))
         path = site.host.resolve(named) if root and _node(draft, unit) == site.node else named
         is_linked = path != named and not source.startswith("/")
+        if root and _node(draft, unit) == site.node:
+            _follow(draft, (unit.key, target), written, is_linked=is_linked)
         yield _Bind(unit, at, source, path, is_linked, answers.get(posixpath.normpath(target)))
+
+
+def _follow(draft: Draft, mount: tuple[str, str], written: str, *, is_linked: bool) -> None:
+    """The agent cannot read a link in a private home, and a backup of `paths` follows none. It
+    follows other links at each start, which matters for one that changes, as to a certificate."""
+    host = draft.site.host
+    named = posixpath.normpath(posixpath.join(draft.site.host_dir or "/", written))
+    path = host.resolve(named)
+    if path != named and (host.is_private(named) or (is_linked and host.kind(path) == DIRECTORY)):
+        draft.links[mount] = path
 
 
 def _node(draft: Draft, unit: Unit) -> str:

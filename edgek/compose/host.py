@@ -53,6 +53,11 @@ class Host:
     def resolve(self, path: str) -> str:
         return path if "\0" in path else os.path.realpath(path)
 
+    def is_private(self, path: str) -> bool:
+        """Return whether a directory above it is closed to other users, as a home often is."""
+        above = filter(os.path.isdir, Path(path).parents)
+        return any(not each.stat().st_mode & stat.S_IXOTH for each in above)
+
     def kind(self, path: str) -> str:
         """What is missing becomes a directory."""
         try:

@@ -138,8 +138,11 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     if volume["driver"].value not in (None, "local"):
         draft.refuse(volume["driver"], "there are no volume drivers", "remove it to get a claim")
     elif "bind" in flags:
-        found = _folder(draft, unit, at, part)
-        return found or (*_host_path(draft, volume["driver_opts"], device), part)
+        found, link = (
+            _folder(draft, unit, at, part),
+            draft.links.get((unit.key, at["target"].value)),
+        )
+        return found or (*_host_path(draft, volume["driver_opts"], device, link), part)
     elif given.get("type", "").startswith("nfs"):
         server, _, path = device.rpartition(":")
         server = named[1] if (named := re.search(r"\baddr=([^,]+)", flags)) else server
@@ -152,10 +155,10 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     return *claim(draft, key, volume, size), part
 
 
-def _host_path(draft: Draft, at: Node, path: str) -> tuple[str, Doc]:
+def _host_path(draft: Draft, at: Node, path: str, leads_to: str | None) -> tuple[str, Doc]:
     if not path.startswith("/") and draft.site.host_dir is None:
         draft.refuse(at, "the project has no lasting folder here", "write an absolute path")
-    whole = posixpath.normpath(posixpath.join(draft.site.host_dir or "/", path))
+    whole = leads_to or posixpath.normpath(posixpath.join(draft.site.host_dir or "/", path))
     return dns_name(path if path.strip("./") else "host"), {"hostPath": {"path": whole}}
 
 
@@ -175,7 +178,7 @@ def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
         return found
     relative, claimed = not path.startswith("/"), (unit.key, at["target"].value) in draft.claimed
     if not claimed and not (relative and draft.site.host_dir is None):
-        return *_host_path(draft, at, path), ""
+        return *_host_path(draft, at, path, draft.links.get((unit.key, at["target"].value))), ""
     try:
         if not claimed and (files := dict(_files(draft, path))):
             return _of_tree(draft, unit, at, path, files)

@@ -31,7 +31,7 @@ def ask(
         from edgek.cli.manifests import projects
 
         loaded = projects.without_namespaces(client, loaded)
-    docs, leftovers = [it.doc for it in loaded], []
+    docs, leftovers, lacks = [it.doc for it in loaded], [], []
     is_known = any(it.application or it.project for it in loaded)
     if prune and not is_known:
         hint = "name a file or folder, so that the next apply can be matched with this one"
@@ -40,7 +40,8 @@ def ask(
         from edgek.cli.objects import pruning
 
         with redirect_stderr(io.StringIO()):  # The second request brings the same warnings.
-            previews = _send(client, files, namespace, loaded, docs, dryRun=True)["items"]
+            first = _send(client, files, namespace, loaded, docs, dryRun=True, plan=bool(names))
+        previews, lacks = first["items"], first.get("lacks", [])
         docs, labels = pruning.labelled(loaded, previews)
         leftovers = pruning.leftovers(client, labels, previews) if prune and labels else []
     for project in names:
@@ -50,7 +51,7 @@ def ask(
         leftovers += [it for it in more if it.key not in known]
     leftovers = pruning.judged(client, leftovers, previews) if leftovers else []
     response = _send(client, files, namespace, loaded, docs, **how)
-    lacks = _with_grants(response.get("lacks", []), loaded)
+    lacks = _with_grants(response.get("lacks", lacks), loaded)
     return {**response, "lacks": lacks, "leftovers": leftovers}
 
 

@@ -105,9 +105,34 @@ def test_a_pipe_and_a_link_to_elsewhere_stay_host_paths(root):
     (root / "data/big").symlink_to(root.parent)
     result = Applied(root, granted(root), web=["./pipe:/p", "./data/big:/b", "./data:/d"])
     assert result.mounts() == {
-        "/p": path(root / "pipe"), "/b": path(root / "data/big"),
+        "/p": path(root / "pipe"), "/b": path(root.parent),
         "/d": (claim("folder-data"), None),
     }  # fmt: skip
+
+
+@pytest.mark.parametrize("is_private", [False, True])
+def test_a_link_is_followed_where_the_agent_or_a_backup_would_not(root, monkeypatch, is_private):
+    monkeypatch.setattr(Host, "is_private", lambda _host, _path: is_private)
+    (real := root.parent / "real").mkdir()
+    (real / "cert").touch()
+    for link, to in (("data", real), ("cert", real / "cert"), ("../outside", real)):
+        (root / link).symlink_to(to)
+    mounts = ["./data/sub:/d", "./cert:/c", f"{root.parent}/outside:/o"]
+    assert Applied(root, granted(root), web=mounts).mounts() == {
+        "/d": path(real / "sub"),
+        "/c": path((real if is_private else root) / "cert"),
+        "/o": path(real if is_private else root.parent / "outside"),
+    }
+    options = objects.Options(node="pi")  # as the manifests folder and git apply it
+    Applied(root, Host(), web=[f"{root}/data:/d"])
+    written = objects.compose([str(root / "compose.yaml")], Tree(), [], options)
+    assert f"'hostPath': {{'path': '{root}/data'}}" in str([it.value for it in written])
+
+
+def test_a_path_is_private_below_a_closed_directory(root):
+    root.chmod(0o750)
+    assert Host().is_private(f"{root}/missing/data")
+    assert not Host().is_private("/usr/missing/data")
 
 
 def test_similar_paths_get_claims_of_their_own(root):
