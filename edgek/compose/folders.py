@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, FOLDER, FOLDER_CLASS, FOLDER_NODE
+from edgek.api.podspec.options import COMPOSE_UNGRANTED
 from edgek.compose import extension, storage
 from edgek.compose.draft import Draft, Node, Unit, dns_name
 from edgek.compose.host import DIRECTORY, FILE, SOURCE, SPECIAL, UNSEEN, Held
@@ -51,7 +52,13 @@ def choose(draft: Draft) -> None:
         draft.folders[bind.unit.key, bind.at["target"].value] = made[top].name, part
     for bind in binds:
         _refuse_stale(draft, bind, binds, made)
-    _note_grants(draft, [b for b in wanted.values() if not _is_held(draft, b)])
+    files = [b for b in binds if _is_closed_file(draft, b)]
+    _note_grants(draft, [b for b in (*wanted.values(), *files) if not _is_held(draft, b)])
+    for bind in binds if draft.site.node else ():
+        if lacked := [top for top in draft.site.host.lacking if _holds(top, bind.path)]:
+            marks = bind.unit.workload["metadata"].setdefault("annotations", {})
+            lacked += marks.get(COMPOSE_UNGRANTED, "").splitlines()
+            marks[COMPOSE_UNGRANTED] = "\n".join(sorted({*lacked}))
 
 
 def _binds(draft: Draft, unit: Unit) -> Iterator[_Bind]:
@@ -114,6 +121,12 @@ def _may_be_claim(draft: Draft, bind: _Bind) -> bool:
     kind = site.host.kind(bind.path) if node == site.node else UNSEEN
     is_own = kind != UNSEEN and _holds(".", bind.source) and not bind.is_linked
     return kind != SPECIAL and (bind.is_data or is_own)
+
+
+def _is_closed_file(draft: Draft, bind: _Bind) -> bool:
+    """Only the translation knows that such a path is a file, whose grant names its directory."""
+    host = draft.site.host
+    return bool(draft.site.host_dir) and host.kind(bind.path) == FILE and host.is_private(bind.path)
 
 
 def _is_ready(draft: Draft, bind: _Bind) -> bool:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator
+from pathlib import Path
 
 from attrs import evolve
 
@@ -24,12 +25,13 @@ from edgek.controllers.storage.places import FOLDER, IMAGE, SHARE, Place
 from edgek.controllers.storage.replicas import replicas_of
 from edgek.controllers.workloads.snapshots import restoring
 from edgek.explain.settled import UNSETTLED, Caution, Settled
+from edgek.mounts import folders
 
 WAIVER_LEVEL = 4
 _AS_CLAIM = "make it a claim, as `edgek help protecting-data` shows"
 _IN_COMPOSE = (
-    "apply the project again and give the grant that it asks for (a path outside the project "
-    "also needs `data` in `x-edgek`; see `edgek help protecting-data`)"
+    "give the grant that `edgek plan` prints, if any, and apply the project again (a link or a "
+    "path outside the project also needs `data` in `x-edgek`; see `edgek help compose`)"
 )
 Lack = tuple[Place, str, str]  # the place, what it lacks, and how it gets that
 
@@ -46,12 +48,22 @@ def settled(obj: Object, snapshot: Snapshot, verdict: Settled) -> Settled:
     reason = f"{place.title()} {what}"
     if more := len({each.title() for each, _, _ in lacks}) - 1:
         reason += f" (and {more} more; see `edgek data{flag}`)"
-    if COMPOSE_PROJECT in obj.metadata.labels:
-        cover = cover.replace(_AS_CLAIM, _IN_COMPOSE)
+    cover = cover.replace(_AS_CLAIM, in_compose(place, snapshot) or _AS_CLAIM)
     if levels.lacking(WAIVER_LEVEL, snapshot.list(Member)):  # Nobody could waive it yet.
         return evolve(verdict, warnings=(*verdict.warnings, Caution(reason, cover)))
     remedy = f"{cover}; or accept that with `edgek data --waive {shlex.quote(place.name)}{flag}`"
     return Settled(UNSETTLED, reason, warnings=verdict.warnings, remedy=remedy, topic=place.title())
+
+
+def in_compose(place: Place, snapshot: Snapshot) -> str:
+    """Return how a place of a Compose project becomes a claim, or "" for any other."""
+    for user in filter(None, map(snapshot.find, place.users)):
+        if top := folders.of_project(Path(place.path), user):
+            grant = folders.command(top, keep_owners=True)
+            return f"on node {place.node}, run `{grant}`, {folders.APPLY_AGAIN}"
+        if COMPOSE_PROJECT in user.metadata.labels:
+            return _IN_COMPOSE
+    return ""
 
 
 def _backups(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:

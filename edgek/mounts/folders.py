@@ -24,14 +24,16 @@ from attrs import evolve, frozen
 from edgek.api import share
 from edgek.api.grant import KEEPS, Grant, host_command
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.meta import Object
 from edgek.api.pod import Pod
-from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.podspec.options import COMPOSE_SERVICE, COMPOSE_UNGRANTED
 from edgek.mounts.model import Mount, PathRefused
 
 FOLDER = "folder"
 VIEWS = Path("/var/lib/edgek-folders")
 HIDDEN_IDS = 1 << 31  # A view adds this to the ids on disk that containers must not give files to.
 DOCKER_MODE = 0o755  # of a missing bind source that Docker creates
+APPLY_AGAIN = "then apply the project again"  # It follows the grant that `of_project` names.
 _DATA = ("/var/www", "/run/media")
 _SYSTEM = "bin boot dev etc lib lib64 proc run sbin sys usr var"
 
@@ -187,6 +189,13 @@ def remedy(volume: PersistentVolume, problem: str) -> str:
     path = Path(source.path).parent if is_file else Path(source.path)
     grant = command(path, keep_owners=True)
     return f"on node {volume.node()}, run `{grant}`" if is_personal(path) else ""
+
+
+def of_project(path: Path, workload: Object | None) -> Path | None:
+    """Return the folder above a host path that the workload's Compose project asked a grant for."""
+    listed = workload.metadata.annotations.get(COMPOSE_UNGRANTED, "") if workload else ""
+    tops = map(Path, listed.splitlines())
+    return next((top for top in tops if path.is_relative_to(top) and is_personal(top)), None)
 
 
 def suggestion(path: Path, uid: int | None, pod: Pod) -> str:

@@ -28,6 +28,7 @@ from pathlib import Path
 from attrs import evolve, frozen
 
 from edgek.api.container import Container, VolumeMount
+from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.volume import EmptyDirVolumeSource, HostPathVolumeSource, Volume
 from edgek.config import Config
@@ -86,6 +87,7 @@ def prepare(
     claims: Mapping[str, Source | str] | None = None,
     reach: Callable[[Path], Path] = Path,
     node_resolv: Path = NODE_RESOLV,
+    workload: Object | None = None,
 ) -> Prepared:
     """Create or update the pod's volumes and /etc files. `root` runs the privileged operations, and
     `fenced` adds a mount for the fencing token. `claims` has the source or the problem of each
@@ -104,7 +106,7 @@ def prepare(
                 sources[volume.name] = claimed
                 continue
             if volume.host_path is not None:
-                path, read_only = _host_path(volume.host_path, config, reach, root), False
+                path, read_only = _host_path(volume.host_path, config, reach, root, workload), False
             else:
                 path, read_only = _volume(pod, volume, objects, config, root)
             sources[volume.name] = Source(path, read_only, volume.host_path is not None)
@@ -239,8 +241,9 @@ def _write(
 
 
 def _host_path(
-    source: HostPathVolumeSource, config: Config, reach: Callable[[Path], Path], root: Root | None
-) -> Path:
+    source: HostPathVolumeSource, config: Config, reach: Callable[[Path], Path], root: Root | None,
+    workload: Object | None,
+) -> Path:  # fmt: skip
     named, kind = Path(source.path), source.type or ""
     if not named.is_absolute() or ".." in named.parts:
         raise ConfigError(f"hostPath {source.path} must be absolute and without '..'")
@@ -255,10 +258,12 @@ def _host_path(
         from edgek.mounts import folders
 
         hint = "the path must exist on this node and edgek's user must be able to reach it"
-        folder = named.parent if kind.startswith("File") else named
+        top = folders.of_project(named, workload)
+        folder = top or (named.parent if kind.startswith("File") else named)
         if error.errno in (errno.EACCES, errno.EROFS) and folders.is_personal(folder):
             grant = folders.command(folder, keep_owners=True)
             hint += f"; to share the folder with pods, run `{grant}`"
+            hint += f", {folders.APPLY_AGAIN}" if top else ""
         elif kind in ("", "DirectoryOrCreate"):
             make = f"sudo mkdir -p {shlex.quote(source.path)}"
             hint += f"; edgek is not root, so for a new directory run `{make}`"

@@ -191,6 +191,7 @@ class ActionRunner:
             prepare, pod, objects, deps.config,
             pod_ips=state.addresses, root=_from_thread(deps.root), fenced=state.fenced,
             claims=state.claims, reach=folders.reach if (folders := self._folders()) else Path,
+            workload=top_workload(pod, deps.snapshot),
         )  # fmt: skip
         try:
             prepared = await self._write(write)
@@ -493,7 +494,8 @@ class ActionRunner:
         if ids is None:
             return
         if any(mount.host_path for mount in mounts):
-            found = hostpath_advice.warnings(state.pod, spec, user, ids, state.claims, mounts, env)
+            pod, top = state.pod, top_workload(state.pod, deps.snapshot)
+            found = hostpath_advice.warnings(pod, spec, user, ids, state.claims, mounts, env, top)
             for message in await self._write(lambda: list(found)):
                 self._context.event("Warning", "HostPathNotAccessible", message)
         if inputs.held or any(mount.host_path for mount in mounts):

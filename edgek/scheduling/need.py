@@ -16,6 +16,7 @@ class Need:
     command: str
     met: Callable[[Node], bool] = field(eq=False)
     required: bool = True  # If not, nodes that meet it are only preferred: the pod may run without.
+    then: str = ""  # what the person does after the command
 
 
 def granted(type: str, what: str) -> Need:

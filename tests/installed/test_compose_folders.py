@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.installed import cache
@@ -18,7 +20,7 @@ services:
     volumes: ["./data:/var/lib/postgresql/data"]
   web:
     image: localhost/with-volume:1
-    volumes: ["./site.conf:/etc/nginx/sites-enabled/default:ro"]
+    volumes: ["./site.conf:/etc/nginx/sites-enabled/default:ro", "./linked:/linked"]
     depends_on: [db]
 """
 SETUP = """
@@ -49,9 +51,16 @@ def test_from_host_paths_to_claims(boot):
         eventually(lambda: done.append(host.attempt(ask)) or not done[-1].returncode, "PostgreSQL")
         return done[-1].stdout
 
+    as_pi("mkdir ~/real; echo followed > ~/real/file; ln -s ~/real linked")
     said = as_pi(f"echo '{COMPOSE}' > compose.yaml; echo '{SITE}' > site.conf; edgek apply -f .")
-    (grant,) = (line for line in said.splitlines() if "host folder" in line)
-    as_pi(grant)
+    grants = [line for line in said.splitlines() if "host folder" in line]
+    assert [line.split()[4] for line in grants] == ["/home/pi/real", "/home/pi/blog"]
+    eventually(lambda: "MountVolume" in host.attempt("edgek status").stdout, "the lack of a grant")
+    for told in (host.attempt(f"edgek {verb}").stdout for verb in ("status", "data -n blog")):
+        told = " ".join(told.split())
+        assert set(re.findall(r"host folder (/home/pi/blog\S*)", told)) == {"/home/pi/blog"}
+        assert "then apply the project again" in told
+    as_pi("\n".join(grants))
     host.settle()
     sql("create table t as select 42")
     host.run("edgek exec -n blog deploy/web -- sh -c 'echo kept > /var/www/html/page'")
@@ -59,10 +68,11 @@ def test_from_host_paths_to_claims(boot):
     assert "host folder" not in as_pi("edgek apply -f . --wait")
     assert sql("select * from t") == "42\n"
     assert host.run("edgek exec -n blog deploy/web -- cat /var/www/html/page") == "kept\n"
+    assert host.run("edgek exec -n blog deploy/web -- cat /linked/file") == "followed\n"
     assert "nodeName" not in host.get("deploy/db -n blog")["spec"]["template"]["spec"]
     assert "/home/pi/blog/site.conf (claim folder-site-conf)" in host.run("edgek data -n blog")
 
-    said = as_pi("cp ../blog/compose.yaml .; edgek apply -f .", "copy")
+    said = as_pi("cp -d ../blog/{compose.yaml,linked} .; edgek apply -f .", "copy")
     assert "the files here are not used" in said
     assert "configured" not in said
 

@@ -21,6 +21,8 @@ ULIMITS = "edgek.dev/ulimits"
 USERS = "edgek.dev/users"
 COMPOSE_PROJECT = "edgek.dev/compose-project"  # a label of all objects of a Compose project
 COMPOSE_SERVICE = "edgek.dev/compose-service"  # a label; such a pod expects VOLUMEs to be kept
+# On a project's workload, one on each line: the folders whose grants it lacked when it was applied.
+COMPOSE_UNGRANTED = "edgek.dev/compose-ungranted"
 
 DNS_NAME = r"[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*"
 _NAME, _AMOUNT = r"([a-z0-9-]+)", r"(-1|\d{1,18})"

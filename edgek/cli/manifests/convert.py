@@ -61,6 +61,7 @@ def convert(files: tuple[str, ...], to: str) -> None:
 
 def _detach(doc: dict[str, Any]) -> None:
     """Remove what only an apply of the Compose file could keep up to date."""
+    from edgek.api.podspec.options import COMPOSE_UNGRANTED
     from edgek.compose.draft import PROJECT, SERVICE
     from edgek.compose.translate import CONFIG_HASH
 
@@ -70,6 +71,7 @@ def _detach(doc: dict[str, Any]) -> None:
     for holder, field, key in (
         (meta, "labels", PROJECT),
         (meta, "labels", SERVICE),
+        (meta, "annotations", COMPOSE_UNGRANTED),
         (pod, "annotations", CONFIG_HASH),
     ):
         holder.get(field, {}).pop(key, None)

@@ -12,9 +12,9 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.api.volume import Volume
-from edgek.cache.snapshot import Snapshot
+from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.storage import matching
-from edgek.mounts.folders import FOLDER, is_personal, suggestion, uid_of
+from edgek.mounts.folders import APPLY_AGAIN, FOLDER, is_personal, of_project, suggestion, uid_of
 from edgek.scheduling.need import Need
 
 _DIRECTORIES = (None, "", "Directory", "DirectoryOrCreate")
@@ -22,6 +22,8 @@ _DIRECTORIES = (None, "", "Directory", "DirectoryOrCreate")
 
 def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:
     paths = {volume.name: _directory(volume, pod, snapshot) for volume in pod.spec.volumes}
+    owner = workload_of(pod, snapshot)
+    workload = owner and (workload_of(owner, snapshot) or owner)
     for container in (*pod.spec.init_containers, *pod.spec.containers):
         contexts = (container.security_context, pod.spec.security_context)
         user = next((c.run_as_user for c in contexts if c and c.run_as_user is not None), None)
@@ -31,10 +33,12 @@ def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:
                 continue
             path = Path(source)
             part = path / (mount.sub_path or "")
-            path = path if is_personal(path) else part
+            top = of_project(part, workload)
+            path = top or (path if is_personal(path) else part)
             if is_personal(path) and (not mount.read_only or path.is_relative_to("/home")):
                 what, met = f"a grant for the folder {path}", partial(_has, part, uid)
-                yield Need(what, suggestion(path, uid, pod), met, required=False)
+                then = APPLY_AGAIN if top else ""
+                yield Need(what, suggestion(path, uid, pod), met, required=False, then=then)
 
 
 def _directory(volume: Volume, pod: Pod, snapshot: Snapshot) -> str:

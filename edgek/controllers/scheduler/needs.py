@@ -98,12 +98,13 @@ class Lack:
 
     @property
     def what(self) -> str:
-        return " and ".join(need.what for need in self.needs)
+        return " and ".join(dict.fromkeys(need.what for need in self.needs))
 
     @property
     def remedy(self) -> str:
         commands = dict.fromkeys(f"`{need.command}`" for need in self.needs)
-        return f"on node {' or '.join(self.nodes[:NODES_NAMED_MAX])}, run {' and '.join(commands)}"
+        run = f"on node {' or '.join(self.nodes[:NODES_NAMED_MAX])}, run {' and '.join(commands)}"
+        return ", ".join((run, *dict.fromkeys(need.then for need in self.needs if need.then)))
 
 
 def lacking(pod: Pod, snapshot: Snapshot) -> Lack | None:

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from edgek.api.container import Container
+from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.mounts.model import Mount
 from edgek.mounts.prepare import Source
@@ -27,6 +28,7 @@ def warnings(
     claims: Mapping[str, Source | str] | None = None,
     mounts: Sequence[Mount] = (),
     env: Mapping[str, str] = {},
+    workload: Object | None = None,
 ) -> Iterator[str]:
     """Yield a message for each hostPath mount that the container's user cannot read or write.
     That includes the static volumes among `claims`, but not the `mounts` of granted folders."""
@@ -64,7 +66,7 @@ def warnings(
             verb = "write to"
         else:
             continue
-        remedy = _remedy(pod, path, found, user, env, ids)
+        remedy = _remedy(pod, path, found, user, env, ids, workload)
         yield (
             f"container {container.name} cannot {verb} hostPath {path}, which belongs to "
             f"{found.st_uid}:{found.st_gid} on the host.{remedy}"
@@ -85,11 +87,15 @@ def _allowed(found: os.stat_result, user: User, ids: Ids) -> int:
 
 
 def _remedy(
-    pod: Pod, path: Path, found: os.stat_result, user: User, env: Mapping[str, str], ids: Ids
-) -> str:
+    pod: Pod, path: Path, found: os.stat_result, user: User, env: Mapping[str, str], ids: Ids,
+    workload: Object | None,
+) -> str:  # fmt: skip
     """Return a way to get access that takes it from nobody."""
     from edgek.mounts import folders  # An idle agent does not need its memory.
 
+    if top := folders.of_project(path, workload):
+        grant = folders.command(top, keep_owners=True)
+        return f" To share it, run `{grant}` on that host, {folders.APPLY_AGAIN}."
     if owner := ids.users.inside(found.st_uid):
         return f" That is uid {owner} in containers, so set runAsUser: {owner}."
     folder = path.resolve() if stat.S_ISDIR(found.st_mode) else path.resolve().parent

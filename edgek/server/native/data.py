@@ -21,6 +21,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place, inclusion
 from edgek.errors import Conflict, EdgekError
+from edgek.explain.unprotected import in_compose
 from edgek.printers.ages import human
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
@@ -134,6 +135,7 @@ def _item(
         "claim": place.claim is not None, "staleFolders": stale,
         "copyable": place.kind == CLAIM or place.copyable, "toInclude": max(commands, default=""),
         "crashConsistent": any(map(place.is_copied_by, schedules)),
+        "toClaim": in_compose(place, context.cache.snapshot) if place.kind == FOLDER else "",
     }  # fmt: skip
 
 
@@ -169,6 +171,10 @@ def _advice(items: Sequence[Document]) -> Iterator[str]:
     bare = [item for item in items if not item["scheduled"] and not item["waived"]]
     for command in sorted({item["toInclude"] for item in bare} - {""}):
         yield f"To have a BackupSchedule save the folders that it lacks, run: {command}"
+    for how in sorted({item["toClaim"] for item in bare} - {""}):
+        names = ", ".join(item["name"] for item in bare if item["toClaim"] == how)
+        yield f"To protect {names} like a volume: {how}."
+    bare = [item for item in bare if not item["toClaim"]]
     kinds = {CLAIM if i["copyable"] else i["kind"] for i in bare if not i["toInclude"]}
     bare = [item for item in bare if not item["copyable"]]
     if CLAIM in kinds:

@@ -7,6 +7,7 @@ import pytest
 import trio.testing
 
 from edgek.api.meta import ObjectKey
+from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_UNGRANTED
 from edgek.cli.output import status_page
 from edgek.errors import Unavailable
 from edgek.server.native import data
@@ -93,3 +94,16 @@ async def test_a_folder_with_a_claim_needs_no_path_in_a_schedule(monkeypatch, sa
     notes = "\n".join(answer["notes"])
     assert answer["table"][1][-1] == ("scheduled" if saves == "true" else "none")
     assert ("edgek.dev/folders=true" in notes, "`paths`" in notes) == (saves == "false", False)
+
+
+async def test_a_project_without_its_grant_is_told_that_one_grant():
+    doc = writer("/home/pi/blog/data", "/home/pi/blog/files", "/mnt/media", nodeName="n1")
+    meta = doc["metadata"]
+    meta |= {"labels": {COMPOSE_PROJECT: "a"}, "annotations": {COMPOSE_UNGRANTED: "/home/pi/blog"}}
+    async with serving() as world:
+        await world.store.commit([Create(ObjectKey(doc["kind"], "default", meta["name"]), doc)])
+        answer = (await (await world.client()).ask("GET", "/apis/edgek.dev/v1/data")).json()
+    outside, inside = answer["notes"]
+    assert outside.startswith("To protect /mnt/media like")
+    assert "`data` in `x-edgek`" in outside
+    assert inside.endswith("folder /home/pi/blog --keep-owners`, then apply the project again.")

@@ -8,6 +8,7 @@ import yaml
 from edgek.api import manifest
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+from edgek.api.podspec.options import COMPOSE_UNGRANTED
 from edgek.compose.host import IMAGE_VOLUME, SOURCE, Held, Host
 from edgek.errors import Invalid
 from edgek.sources import objects
@@ -91,6 +92,22 @@ def test_without_the_grant_or_the_level_host_paths_stay(root, has_grant):
     assert result.mounts()["/up"] == path(root / "data/up")
     assert not result.named("PersistentVolumeClaim")
     assert host.lacking == ([] if has_grant else [str(root)])
+
+
+def test_a_workload_records_the_grants_that_it_lacks_outside_its_template(root):
+    (other := root.parent / "dotfiles").mkdir()
+    (other / "x.conf").touch()
+    (root / "x.conf").symlink_to(other / "x.conf")
+    services = {"web": ["./data:/d", "./x.conf:/x:ro"], "db": ["./db:/d"], "cache": ["/kept"]}
+
+    def recorded(host):
+        result = Applied(root, host, **services)
+        found = (result.docs[f"Deployment/{name}"] for name in services)
+        assert COMPOSE_UNGRANTED not in str(result.spec("Deployment/web"))
+        return [doc["metadata"].get("annotations", {}).get(COMPOSE_UNGRANTED) for doc in found]
+
+    assert recorded(Host()) == [f"{root}\n{other}", str(root), None]
+    assert recorded(granted(root.parent)) == [None] * 3
 
 
 def test_a_folder_that_cannot_be_granted_lacks_a_grant_for_each_directory(root, monkeypatch):

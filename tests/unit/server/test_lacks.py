@@ -1,11 +1,16 @@
 """A plan lists what the site lacks once, and nothing that the site or the manifests provide."""
 
+import json
+
 import pytest
 
 from edgek.api.codec import structure_lenient
 from edgek.api.machinery.decode import admit
+from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_UNGRANTED
 from edgek.behaviours.registry import simulate_scheduling
 from edgek.cli.output.lacks import lack_lines
+from edgek.controllers.scheduler.needs import lacking
 from edgek.server.native.lacks import Survey
 from tests.support.apikit import container, deployment, obj, pod, service
 from tests.support.controllerkit import Bench
@@ -187,3 +192,19 @@ def test_the_folder_of_a_static_volume_is_listed(bench, source):
     }
     docs = (volume, claim(storageClassName="manual"), workload("Deployment", user))
     assert commands(bench, *docs) == ["sudo edgek host folder /home/pi/media --keep-owners"]
+
+
+def test_the_pods_of_a_project_ask_for_its_one_grant(bench):
+    names = "data", "files"
+    user = {
+        "containers": [container(volumeMounts=[{"name": n, "mountPath": f"/{n}"} for n in names])],
+        "volumes": [{"name": n, "hostPath": {"path": f"/home/pi/blog/{n}"}} for n in names],
+    }
+    doc = workload("Deployment", user)
+    doc["metadata"]["annotations"] = {COMPOSE_UNGRANTED: "/home/pi/other\n/home/pi/blog"}
+    bench.apply(json.dumps(doc))
+    bench.settle()
+    lack = lacking(next(iter(bench.snapshot.list(Pod))), bench.snapshot)
+    assert lack.what == "a grant for the folder /home/pi/blog"
+    grant = "sudo edgek host folder /home/pi/blog --keep-owners"
+    assert lack.remedy.endswith(f", run `{grant}`, then apply the project again")
