@@ -94,6 +94,8 @@ def _place(loss: Loss, snapshot: Snapshot) -> str:
     if volume is not None:
         return f"which are only in pv/{loss.copy} on node {loss.node}"
     deleted = snapshot.is_deleted(ObjectKey(PersistentVolume.KIND, "", loss.copy))
+    if deleted and loss.copy.startswith("folder-"):  # A folder never goes to the trash.
+        return f"which are only in the folder that it left on node {loss.node}"
     what = "the deleted volume" if deleted else "the entry"
     return f"which are only in {what} {loss.copy}, in the trash of node {loss.node}"
 

@@ -135,3 +135,12 @@ def test_an_older_member_keeps_a_folder_where_it_is():
     older = {levels.ANNOTATION: "3"}
     bench.edit(Member, "n3", lambda doc: doc["metadata"].update(annotations=older), "")
     assert "n3 runs an older version" in folders.why_fixed(volume(bench), bench.snapshot)
+
+
+def test_the_writes_in_a_forgotten_folder_are_not_said_to_be_in_the_trash():
+    bench, name = site(), "folder-uid"
+    bench.apply(volume_yaml(name, on=["n1"]))
+    bench.delete(pv.PersistentVolume, name, "")
+    bench.run_all()
+    said = losses.sentence(losses.Loss("it failed over", 5, 9, "n1", name), bench.snapshot)
+    assert said.endswith("only in the folder that it left on node n1")
