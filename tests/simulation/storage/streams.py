@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from tests.simulation.cluster_agent import Agent
 
 RETRY_S = 1.0  # while the way is cut
+KEEPALIVE_S = 40.0  # until TCP has found that the other end is gone
 
 
 class End(trio.abc.Stream):
@@ -45,7 +46,9 @@ class End(trio.abc.Stream):
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
         await trio.lowlevel.checkpoint()
         while not self.received and not self.ended:
-            await self._readers.park()
+            with trio.move_on_after(KEEPALIVE_S) as idle:
+                await self._readers.park()
+            self.ended |= idle.cancelled_caught and self.other.agent.gone
         return self.take(max_bytes)
 
     async def aclose(self) -> None:
