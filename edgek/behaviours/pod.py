@@ -248,7 +248,7 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         return Settled(UNSETTLED, reason, since_s, remedy=remedies.of_unready(pod, snapshot))
     if (first := unready_since(pod, snapshot)) < podstate.created_at(pod):
         since_s = max(since_s, now - first)
-        reason += "; the pods that it replaces never became ready"
+        reason += "; the pods that it replaces were not ready either"
     if since_s <= PATIENCE_S:
         return Settled(SETTLING, reason, since_s)
     causes = remedies.unmountable(pod, snapshot)

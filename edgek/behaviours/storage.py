@@ -119,8 +119,8 @@ def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snaps
     from edgek.controllers.storage import move_checks
 
     move = move_checks.command(move_checks.with_companions([now], snapshot), old.node())
-    back = f"bring the data back into it with `{move}`, or " if now.node() != old.node() else ""
-    return f"{back}forget it with `{command('delete', old.key)}`, which keeps its files"
+    forget = f"forget it with `{command('delete', old.key)}`, which keeps its files"
+    return f"bring the data back into it with `{move}`, or {forget}"
 
 
 def _unbound_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:

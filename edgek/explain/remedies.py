@@ -35,6 +35,10 @@ _MISSING_KEY = re.compile(r"couldn't find key (\S+) in (ConfigMap|Secret) \S+/(\
 _LASTING = re.compile(r"non-existent key|hostPath |edgek-shares/|needs the handler|CDI spec ")
 # A part of the scheduler's message, and what helps. The first that matches counts.
 _UNSCHEDULABLE = (
+    (
+        "has its volume on node",
+        "bring that host back, or follow the claim's line of `edgek status`",
+    ),
     ("ersistentvolumeclaim", "create its claim, or correct claimName: {edit}"),
     ("Insufficient cpu", "lower its requests with `{edit}`, stop other pods, or add a host"),
     ("Insufficient memory", "lower its requests with `{edit}`, stop other pods, or add a host"),

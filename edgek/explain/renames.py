@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import PurePosixPath
 
 from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
@@ -30,6 +31,8 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
         return
     found = (*_at_its_mounts(old, snapshot), *_namesakes(old, snapshot))
     for new in {each.key: each for each in found}.values():
+        if _is_same_place(old, new):
+            continue
         if _created(new) > _created(old) and _dismissed_at(old) < _created(new) - times.SKEW_S:
             source, target = ("/".join(each.key[1:]) for each in (old, new))
             done = command("dismiss", old.key)
@@ -39,6 +42,12 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
                 f"if that should have this data, replace what it holds: `{copy} && {done}`; "
                 f"or leave both as they are: `{done}`",
             )
+
+
+def _is_same_place(*pair: PersistentVolumeClaim) -> bool:
+    """Return whether one's folder is in the other's, so that the files are still in use."""
+    outer, inner = sorted(PurePosixPath(claim.folder()) for claim in pair)
+    return all(claim.folder() for claim in pair) and inner.is_relative_to(outer)
 
 
 def _is_used(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:

@@ -109,6 +109,11 @@ def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node,
         marks = node.json("get", "pvc", "wiki")["metadata"]["annotations"]
         (loss,) = (json.loads(text) for key, text in marks.items() if "/loss-" in key)
         assert loss["since"] >= int(taken)
+
+        assert "is now stale" in node.edgek("volume", "recover", "wiki", "--from", "empty")
+        until(lambda: inside(node, "wiki", "echo new | tee /data/page /data/more"), "new\n")
+        node.edgek("volume", "move", "wiki", node.name)
+        assert (folder / "more").exists()
     finally:
         node.edgek("delete", "pod,pvc", "wiki", "--ignore-not-found")
         node.edgek("delete", "pv", "wiki-folder")

@@ -19,6 +19,7 @@ from edgek.cli.inspect.status import PATH
 from edgek.cli.output import formats as output
 
 DISMISSED, LOSS_PREFIX = "edgek.dev/dismissed-at", "edgek.dev/loss-"
+FOLDER = "edgek.dev/folder"
 TRIES_MAX = 5  # when a claim changes between reading and dismissing it
 
 
@@ -56,6 +57,10 @@ def dismiss(args: tuple[str, ...], everything: bool, namespace: str) -> None:
         else:
             for span in _accept_losses(client, path):
                 output.write(f"accepted the loss of any writes {span}\n")
+            if FOLDER in (client.get(path)["metadata"].get("annotations") or {}):
+                output.write(
+                    "what restores have replaced in its folder now expires from the trash\n"
+                )
         output.write(f"{target} dismissed\n")
     if not wanted:
         output.write("nothing oscillates\n")

@@ -189,6 +189,13 @@ def _report(done: Item, place: Place, form: str) -> None:
         data = f", with the data of {copy['time']}" if copy["time"] else ""
         output.write(f"{claim} recovered on node {copy['node']} from {source}{data}\n")
         if folder := one_line(done.get("folder", "")):
-            output.write(f"The data goes into {folder}. What was there is kept in the trash.\n")
+            output.write(f"The data goes into {folder}. Any files there are kept in the trash.\n")
         for kept in done["kept"]:
             output.write(f"Its former volume pv/{kept['volume']} on node {kept['node']} is kept.\n")
+            if folder := one_line(kept.get("folder", "")):
+                output.write(f"The folder {folder} there is now stale: pods do not use it.\n")
+        for other in done.get("elsewhere", ()):
+            output.write(
+                f"Its pods also need the claim {other} on node {copy['node']}. Choose a copy there "
+                f"with `edgek volume recover {place.namespace}/{other}`.\n"
+            )

@@ -26,9 +26,11 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.spec import PodSpec
 from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
@@ -38,11 +40,15 @@ from edgek.controllers.storage.space import report_on
 LEVEL = 4  # the feature level from which agents restore, replicate and move a folder
 
 
+def older_members(snapshot: Snapshot) -> list[str]:
+    return [*levels.lacking(LEVEL, snapshot.list(Member))]
+
+
 def why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
     """Explain why a folder is neither restored nor taken to another node, or return ""."""
     if not volume.is_folder():
         return ""
-    if older := levels.lacking(LEVEL, snapshot.list(Member)):
+    if older := older_members(snapshot):
         return f"it is a static volume, and node {older[0]} runs an older version of edgek"
     other = next(_other_users(volume, snapshot), "")
     return f"{other} also uses its folder {volume.data_path()}" if other else ""
@@ -60,7 +66,8 @@ def _other_users(volume: PersistentVolume, snapshot: Snapshot) -> Iterator[str]:
     for other in snapshot.indexed(PersistentVolume, "node", volume.node()):
         claim = claims.claim_of(other, snapshot) if other.is_folder() else None
         writes = set(other.spec.access_modes) != {"ReadOnlyMany"}
-        if claim and claim.key != volume.claim_key() and overlaps(other.data_path(), writes):
+        is_other = claim and claim.key != volume.claim_key() and overlaps(other.data_path(), writes)
+        if claim and is_other and any(_users(claim, snapshot)):
             yield f"the claim {claim.key.namespace}/{claim.key.name}"
     for pod in filter(podstate.is_active, snapshot.on_node(volume.node())):
         paths = {v.name: v.host_path.path for v in pod.spec.volumes if v.host_path}
@@ -76,6 +83,11 @@ def stale(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[PersistentVo
     if any(pv.INTO_FOLDER in volume.metadata.annotations for volume in bound):
         return []
     return [v for v in claims.every_volume_of(claim, snapshot) if v.is_folder() and v not in bound]
+
+
+def left_by(volume: PersistentVolume, snapshot: Snapshot) -> list[PersistentVolume]:
+    claim = claims.claim_of(volume, snapshot)
+    return stale(claim, snapshot) if claim else []
 
 
 def aimed(
@@ -110,9 +122,8 @@ def is_moved(volume: PersistentVolume) -> bool:
 def written_parts(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[str]:
     """Return the topmost paths that the claim's pods and workloads mount writable. It is [""],
     for all of it, if nothing mounts the claim."""
-    namespace, found, is_mounted = claim.key.namespace, set[PurePosixPath](), False
-    specs = [w.template().spec for cls in WORKLOADS.values() for w in snapshot.list(cls, namespace)]
-    for spec in (*specs, *(pod.spec for pod in claims.users_of(claim, snapshot))):
+    found, is_mounted = set[PurePosixPath](), False
+    for spec in _users(claim, snapshot):
         sources = ((v.name, v.persistent_volume_claim) for v in spec.volumes)
         own = {name: s for name, s in sources if s and s.claim_name == claim.key.name}
         for mount in (m for c in spec.every_container for m in c.volume_mounts if m.name in own):
@@ -121,6 +132,18 @@ def written_parts(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[str]
                 found.add(PurePosixPath(mount.sub_path or ""))
     tops = sorted(str(path) for path in found if found.isdisjoint(path.parents))
     return [""] if tops == ["."] or not is_mounted else tops
+
+
+def _users(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[PodSpec]:
+    """Yield the specs of the pods and workloads that name the claim."""
+    namespace = claim.key.namespace
+    workloads = (w for cls in WORKLOADS.values() for w in snapshot.list(cls, namespace))
+    specs = [w.template().spec for w in workloads if not w.metadata.controller_ref()]
+    specs += (c.spec.job_template.spec.template.spec for c in snapshot.list(CronJob, namespace))
+    for spec in (*specs, *(pod.spec for pod in claims.users_of(claim, snapshot))):
+        sources = (volume.persistent_volume_claim for volume in spec.volumes)
+        if any(source and source.claim_name == claim.key.name for source in sources):
+            yield spec
 
 
 def parts_of(volume: PersistentVolume) -> list[str]:

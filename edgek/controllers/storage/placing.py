@@ -31,8 +31,8 @@ def begin(
     mark: dict[str, str | None] = {pv.PLACING: folders.target_of(volume)}
     marked = filter(None, (volume, former))
     writes = [w for v in marked for w in edit(v, with_annotations(v, mark), expected=True)]
-    if former and trashed and (claim := claims.claim_named_by(volume, snapshot)):
-        name, entry = former.key.name, folders.entry_name(former)
+    if former and (claim := claims.claim_named_by(volume, snapshot)):
+        name, entry = former.key.name, folders.entry_name(former) if trashed else ""
         moved = [evolve(loss, copy=entry) for loss in losses.of(claim) if loss.copy == name]
         left = former.time(pv.WRITTEN_AT) or former.time(pv.ACCOUNTED_UNTIL) or written_at
         if int(written_at) > left:

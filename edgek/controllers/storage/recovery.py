@@ -176,6 +176,10 @@ def check(claim: PersistentVolumeClaim, snapshot: Snapshot) -> None:
         raise Conflict(f"the claim {name} is being deleted", hint=hint)
     for volume in _reachable(claim, snapshot):
         marks = volume.metadata.annotations
+        is_usable = claim.folder() and not problem_of(volume, snapshot)
+        if is_usable and (problem := folders.why_fixed(volume, snapshot)):
+            hint = "stop that first, or copy the files that you need with `edgek volume cp`"
+            raise Conflict(f"the claim {name} stays as it is, because {problem}", hint=hint)
         if pv.MOVE in marks:
             hint = f"first run `edgek volume move --cancel {name}`"
             raise Conflict(f"the claim {name} is being moved", hint=hint)

@@ -138,7 +138,7 @@ def reinstate(volume: PersistentVolume, snapshot: Snapshot, gap: Gap) -> tuple[W
         raise Conflict(f"the volume {name} is being deleted", hint="try again from the trash")
     if problem := volume.is_folder() and folders.why_unfinished(volume, snapshot):
         raise Conflict(problem)
-    if not volume.is_provisioned() and (volume.is_shared() or folders.why_fixed(volume, snapshot)):
+    if not volume.is_provisioned() and (volume.is_shared() or folders.older_members(snapshot)):
         hint = "delete the claim's other volume with `edgek delete pv NAME`"
         raise Conflict(f"the volume {name} is static, so it has no epochs", hint=hint)
     marks = {**ENDS_WITH_SWITCH, pv.EPOCH: str(_next_epoch(volume, snapshot))}

@@ -25,7 +25,7 @@ DENIED = "denied"  # the hint of a failure that a grant would mend
 
 
 def check(folder: str, parts: Sequence[str], source: str, replaces: bool) -> None:
-    """Raise Failed unless `put` can do all its work. `source` may be "" if it is not known yet.
+    """Raise Failed unless `put` can do all its work.
     Without `replaces`, the folder may hold only files that the source has too."""
     nearest = folder
     while not os.path.lexists(nearest):
@@ -43,9 +43,9 @@ def check(folder: str, parts: Sequence[str], source: str, replaces: bool) -> Non
         if not _may_replace(f"{folder}/{name}", found):
             raise Failed(f"edgek may not replace {name!r}", DENIED)
         if not replaces and not _is_same(f"{folder}/{name}", f"{source}/{name}"):
-            raise Failed(f"it holds other files, such as {name!r}", "move them away")
+            raise Failed(f"it holds other files, such as {name!r}", "move that one away")
         room += found.st_blocks * 512
-    if source and disk.f_blocks and room < sum(f.st_blocks * 512 for _, f in _walk(source, parts)):
+    if disk.f_blocks and room < sum(f.st_blocks * 512 for _, f in _walk(source, parts)):
         raise Failed("its disk lacks the room", "free some space there")
 
 

@@ -140,7 +140,7 @@ class NodeCopies:
         volumes.problems.pop(target, None)
         volumes.touched.add(target)
 
-    async def discard(self, name: str, former: Any = None, about: Mapping[str, str] = {}) -> None:
+    async def discard(self, name: str, former: Any = None, about: Mapping[str, Any] = {}) -> None:
         self._interrupt(name)
         for directory, copies in (await self._stored()).items():
             if name not in copies:

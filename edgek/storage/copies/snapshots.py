@@ -43,11 +43,12 @@ UNCLAIMED_S = 24 * 3600.0  # of uptime, for a move or a claim that is absent wit
 COMMITS_MAX = 10
 
 Fill = Callable[[PersistentVolume], Awaitable[None]]
+Prepare = Callable[[PersistentVolume, str], Awaitable[None]]  # a folder, and its new data
 
 
 class Snapshots:
     def __init__(
-        self, context: Context, volumes: Directories, copies: Copies, prepare_folder: Fill
+        self, context: Context, volumes: Directories, copies: Copies, prepare_folder: Prepare
     ) -> None:
         self._context, self._volumes, self._copies = context, volumes, copies
         self._prepare_folder = prepare_folder
@@ -251,11 +252,11 @@ class Snapshots:
         async with self._holding(volumes, HOLD_REASON) as stop:
             successors = [_with_unique_name(switch.successor(v, me, snapshot)) for v in volumes]
             try:
-                for volume in filter(PersistentVolume.is_folder, volumes):
-                    await self._prepare_folder(volume)
-                for new in successors:
+                for volume, new in zip(volumes, successors, strict=True):
                     with trio.CancelScope(shield=True):
                         await fill(new)
+                    if volume.is_folder():
+                        await self._prepare_folder(volume, new.path())
                 await stop()
             except BaseException:
                 with trio.CancelScope(shield=True), suppress(EdgekError):

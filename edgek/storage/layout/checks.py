@@ -3,6 +3,7 @@ remedy, or "" if there is none."""
 
 from __future__ import annotations
 
+import shlex
 import stat
 from collections.abc import Mapping, Sequence
 from shlex import quote
@@ -112,11 +113,14 @@ def not_restored(path: str, accept: str) -> str:
     )
 
 
-def static_path(found: Inspection, type_: str, mount_point: str | None, user: str) -> str:
+def static_path(
+    found: Inspection, type_: str, mount_point: str | None, user: str, path: str = ""
+) -> str:
     """Check the path of a static volume. `type_` is a hostPath type, and `mount_point` is that of
     the volume's disk when it was first used. Until then, a path that can be created may be missing.
+    `path` is the one that people know, if it was inspected through a grant.
     """
-    path = found.path
+    path = path or found.path
     if problem := disk(found):
         return problem
     if mount_point is not None and not is_mounted(found.tables.host, mount_point):
@@ -128,7 +132,9 @@ def static_path(found: Inspection, type_: str, mount_point: str | None, user: st
         fits = HOST_PATH_TYPES.get(type_, stat.S_ISDIR)(found.mode)
         return "" if fits else f"{path} is not a {type_.removesuffix('OrCreate')}"
     if mount_point is not None:
-        return f"{path} is missing, although pods have used it. Put it back"
+        make = f"`sudo mkdir -p {shlex.quote(path)}`"
+        empty = f", or to start empty, run {make}" if type_.startswith("Directory") else ""
+        return f"{path} is missing, although pods have used it. Put it back{empty}"
     if type_ in ("", "DirectoryOrCreate", "FileOrCreate") and found.writable:
         return ""
     if type_ in ("", "DirectoryOrCreate", "Directory") and not found.mount.is_remote:

@@ -80,10 +80,11 @@ def entry(directory: str, path: str, stored: Any) -> Entry:
     """The record of a former copy also has that copy's own record, under the key "copy"."""
     volume, copy, name = volume_in(stored), copy_in(stored), Path(path).name
     kind = SNAPSHOT if name.startswith("pvc-snapshot-") else VOLUME
+    about = stored if isinstance(stored, Mapping) else {}
     return Entry(
         name=name, directory=Path(directory), path=Path(path), volume=volume,
-        claim=claim_in(stored), time=copy.get("taken_at"),
-        folder=stored.get("folder", "") if isinstance(stored, Mapping) else "",
+        claim=claim_in(stored), time=about.get("time", copy.get("taken_at")),
+        folder=about.get("folder", ""),
         kind=REPLICA if name.startswith(("pvc-replica-", "pvc-move-")) else kind,
         epoch=copy.get("epoch", volume.epoch() if volume is not None else 0),
     )  # fmt: skip

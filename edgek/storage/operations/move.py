@@ -12,7 +12,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import move, move_checks
+from edgek.controllers.storage import folders, move, move_checks
 from edgek.errors import BadRequest, Conflict
 from edgek.storage.operations import lookup
 from edgek.storage.operations.context import (
@@ -45,7 +45,7 @@ async def start(
         return await _commit(context, running, ())
     volumes = move_checks.with_companions(volumes, snapshot) if companions else volumes
     planned = _planned(volumes, what, node, rate, snapshot)
-    writes = move.request(planned, volumes) if planned.node != volumes[0].node() else ()
+    writes = move.request(planned, volumes) if planned.asked_at else ()
     return await _commit(context, planned, () if dry_run else writes)
 
 
@@ -87,7 +87,11 @@ def _planned(
     source, names = volumes[0].node(), tuple(volume.metadata.name for volume in volumes)
     planned = move.Move(id=secrets.token_hex(4), node=target, volumes=names, bytes_per_s=limit)
     if target and all(volume.node() == target for volume in volumes):
-        return planned
+        left = (f for v in volumes for f in folders.left_by(v, snapshot) if f.node() == target)
+        if (home := next(left, None)) is None:
+            return planned  # It is not asked for.
+        if problem := folders.why_fixed(home, snapshot):
+            raise Conflict(f"cannot move {what} into its folder: {problem}")
     problem = move_checks.why_immovable(volumes, snapshot)
     if not problem and source in snapshot.presence.away:
         problem = f"its volume is on node {source}, which is unreachable"

@@ -30,6 +30,7 @@ from edgek.controllers.storage import (
     folders,
     known_copies,
     losses,
+    move_checks,
     promotion,
     recovery,
     replicas,
@@ -434,8 +435,12 @@ async def _outcome(
     stale = folders.stale(claim, snapshot)
     rewritten = [v for v in before if v.is_folder() and all(v.key != s.key for s in stale)]
     left = (v for v in before if v.key.name != name and v not in rewritten)
-    kept = [{"volume": v.key.name, "node": v.node()} for v in left]
+    paths = {v.key: {"folder": v.data_path()} for v in stale}
+    kept = [{"volume": v.key.name, "node": v.node(), **paths.get(v.key, {})} for v in left]
+    beside = move_checks.with_companions(bound, snapshot)
+    apart = [k.name for v in beside if v.node() != copy.node and (k := v.claim_key())]
     return {
         "from": _described(copy), "volume": name, "kept": kept, "risk": risk, "majority": told,
         "changed": True, "folder": next((v.data_path() for v in rewritten), ""),
+        "elsewhere": apart,
     }  # fmt: skip

@@ -159,7 +159,8 @@ class Directories:
         found, spec = await self.disks.inspect(self.reach(path)), volume.spec
         type_ = spec.host_path.type or "" if spec.host_path is not None else "Directory"
         point = self.state.static.get(volume.metadata.uid or "", {}).get("mount")
-        _refuse(checks.static_path(found, type_, None if spec.nfs else point, self.user))
+        problem = checks.static_path(found, type_, None if spec.nfs else point, self.user, path)
+        _refuse(problem)
         if spec.nfs is not None and not found.mount.type.startswith("nfs"):
             raise Unavailable(f"{path} is not on NFS: something else is mounted there")
         return found

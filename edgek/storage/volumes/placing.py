@@ -34,12 +34,12 @@ class Placing:
         self._context, self._volumes = context, volumes
         self._copies, self._snapshots = copies, snapshots
 
-    async def prepare(self, folder: PersistentVolume) -> None:
+    async def prepare(self, folder: PersistentVolume, source: str) -> None:
         """Check that the folder's files can be replaced, and copy them ahead while its pods run."""
         claim = claims.claim_of(folder, self._context.snapshot)
         parts = folders.written_parts(claim, self._context.snapshot) if claim else []
         parts = parts if parts and not folder.only() else [folder.only()]
-        await self._check(folder.path(), parts, "", folder)
+        await self._check(folder.path(), parts, source, folder)
         if await self._exists(folder):
             await self._snapshots.note(_copy_name(folder), "")
             await self._copy(folder)
@@ -79,9 +79,11 @@ class Placing:
         await self._check(path, parts, source, used, replaces=has_begun)
         if parts and not has_begun:
             trashed, written_at = False, 0.0
-            if used and (trashed := await self._trash(used, keep=not is_moved)):
-                data = await volumes.data_of(used)
-                written_at = await volumes.disks.written_at(data) if is_moved else 0
+            if used and await self._exists(used) and pv.PLACING not in used.metadata.annotations:
+                if is_moved:
+                    written_at = await volumes.disks.written_at(await volumes.data_of(used))
+                await self._trash(used, written_at)
+                trashed = True
             await self._snapshots.commit(partial(begin, trashed, written_at))
         folder = await volumes.as_pods_see(path)
         await self._copies.run("write", "put", folder=folder, parts=parts, source=source)
@@ -109,29 +111,27 @@ class Placing:
             raise Unavailable(problem)
         if point is not None and not mounts.is_mounted(found.tables.host, point):
             raise Unavailable(f"the disk of {path} is not mounted at {point}", hint="mount it")
+        what = f"restore into {Path(path, *parts) if len(parts) == 1 else path}"
         try:
             await self._copies.run(
-                f"restore into {path}", "check", folder=await volumes.as_pods_see(path),
+                what, "check", folder=await volumes.as_pods_see(path),
                 parts=parts, source=source, replaces=replaces or used is not None,
             )  # fmt: skip
         except EdgekError as error:
             hint = grant if error.hint == DENIED else error.hint
             raise Unavailable(error.message, hint=hint) from error
 
-    async def _trash(self, folder: PersistentVolume, *, keep: bool) -> bool:
-        """Put a copy of the folder into the trash, unless it is gone or half written. With `keep`,
-        it stays until it is dismissed, even if no loss names it."""
+    async def _trash(self, folder: PersistentVolume, stale_since: float) -> None:
+        """Put a copy of the folder into the trash. It stays there until it is dismissed, but that
+        of a stale folder only if a loss names it."""
         volumes, name = self._volumes, _copy_name(folder)
-        if not await self._exists(folder) or pv.PLACING in folder.metadata.annotations:
-            return False
         async with self._snapshots.temporary(name):
             if not await self._copy(folder):
                 hint = "stop what else uses it, such as a container of Docker's"
                 raise Conflict("its files change although the pods are stopped", hint=hint)
-            path = folder.data_path() if keep else ""
-            about = {"entry": folders.entry_name(folder), "folder": path}
-            await self._copies.discard(name, volumes.record(folder), about)
-        return True
+            about = {"time": stale_since} if stale_since else {"folder": folder.data_path()}
+            entry = {"entry": folders.entry_name(folder), **about}
+            await self._copies.discard(name, volumes.record(folder), entry)
 
     async def _copy(self, folder: PersistentVolume) -> bool:
         """Return whether nothing changed meanwhile."""

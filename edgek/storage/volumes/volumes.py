@@ -34,7 +34,7 @@ class NodeVolumes(Directories):
     def snapshots(self) -> Snapshots:
         from edgek.storage.copies.snapshots import Snapshots
 
-        return Snapshots(self._context, self, self.copies, lambda v: self.placing.prepare(v))
+        return Snapshots(self._context, self, self.copies, lambda *a: self.placing.prepare(*a))
 
     @cached_property
     def placing(self) -> Placing:

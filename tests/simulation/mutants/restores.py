@@ -29,7 +29,7 @@ def _put_aside(path, source, name, record):
     on_disk.move(source, f"{path}/{on_disk.MARKER}/aside-{name}")
 
 
-async def _nothing_trashed(self, folder, **_):
+async def _nothing_trashed(self, folder, stale_since):
     return False
 
 

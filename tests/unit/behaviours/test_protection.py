@@ -178,3 +178,15 @@ def test_a_schedule_from_before_folders_were_saved_is_told_how_to_include_them()
     ).groups()
     annotate(**{key: value})
     assert verdict(cluster).state == "Settled"
+
+
+@pytest.mark.parametrize(("folder", "is_told"), [("/srv/blog", False), ("/srv/new", True)])
+def test_a_folder_that_holds_the_former_one_has_not_taken_its_place(folder, is_told):
+    def on_folder(name, path):
+        marks = {"edgek.dev/folder": path, "edgek.dev/folder-node": "n1"}
+        return kit.claim_yaml(name, meta={"annotations": marks}, storageClassName="edgek-folder")
+
+    cluster = running(on_folder("data", "/srv/blog/data"), app("data"))
+    cluster.advance(5)
+    applied(on_folder("new", folder), app("new"))(cluster)
+    assert bool(causes(cluster, "PersistentVolumeClaim")) == is_told

@@ -283,7 +283,7 @@ def test_a_change_does_not_restart_the_patience_of_what_never_became_ready(bench
         return bench.verdict(bench.deployment("new"))
 
     assert [try_image(n).state for n in range(4)] == [SETTLING, SETTLING, UNSETTLED, UNSETTLED]
-    assert "never became ready" in bench.verdict(bench.deployment("new")).reason
+    assert "were not ready either" in bench.verdict(bench.deployment("new")).reason
     bench.run_all()
     assert bench.summary().state == SETTLED
     assert try_image(9).state == SETTLING

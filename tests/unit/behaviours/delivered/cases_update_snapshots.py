@@ -1,7 +1,7 @@
 """Updates that wait for a snapshot."""
 
 from tests.support.rollbackkit import PROBATION_S, rollback_policy, version
-from tests.support.storagekit import claim_yaml, volume_yaml
+from tests.support.storagekit import claim_yaml, volume_yaml, workload_yaml
 from tests.unit.behaviours.delivered.case import Case, applied
 
 STATIC = (
@@ -9,6 +9,7 @@ STATIC = (
     claim_yaml(storageClassName="", volumeName="disk"),
     volume_yaml("inner", on=["n1"], hostPath={"path": "/srv/disk/inner"}),
     claim_yaml("inner", storageClassName="", volumeName="inner"),
+    workload_yaml("other", ["inner"], replicas=0),
 )
 RESTORE, KEEP = rollback_policy(data="Restore"), rollback_policy(data="Keep")
 WAIT_S = PROBATION_S + 1

@@ -21,6 +21,7 @@ from tests.support.storagekit import (
     three_nodes,
     volume,
     volume_yaml,
+    workload_yaml,
 )
 
 
@@ -128,6 +129,22 @@ def test_a_folder_that_others_use_stays_as_it_is(path, read_only, is_fixed):
     bench = site(pod_yaml(), user("other", {"hostPath": {"path": path}}, {"readOnly": read_only}))
     said = folders.why_fixed(volume(bench), bench.snapshot)
     assert said == ("the pod default/other also uses its folder /srv/disk" if is_fixed else "")
+
+
+@pytest.mark.parametrize("is_mounted", [True, False])
+def test_another_claim_on_the_folder_counts_only_while_it_is_mounted(is_mounted):
+    inner = volume_yaml("inner", on=["n1"], hostPath={"path": "/srv/disk/inner"})
+    others = [workload_yaml("other", ["inner"], replicas=0)] * is_mounted
+    bench = site(pod_yaml(), inner, claim_yaml("inner", volumeName="inner"), *others)
+    assert bool(folders.why_fixed(volume(bench), bench.snapshot)) == is_mounted
+
+
+def test_a_loss_names_no_copy_if_the_folder_was_gone():
+    bench = site()
+    new = switch.successor(bound(bench), "n1", bench.snapshot)
+    bench.commit(*switch.switch([new], bench.snapshot, keep=True, gap=losses.Gap("x", 5, 9)))
+    bench.commit(*placing.begin(bound(bench), bench.snapshot, trashed=False))
+    assert [loss.copy for loss in losses.of(claim(bench))] == [""]
 
 
 def test_an_older_member_keeps_a_folder_where_it_is():

@@ -264,6 +264,7 @@ CPU = {"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cp
                 pod_yaml(claims=NAMES),
                 volume_yaml("inner", on=["n2"], hostPath={"path": "/srv/disk/inner"}),
                 claim_yaml("inner", volumeName="inner"),
+                pod_yaml("other", ["inner"]),
             ],
             "claim logs, which its pod also uses, cannot move: the claim default/inner also uses",
         ),
