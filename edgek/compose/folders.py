@@ -16,7 +16,7 @@ from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, FOLDER, FOLDER_CLASS, FOLDER_NODE
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
 from edgek.compose import extension, storage
-from edgek.compose.draft import Draft, Node, Unit, dns_name
+from edgek.compose.draft import PROJECT, Draft, Node, Unit, dns_name
 from edgek.compose.host import DIRECTORY, FILE, SOURCE, SPECIAL, UNSEEN, Held
 from edgek.mounts.folders import is_personal
 
@@ -46,7 +46,8 @@ def choose(draft: Draft) -> None:
             made[top] = held.get(top) or _new(draft, new[top], made)
             _add(draft, bind, made[top], is_top=top == bind.source)
         if bind.is_data is False:
-            draft.warn(bind.at, f"it is copied with {top}, which is data")
+            message = f"it is inside {made[top].folder}, so it is copied and restored with that"
+            draft.warn(bind.at, message, "to leave it alone, move it out of that folder")
         part = made[top].marks.get(ONLY) or bind.source.removeprefix(top).lstrip("/")
         part = bind.source if top == "." != bind.source else part
         draft.folders[bind.unit.key, bind.at["target"].value] = made[top].name, part
@@ -154,7 +155,15 @@ def _add(draft: Draft, bind: _Bind, claim: Held, *, is_top: bool) -> None:
     doc["spec"]["storageClassName"] = FOLDER_CLASS
     if claim.node != _node(draft, bind.unit) or (is_top and claim.path != bind.path):
         message = f"the files here are not used: the data is {claim.where()}"
-        draft.warn(bind.at, message, "see Data in `edgek help compose`")
+        hint = "see Data in `edgek help compose`"
+        if not draft.site.node and claim.path == claim.folder:  # This may be that very folder.
+            message = f"the data is {claim.where()}, and files anywhere else are not used"
+        elif claim.volume and claim.path == claim.folder:  # So a deletion keeps its files.
+            delete = f"edgek delete -n {draft.namespace}"
+            stop = f"{delete} deploy,job -l {PROJECT}={draft.namespace}"
+            drop = f"{delete} pvc/{claim.name} pv/{claim.volume}"
+            hint = f"to use these instead, run `{stop} && {drop}`, and apply again"
+        draft.warn(bind.at, message, hint)
 
 
 def _refuse_stale(draft: Draft, bind: _Bind, binds: list[_Bind], made: dict[str, Held]) -> None:

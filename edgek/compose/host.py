@@ -25,6 +25,7 @@ class Held(NamedTuple):
     folder: str  # the directory or file that it was made for
     node: str  # where its data is now
     path: str
+    volume: str = ""  # the name of its PersistentVolume
 
     def where(self) -> str:
         return f"in the claim {self.name}, at {self.path} on node {self.node}"

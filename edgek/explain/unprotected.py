@@ -29,10 +29,7 @@ from edgek.mounts import folders
 
 WAIVER_LEVEL = 4
 _AS_CLAIM = "make it a claim, as `edgek help protecting-data` shows"
-_IN_COMPOSE = (
-    "give the grant that `edgek plan` prints, if any, and apply the project again (a link or a "
-    "path outside the project also needs `data` in `x-edgek`; see `edgek help compose`)"
-)
+_APPLY = "apply the project again, and follow what it prints about a grant"
 Lack = tuple[Place, str, str]  # the place, what it lacks, and how it gets that
 
 
@@ -62,8 +59,25 @@ def in_compose(place: Place, snapshot: Snapshot) -> str:
             grant = folders.command(top, keep_owners=True)
             return f"on node {place.node}, run `{grant}`, {folders.APPLY_AGAIN}"
         if COMPOSE_PROJECT in user.metadata.labels:
-            return _IN_COMPOSE
+            if not (target := _target(place, user)):
+                return _APPLY
+            key = f"x-edgek: {{data: {{{json.dumps(target, ensure_ascii=False)}: true}}}}"
+            return (
+                f"if it is a link or outside the project's folder, add `{key}` to its service "
+                f"(`false` leaves it unprotected); then {_APPLY}"
+            )
     return ""
+
+
+def _target(place: Place, user: Object) -> str:
+    """Return where the workload's containers have a host folder, or ""."""
+    if not isinstance(user, Workload):
+        return ""
+    spec = user.template().spec
+    paths = {volume.name: volume.host_path.path for volume in spec.volumes if volume.host_path}
+    mounts = (m for c in spec.containers for m in c.volume_mounts if m.name in paths)
+    own = (m for m in mounts if Path(paths[m.name], m.sub_path or "") == Path(place.path))
+    return next((mount.mount_path for mount in own), "")
 
 
 def _backups(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:

@@ -80,3 +80,11 @@ def test_from_host_paths_to_claims(boot):
     eventually(lambda: host.attempt("edgek get namespace blog").returncode, "the deletion")
     as_pi("edgek apply -f . --wait")
     assert sql("select * from t") == "42\n"
+
+    as_pi("sudo cp -a ../blog/. .; sudo edgek host folder ~/moved --keep-owners", "moved")
+    drops = re.findall(r"`(edgek delete -n .*?)`", as_pi("edgek apply -f .", "moved"))
+    as_pi("\n".join(drops), "moved")
+    assert "not used" not in as_pi("edgek apply -f . --wait", "moved")
+    assert sql("select * from t") == "42\n"
+    assert "/home/pi/moved/data (claim folder-data)" in host.run("edgek data -n blog")
+    assert host.exists("/home/pi/blog/data/PG_VERSION")

@@ -90,7 +90,8 @@ def _held(claim: Doc, volumes: Mapping[str, Doc]) -> Held:
         source = volume["spec"].get("hostPath") or volume["spec"].get("local") or {}
         node = _marks(volume).get(NODE, "")
         path = posixpath.normpath(posixpath.join(source.get("path", ""), marks.get(ONLY, "")))
-    return Held(claim["metadata"]["name"], marks, folder, node, path)
+    bound = volume["metadata"]["name"] if volume else ""
+    return Held(claim["metadata"]["name"], marks, folder, node, path, bound)
 
 
 def with_grants(lacks: list[Doc], hosts: Mapping[str, Host]) -> list[Doc]:

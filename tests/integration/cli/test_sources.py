@@ -13,6 +13,7 @@ from tests.integration.cli.test_verbs import edgek as edgek
 from tests.support import prunekit
 from tests.support.clients import needs
 from tests.support.clients import on_path as on_path
+from tests.support.memberkit import node
 
 SHOP = Path(__file__).parents[3] / "fixtures" / "compose" / "shop"
 BLOG = """
@@ -65,6 +66,16 @@ async def test_a_project_from_its_plan_to_its_deletion(edgek, folder):
     assert names(edgek, "PersistentVolumeClaim", "shop") == ["data"]
     assert "db-env" in names(edgek, "Secret", "shop")
     assert "shop" in names(edgek, "Namespace", "")
+
+
+async def test_apply_prints_the_grants_of_plan_and_delete_asks_for_none(edgek, folder):
+    await edgek.world.store.commit([node(edgek.world.config.node_name)])
+    mounts = "[./data:/var/lib/mysql, /mnt/media:/media]"
+    (folder / "compose.yaml").write_text(f"services: {{db: {{image: db, volumes: {mounts}}}}}")
+    for said in (await edgek("plan", "-f", ".", code=1), await edgek("apply", "-f", ".")):
+        assert "host folder /mnt/media --keep-owners" in said
+        assert f"host folder {folder} --keep-owners" in said
+    assert "grant" not in await edgek("delete", "-f", ".")
 
 
 async def test_converted_manifests_take_over_a_running_project(edgek):

@@ -105,5 +105,4 @@ async def test_a_project_without_its_grant_is_told_that_one_grant():
         answer = (await (await world.client()).ask("GET", "/apis/edgek.dev/v1/data")).json()
     outside, inside = answer["notes"]
     assert outside.startswith("To protect /mnt/media like")
-    assert "`data` in `x-edgek`" in outside
     assert inside.endswith("folder /home/pi/blog --keep-owners`, then apply the project again.")

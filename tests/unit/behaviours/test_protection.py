@@ -135,6 +135,11 @@ def test_a_projects_read_only_file_is_a_place_and_a_folder_that_was_left_is_stal
     assert (place.kind, place.stale) == ("claim", (folder,))
 
 
+def test_a_path_outside_a_project_is_told_the_key_with_its_path_in_the_container():
+    cluster = running(app("/mnt/media", meta={"labels": {COMPOSE_PROJECT: "a"}}), schedule())
+    assert 'add `x-edgek: {data: {"/v0": true}}` to its service' in verdict(cluster).remedy
+
+
 def project(cluster, name, *claims):
     meta = {"namespace": name, "labels": {COMPOSE_PROJECT: name}}
     cluster.advance(5)

@@ -179,7 +179,22 @@ def test_claims_that_exist_are_used_from_any_machine(root, node):
     again = Applied(copy, first.held(), node, web=WEB, db=["./data:/db"])
     assert again.docs == first.docs
     assert f"at {root}/data on node pi" in str(again.warnings)
+    assert ("the files here are not used" in str(again.warnings)) == bool(node)
     assert not again.host.lacking
+
+
+@pytest.mark.parametrize("moved", [{}, {"path": "/volumes/x"}])
+def test_a_copy_is_told_to_delete_only_a_claim_whose_files_would_stay(root, moved):
+    host = Applied(root, granted(root), db=["./data:/db"]).held(volume="v", **moved)
+    (copy := root.parent / "copy").mkdir()
+    (warning,) = Applied(copy, host, db=["./data:/db"]).warnings
+    assert (" && edgek delete -n blog pvc/folder-data pv/v`" in warning.hint) == (not moved)
+
+
+def test_a_waived_path_inside_a_claim_is_told_that_it_is_restored(root):
+    web = {"volumes": ["./data:/d", "./data/media:/m"], "x-edgek": {"data": {"/m": False}}}
+    (warning,) = Applied(root, granted(root), web=web).warnings
+    assert f"inside {root}/data, so it is copied and restored" in warning.message
 
 
 @pytest.mark.parametrize(
