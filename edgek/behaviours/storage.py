@@ -21,7 +21,7 @@ from edgek.controllers.scheduler.controller import SCHEDULED
 from edgek.controllers.storage import claim as claim_controller
 from edgek.controllers.storage import known_copies, losses, matching, move, problems
 from edgek.controllers.storage import volume as volume_controller
-from edgek.controllers.storage.folders import stale
+from edgek.controllers.storage.folders import is_abandoned, stale
 from edgek.controllers.storage.planner import VolumePlanner
 from edgek.controllers.storage.protection import consumers
 from edgek.controllers.storage.replicas import is_lost
@@ -78,6 +78,9 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return Settled(UNSETTLED, moving, remedy=remedy, causes=_away(volume, snapshot))
     if moving:
         return Settled(SETTLING, moving)
+    if is_abandoned(claim, snapshot):
+        remedy = f"if you removed it on purpose, run `{command('delete', claim.key)}`"
+        return Settled(UNSETTLED, f"{claim.folder()} is gone, and nothing mounts it", remedy=remedy)
     if problem := _why_unreachable(volume, snapshot):
         from edgek.mounts import folders  # An idle agent does not need its memory.
 
@@ -119,7 +122,7 @@ def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snaps
     from edgek.controllers.storage import move_checks
 
     move = move_checks.command(move_checks.with_companions([now], snapshot), old.node())
-    forget = f"forget it with `{command('delete', old.key)}`, which keeps its files"
+    forget = f"give it up for good with `{command('delete', old.key)}`, which keeps its files"
     return f"bring the data back into it with `{move}`, or {forget}"
 
 

@@ -188,7 +188,9 @@ def _report(done: Item, place: Place, form: str) -> None:
         source = "an empty volume" if copy["kind"] == EMPTY else one_line(copy["id"] + _whose(copy))
         data = f", with the data of {copy['time']}" if copy["time"] else ""
         output.write(f"{claim} recovered on node {copy['node']} from {source}{data}\n")
-        if folder := one_line(done.get("folder", "")):
+        if stalled := one_line(done.get("stalled", "")):
+            output.write(f"Its pods wait: {stalled}\n")
+        elif folder := one_line(done.get("folder", "")):
             output.write(f"The data goes into {folder}. Any files there are kept in the trash.\n")
         for kept in done["kept"]:
             output.write(f"Its former volume pv/{kept['volume']} on node {kept['node']} is kept.\n")

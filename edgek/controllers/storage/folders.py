@@ -38,6 +38,7 @@ from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage.space import report_on
 
 LEVEL = 4  # the feature level from which agents restore, replicate and move a folder
+MISSING = "is missing, although pods have used it"  # in a node's report
 
 
 def older_members(snapshot: Snapshot) -> list[str]:
@@ -75,6 +76,14 @@ def _other_users(volume: PersistentVolume, snapshot: Snapshot) -> Iterator[str]:
             path = paths.get(mount.name)
             if path and overlaps(f"{path}/{mount.sub_path or ''}", not mount.read_only):
                 yield f"the pod {pod.key.namespace}/{pod.key.name}"
+
+
+def is_abandoned(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
+    """Return whether nothing mounts a project's folder any more, and a person has removed it."""
+    volume = claims.volume_of(claim, snapshot) if claim.folder() else None
+    node = snapshot.get(Node, "", volume.node()) if volume and volume.is_folder() else None
+    report = report_on(node, volume) if node and volume else None
+    return bool(report and MISSING in (report.problem or "")) and not any(_users(claim, snapshot))
 
 
 def stale(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[PersistentVolume]:

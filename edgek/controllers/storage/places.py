@@ -36,6 +36,7 @@ from edgek.cache import claims
 from edgek.cache.index import Index
 from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.storage import known_copies
+from edgek.controllers.storage.folders import is_abandoned
 from edgek.controllers.storage.space import report_on
 from edgek.document import Document
 
@@ -132,6 +133,8 @@ def of(snapshot: Snapshot, only: Object | None = None) -> list[Place]:
     for claim in snapshot.list(PersistentVolumeClaim) if only is None else filter(None, named):
         place, owner = _of_claim(claim, snapshot), claim.metadata.controller_ref()
         keys = writers[claim.key[1:]] or readers[claim.key[1:]]
+        if is_abandoned(claim, snapshot):
+            continue
         read_only = bool(keys and not writers[claim.key[1:]])
         place = evolve(place, users=tuple(sorted(keys)), read_only=read_only)
         is_own = place.kind == CLAIM or place.is_of_project() or place.is_data()

@@ -12,6 +12,7 @@ from typing import Any
 from attrs import field, frozen
 
 from edgek.api import share
+from edgek.controllers.storage.folders import MISSING
 from edgek.mounts.prepare import HOST_PATH_TYPES
 from edgek.storage.layout.mounts import (
     HostMount,
@@ -134,7 +135,7 @@ def static_path(
     if mount_point is not None:
         make = f"`sudo mkdir -p {shlex.quote(path)}`"
         empty = f", or to start empty, run {make}" if type_.startswith("Directory") else ""
-        return f"{path} is missing, although pods have used it. Put it back{empty}"
+        return f"{path} {MISSING}. Put it back{empty}"
     if type_ in ("", "DirectoryOrCreate", "FileOrCreate") and found.writable:
         return ""
     if type_ in ("", "DirectoryOrCreate", "Directory") and not found.mount.is_remote:

@@ -30,6 +30,7 @@ from edgek.controllers.storage import (
     folders,
     known_copies,
     losses,
+    move,
     move_checks,
     promotion,
     recovery,
@@ -437,10 +438,11 @@ async def _outcome(
     left = (v for v in before if v.key.name != name and v not in rewritten)
     paths = {v.key: {"folder": v.data_path()} for v in stale}
     kept = [{"volume": v.key.name, "node": v.node(), **paths.get(v.key, {})} for v in left]
+    stalls = (text for text, is_stalled in (move.state(v, snapshot) for v in bound) if is_stalled)
     beside = move_checks.with_companions(bound, snapshot)
     apart = [k.name for v in beside if v.node() != copy.node and (k := v.claim_key())]
     return {
         "from": _described(copy), "volume": name, "kept": kept, "risk": risk, "majority": told,
         "changed": True, "folder": next((v.data_path() for v in rewritten), ""),
-        "elsewhere": apart,
+        "elsewhere": apart, "stalled": next(stalls, ""),
     }  # fmt: skip

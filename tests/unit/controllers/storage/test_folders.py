@@ -8,7 +8,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.behaviours import registry
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import folders, losses, placing, switch
+from edgek.controllers.storage import folders, losses, places, placing, switch
 from edgek.errors import Conflict
 from tests.support.storagekit import (
     claim,
@@ -145,6 +145,19 @@ def test_a_loss_names_no_copy_if_the_folder_was_gone():
     bench.commit(*switch.switch([new], bench.snapshot, keep=True, gap=losses.Gap("x", 5, 9)))
     bench.commit(*placing.begin(bound(bench), bench.snapshot, trashed=False))
     assert [loss.copy for loss in losses.of(claim(bench))] == [""]
+
+
+@pytest.mark.parametrize("is_mounted", [True, False])
+def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mounted):
+    bench, marks = three_nodes(), {"edgek.dev/folder": "/srv/a", "edgek.dev/folder-node": "n1"}
+    own = claim_yaml(meta={"annotations": marks}, storageClassName="edgek-folder")
+    bench.apply(own, *[workload_yaml(replicas=0)] * is_mounted)
+    bench.run_all()
+    gone = {"name": bound(bench).key.name, "path": "/srv/a", "problem": f"/srv/a {folders.MISSING}"}
+    report(bench, "n1", volumes=[gone])
+    assert any(place.is_data() for place in places.of(bench.snapshot)) == is_mounted
+    remedy = registry.settled(claim(bench), bench.snapshot, bench.now).remedy
+    assert ("edgek delete" in remedy) != is_mounted
 
 
 def test_an_older_member_keeps_a_folder_where_it_is():
