@@ -73,6 +73,9 @@ def _binds(draft: Draft, unit: Unit) -> Iterator[_Bind]:
             continue
         root = site.host.resolve(site.host_dir) if site.host_dir else ""
         tops = [(top, ".") for top in (site.host_dir, root) if top]
+        if root and source.startswith("/") and source not in site.host.folders:
+            above = map(str, (source, *Path(source).parents))  # $PWD may have a link in it.
+            tops += [(top, ".") for top in above if site.host.resolve(top) == root]
         for top, name in (*((h.folder, s) for s, h in site.host.folders.items()), *tops):
             if Path(source).is_relative_to(top):
                 source = posixpath.normpath(f"{name}/{posixpath.relpath(source, top)}")
@@ -195,3 +198,8 @@ def _note_grants(draft: Draft, binds: list[_Bind]) -> None:
         path = posixpath.dirname(bind.path) if host.kind(bind.path) == FILE else bind.path
         if not host.keeps_owners(bind.path) and (is_one or path != root):
             host.note_lacking(root if is_one and bind.path in inside else path)
+    for bind in (b for b in binds if _is_closed_file(draft, b) and not host.keeps_owners(b.path)):
+        if not any(_holds(top, bind.path) for top in host.lacking):
+            host.closed.append(bind.path)
+            message = f"edgek may be unable to read {bind.path}, and its folder cannot be granted"
+            draft.warn(bind.at, message, "move the file into a folder of its own")

@@ -39,6 +39,7 @@ class Host:
     granted: tuple[str, ...] = ()  # the node's folders that keep their owners
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE
     lacking: list[str] = Factory(list)  # the folders that the translation found to need a grant
+    closed: list[str] = Factory(list)  # the files that no grant would open
     # Takes an image, and whether it may be pulled. Returns its VOLUMEs, or None if it is not there.
     volumes_of: Callable[[str, bool], Sequence[str] | None] = lambda _image, _pull: None
     image_claims: dict[str, list[str]] = Factory(dict)  # by service, the VOLUMEs that have claims

@@ -28,6 +28,7 @@ class Options(NamedTuple):
     host_paths: bool = False  # Relative bind mounts are paths of `node`.
     node: str = ""
     survey: Callable[[str], Host] | None = None  # It takes the namespace.
+    warns: bool = True  # of how the services would run, and not only of how the files are read
 
 
 def read(path: str, tree: Tree, warnings: list[FieldError], options: Options) -> list[Written]:
@@ -74,4 +75,4 @@ def compose(
     warnings += project.warnings
     host = options.survey(dns_name(project.name)) if options.survey else Host()
     site = Site(tree, folder if options.host_paths else None, options.node, host)
-    return translate(project, site, warnings)
+    return translate(project, site, warnings if options.warns else [])

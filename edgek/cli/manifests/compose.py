@@ -84,16 +84,9 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
         name=name, variables=os.environ, profiles=meta.get("edgek.profile", ()),
         env_files=meta.get("edgek.env_file", ()), node=node,
         host_paths=bool(node) or ctx.command.name in _WITHOUT_AGENT,
-        survey=partial(_survey, node) if asks else _all_granted if verb == "delete" else None,
+        survey=partial(_survey, node) if asks else None, warns=verb != "delete",
     )  # fmt: skip
     return objects.compose(files, tree, warnings, options)
-
-
-def _all_granted(_project: str) -> Host:
-    """A deletion needs no grant, so it must not warn of one."""
-    from edgek.compose.host import Host
-
-    return Host(granted=("/",))
 
 
 def _survey(node: str, project: str) -> Host:

@@ -97,6 +97,7 @@ def _held(claim: Doc, volumes: Mapping[str, Doc]) -> Held:
 def with_grants(lacks: list[Doc], hosts: Mapping[str, Host]) -> list[Doc]:
     """Put the grants that the projects lack in place of those of their single mounts."""
     for project, found in hosts.items():
+        lacks = [lack for lack in lacks if not any(_is_for(lack, Path(f)) for f in found.closed)]
         for top in map(Path, found.lacking):
             entry = {
                 "what": f"a grant for the folder {top}, so that its data can be used and protected",

@@ -259,7 +259,7 @@ def refuse_home(path: Path) -> None:
         if home.is_relative_to(path) or first.startswith(".") or first == "bin":
             raise InstallError(
                 f"With {path}, pods could act as the user of {home}. Name a folder that holds "
-                f"only data, such as {home / 'shared'}."
+                f"only data, such as {home / 'shared'}, and move the files there."
             )
 
 

@@ -70,12 +70,14 @@ async def test_a_project_from_its_plan_to_its_deletion(edgek, folder):
 
 async def test_apply_prints_the_grants_of_plan_and_delete_asks_for_none(edgek, folder):
     await edgek.world.store.commit([node(edgek.world.config.node_name)])
-    mounts = "[./data:/var/lib/mysql, /mnt/media:/media]"
-    (folder / "compose.yaml").write_text(f"services: {{db: {{image: db, volumes: {mounts}}}}}")
+    mounts, more = "[./data:/var/lib/mysql, /mnt/media:/media]", "x-edgek: {replica: {}}"
+    (folder / "compose.yaml").write_text(
+        f"services: {{db: {{image: db, volumes: {mounts}}}}}\n{more}"
+    )
     for said in (await edgek("plan", "-f", ".", code=1), await edgek("apply", "-f", ".")):
         assert "host folder /mnt/media --keep-owners" in said
         assert f"host folder {folder} --keep-owners" in said
-    assert "grant" not in await edgek("delete", "-f", ".")
+    assert "Warning" not in await edgek("delete", "-f", ".")
 
 
 async def test_converted_manifests_take_over_a_running_project(edgek):

@@ -9,8 +9,10 @@ from edgek.api import manifest
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
+from edgek.cli.manifests import survey
 from edgek.compose.host import IMAGE_VOLUME, SOURCE, Held, Host
 from edgek.errors import Invalid
+from edgek.mounts.folders import command
 from edgek.sources import objects
 from edgek.sources.tree import Tree
 from tests.unit.compose.test_translate import Result, claim
@@ -114,6 +116,21 @@ def test_a_folder_that_cannot_be_granted_lacks_a_grant_for_each_directory(root, 
     monkeypatch.setattr("edgek.compose.folders.is_personal", lambda path: path != root)
     host = Applied(root, Host(), web=WEB, db=["./data:/db", "./logs:/logs"]).host
     assert host.lacking == [f"{root}/data", f"{root}/logs"]
+
+
+def test_a_file_directly_in_a_home_gets_a_remedy_in_place_of_a_grant(root, monkeypatch):
+    monkeypatch.setattr("edgek.compose.folders.is_personal", lambda path: path != root)
+    root.chmod(0o700)
+    result = Applied(root, Host(), web=WEB)
+    assert [w.hint for w in result.warnings] == ["move the file into a folder of its own"]
+    lacks = survey.with_grants([{"command": command(root / "nginx.conf")}], {"blog": result.host})
+    assert [lack["command"] for lack in lacks] == [command(root / "data/up", keep_owners=True)]
+
+
+def test_a_path_through_a_link_to_the_project_is_inside_it(root):
+    (link := root.parent / "link").symlink_to(root)
+    result = Applied(root, granted(root), web=[f"{link}/abs:/abs"])
+    assert result.marks("folder-abs")[FOLDER] == f"{root}/abs"
 
 
 def test_a_pipe_and_a_link_to_elsewhere_stay_host_paths(root):
