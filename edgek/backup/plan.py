@@ -26,7 +26,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.backup import folders
-from edgek.controllers.storage import losses
+from edgek.controllers.storage import losses, problems
 from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.errors import BadRequest, NotFound
 from edgek.store.api import Create, Document, Replace
@@ -39,7 +39,7 @@ _RESUME = """-p '{"spec": {"suspend": false}}'"""
 _KEEP_STATUS = ("Namespace", "Service")  # A Service's status has its external address.
 _DROPPED_MARKS = (
     *HOME_KEYS, pv.HOLD, pv.MOVE, pv.MOVE_CANCELLED, pv.MOVE_FAILED, pv.INTO_PARTS, pv.PLACING,
-    RESTORED_WITHOUT,
+    RESTORED_WITHOUT, pv.RESTORED_AT, pv.GRANT_AT,
 )  # fmt: skip
 _DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX)  # They are about the old cluster's volumes.
 _KEPT_META = ("name", "namespace", "generateName", "labels", "finalizers", "ownerReferences")
@@ -77,6 +77,7 @@ def make(
     token: str,
     default_class: str = DEFAULT,
     moves: Mapping[str, str] = {},
+    now: float = 0,
 ) -> Plan:
     """`with_data` names the volumes whose files the backup has. `directory` gives this node's
     directory for a storage class. `token` is random, so that a new volume never has the name of a
@@ -110,7 +111,11 @@ def make(
         marks = created[key]["metadata"]["annotations"]
         plan.targets.append(target := folders.target(docs, marks[pv.NODE], path, moves))
         _for_folder(plan, created, key, node, str(target.path), default_class, not existing(key))
+        created[key] = _marked(created[key], {pv.GRANT_AT: str(target.top)})
     for key in volumes:
+        if key not in homes and (path := folders.path_of(created[key])):
+            had = folders.target(docs, created[key]["metadata"]["annotations"][pv.NODE], path, {})
+            created[key] = _marked(created[key], {pv.GRANT_AT: str(had.top)})
         _place_volume(plan, created, key, node, key.name in with_data, directory, token)
     for key, doc in created.items():
         if key.kind == VolumeReplica.KIND:
@@ -127,6 +132,8 @@ def make(
         # A filled volume's age tells since when it has writes that older copies lack.
         is_new = namespace or doc in plan.filled.values()
         born = "" if is_new else doc["metadata"].get("creationTimestamp", "")
+        if doc["kind"] == VOLUME and not is_new:
+            doc = _marked(doc, {pv.RESTORED_AT: str(int(now))})
         plan.writes.append(Create(key_of(doc), doc, referents=referents, born=born))
     return plan
 
@@ -326,9 +333,11 @@ def _place_volume(
             created[key] = _marked(doc, {pv.CREATED: "true"})
         if ref.get("uid") and was_on:
             created[key] = _marked(created[key], {pv.RESTORED_WITHOUT_DATA: "true"})
+            volume = structure_lenient(doc)
+            assert isinstance(volume, pv.PersistentVolume)
             plan.warnings.append(
                 f"the backup has no data for claim {claim_key.namespace}/{claim_key.name}; its "
-                f"pods wait for {key.name} on node {was_on}"
+                f"pods wait for {key.name} on node {was_on}{problems.own_copy(volume, node)}"
             )
         return
     name = f"pvc-{token}-{len(plan.filled)}-{node}"[:NAME_CHARS_MAX].rstrip("-.")

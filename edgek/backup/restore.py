@@ -106,7 +106,7 @@ def _plan(
     return planning.make(
         docs, node=context.config.node_name, namespace=namespace, with_data=staged,
         existing=context.store.get, directory=directory, token=str(uuid.uuid4()), moves=moves,
-        default_class=claims.default_class(context.cache.snapshot),
+        default_class=claims.default_class(context.cache.snapshot), now=context.now(),
     )  # fmt: skip
 
 

@@ -23,7 +23,7 @@ from attrs import evolve, frozen
 
 from edgek.api import share
 from edgek.api.grant import KEEPS, Grant, host_command
-from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolume import GRANT_AT, PersistentVolume
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, COMPOSE_UNGRANTED
@@ -186,9 +186,15 @@ def remedy(volume: PersistentVolume, problem: str) -> str:
     if source is None or volume.is_provisioned() or not problem.endswith(os.strerror(errno.EACCES)):
         return ""
     is_file = volume.spec.host_path and (volume.spec.host_path.type or "").startswith("File")
-    path = Path(source.path).parent if is_file else Path(source.path)
+    path = to_grant(volume, Path(source.path).parent if is_file else Path(source.path))
     grant = command(path, keep_owners=True)
     return f"on node {volume.node()}, run `{grant}`" if is_personal(path) else ""
+
+
+def to_grant(volume: PersistentVolume | None, path: Path) -> Path:
+    """Return the folder to grant for a volume's path. A restore names one for all below it."""
+    top = Path(volume.metadata.annotations.get(GRANT_AT, path) if volume else path)
+    return top if path.is_relative_to(top) and is_personal(top) else path
 
 
 def of_project(path: Path, workload: Object | None) -> Path | None:

@@ -54,6 +54,8 @@ IN_DIRECTORY = "in-directory"  # the FROM_COPY of such a volume if its directory
 UPDATES_PREFIX = "edgek.dev/updates-"  # and a workload's uid: see `cache/update_marks.py`
 RESTORED_WITHOUT_DATA = "edgek.dev/restored-without-data"  # "true" if its backup lacked its files
 ACCEPTED = "accepted"  # its value once a person has let a static volume start empty
+RESTORED_AT = "edgek.dev/restored-at"  # when a restore created it with its former creation time
+GRANT_AT = "edgek.dev/grant-at"  # the folder, at or above its own, whose grant a restore asks for
 
 
 @frozen(kw_only=True)

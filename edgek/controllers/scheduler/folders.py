@@ -14,7 +14,15 @@ from edgek.api.pod import Pod
 from edgek.api.volume import Volume
 from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.storage import matching
-from edgek.mounts.folders import APPLY_AGAIN, FOLDER, is_personal, of_project, suggestion, uid_of
+from edgek.mounts.folders import (
+    APPLY_AGAIN,
+    FOLDER,
+    is_personal,
+    of_project,
+    suggestion,
+    to_grant,
+    uid_of,
+)
 from edgek.scheduling.need import Need
 
 _DIRECTORIES = (None, "", "Directory", "DirectoryOrCreate")
@@ -29,33 +37,34 @@ def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:
         user = next((c.run_as_user for c in contexts if c and c.run_as_user is not None), None)
         uid = uid_of(user, {each.name: each.value or "" for each in container.env})
         for mount in container.volume_mounts:
-            if not (source := paths.get(mount.name)):
+            source, bound = paths.get(mount.name, ("", None))
+            if not source:
                 continue
             path = Path(source)
             part = path / (mount.sub_path or "")
             top = of_project(part, workload)
-            path = top or (path if is_personal(path) else part)
+            path = top or to_grant(bound, path if is_personal(path) else part)
             if is_personal(path) and (not mount.read_only or path.is_relative_to("/home")):
                 what, met = f"a grant for the folder {path}", partial(_has, part, uid)
                 then = APPLY_AGAIN if top else ""
                 yield Need(what, suggestion(path, uid, pod), met, required=False, then=then)
 
 
-def _directory(volume: Volume, pod: Pod, snapshot: Snapshot) -> str:
-    """Return the host's directory that a hostPath or a static volume names, or ""."""
-    source = volume.host_path
+def _directory(volume: Volume, pod: Pod, snapshot: Snapshot) -> tuple[str, PersistentVolume | None]:
+    """Return the directory that a hostPath or a static volume names, or "", and that volume."""
+    source, bound = volume.host_path, None
     if wanted := volume.persistent_volume_claim:
         claim = snapshot.get(PersistentVolumeClaim, pod.key.namespace, wanted.claim_name)
         if claim is None:
-            return ""
+            return "", None
         named = snapshot.get(PersistentVolume, "", claim.spec.volume_name or "")
         bound = named or next(iter(matching.candidates(claim, snapshot)), None)
         if bound is None or bound.is_provisioned():
-            return ""
+            return "", None
         if bound.spec.local is not None:
-            return bound.spec.local.path
+            return bound.spec.local.path, bound
         source = bound.spec.host_path
-    return source.path if source is not None and source.type in _DIRECTORIES else ""
+    return source.path if source is not None and source.type in _DIRECTORIES else "", bound
 
 
 def _has(path: Path, uid: int | None, node: Node) -> bool:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from edgek.api.advice import command
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.kinds.persistentvolume import RESTORED_WITHOUT_DATA, PersistentVolume
+from edgek.api.home import HOME
+from edgek.api.kinds.persistentvolume import NODE, RESTORED_WITHOUT_DATA, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import BIND_COMPLETED, PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
@@ -38,9 +40,10 @@ def why_lost(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     if len(bound) == 1 and RESTORED_WITHOUT_DATA in bound[0].metadata.annotations:
         node = bound[0].node()
         if snapshot.get(Node, "", node) is None:
+            here = own_copy(bound[0], bound[0].metadata.annotations.get(HOME, ""))
             return (
                 f"it was restored from a backup without its data, which is on node {node}; join "
-                f"that host under the same name; otherwise, {advice(claim, snapshot)}"
+                f"that host under the same name{here}; otherwise, {advice(claim, snapshot)}"
             )
     if bound or not name or BIND_COMPLETED not in claim.metadata.annotations:
         return ""
@@ -52,6 +55,15 @@ def why_lost(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     if claims.is_superseded(volume, snapshot):
         problem = "was replaced by a newer one, which does not exist"
     return f"its volume {name} {problem}; {advice(claim, snapshot)}" if problem else ""
+
+
+def own_copy(volume: PersistentVolume, node: str) -> str:
+    """Return the clause that gives a folder, which its backup lacked, to that node, or "". The node
+    starts no pod on it while it is empty."""
+    if not volume.is_folder() or volume.spec.node_affinity or node in ("", volume.node()):
+        return ""
+    take = command("annotate", volume.key, f"{NODE}={node} --overwrite")
+    return f"; or put your own copy at {volume.data_path()} on node {node}, and run `{take}`"
 
 
 def why_not_expanded(

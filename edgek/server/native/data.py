@@ -17,8 +17,10 @@ import trio
 from attrs import evolve
 
 from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
+from edgek.api.kinds.persistentvolume import INTO_FOLDER, PersistentVolume
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.controllers.storage.folders import target_of
 from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place, inclusion
 from edgek.errors import Conflict, EdgekError
 from edgek.explain.unprotected import in_compose
@@ -124,6 +126,8 @@ def _item(
     schedules = [s for s in context.cache.snapshot.list(BackupSchedule) if not s.spec.suspend]
     commands = (inclusion(place, each) for each in schedules if is_administrator(context))
     stale = [{"node": v.node(), "path": v.data_path()} for v in place.stale if may_see_path]
+    volume = context.cache.snapshot.get(PersistentVolume, "", place.volume)
+    is_awaited = volume and may_see_path and INTO_FOLDER in volume.metadata.annotations
     return {
         "namespace": place.namespace, "kind": place.kind, "name": place.name, "node": place.node,
         "path": place.path if may_see_path else "", "sizeBytes": place.size_bytes,
@@ -133,6 +137,7 @@ def _item(
         "lastBackup": saved and times.epoch_to_wire(saved), "lastBackupKnown": is_known,
         "scheduled": bool(place.schedules), "waived": place.waived, "readOnly": place.read_only,
         "claim": place.claim is not None, "staleFolders": stale,
+        "awaitedFolder": target_of(volume) if volume and is_awaited else "",
         "copyable": place.kind == CLAIM or place.copyable, "toInclude": max(commands, default=""),
         "crashConsistent": any(map(place.is_copied_by, schedules)),
         "toClaim": in_compose(place, context.cache.snapshot) if place.kind == FOLDER else "",
@@ -163,6 +168,12 @@ def _row(item: Document, now: float) -> tuple[str, ...]:
 
 def _advice(items: Sequence[Document]) -> Iterator[str]:
     for item in items:
+        if item["awaitedFolder"]:
+            why = f"edgek why pvc/{item['name']} -n {item['namespace']}"
+            yield (
+                f"The data of the claim {item['namespace']}/{item['name']} waits to be put at "
+                f"{item['awaitedFolder']} on node {item['node']}: see `{why}`."
+            )
         for old in item["staleFolders"]:
             yield (
                 f"The folder {old['path']} on node {old['node']} is stale: the data of the claim "

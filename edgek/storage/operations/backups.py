@@ -10,6 +10,7 @@ import trio
 from attrs import evolve, frozen
 
 from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.persistentvolume import RESTORED_AT
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.cache import claims
@@ -83,8 +84,12 @@ def _began(claim: PersistentVolumeClaim, own: list[layout.Saved], context: Conte
     """Return when this cluster is first known to have had the claim's data or made a backup. The
     cluster that it was restored from may have gone on since, with other data."""
     volumes = claims.every_volume_of(claim, context.cache.snapshot)
-    made = filter(None, (volume.metadata.creation_timestamp for volume in volumes))
-    return min((*map(times.to_epoch, made), *(each.time for each in own)), default=math.inf)
+    made = (
+        volume.time(RESTORED_AT) or times.to_epoch(created)
+        for volume in volumes
+        if (created := volume.metadata.creation_timestamp)
+    )
+    return min((*made, *(each.time for each in own)), default=math.inf)
 
 
 async def _has_own_authority(context: Context, access: Access, point: str) -> bool:

@@ -16,7 +16,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cache import claims
 from edgek.controllers.storage import folders, placing
 from edgek.errors import Conflict, EdgekError, Unavailable
-from edgek.mounts.folders import command
+from edgek.mounts.folders import command, to_grant
 from edgek.storage.context import Context
 from edgek.storage.copies.in_place import DENIED
 from edgek.storage.copies.node import NodeCopies
@@ -39,7 +39,7 @@ class Placing:
         claim = claims.claim_of(folder, self._context.snapshot)
         parts = folders.written_parts(claim, self._context.snapshot) if claim else []
         parts = parts if parts and not folder.only() else [folder.only()]
-        await self._check(folder.path(), parts, source, folder)
+        await self._check(folder, folder.path(), parts, source, folder)
         if await self._exists(folder):
             await self._snapshots.note(_copy_name(folder), "")
             await self._copy(folder)
@@ -76,7 +76,7 @@ class Placing:
         has_begun, is_moved = placing.has_begun(volume), folders.is_moved(volume)
         if not parts and (has_begun or not former or not await self._exists(former)):
             parts = [volume.metadata.annotations.get(pv.ONLY, "")]
-        await self._check(path, parts, source, used, replaces=has_begun)
+        await self._check(volume, path, parts, source, used, replaces=has_begun)
         if parts and not has_begun:
             trashed, written_at = False, 0.0
             if used and await self._exists(used) and pv.PLACING not in used.metadata.annotations:
@@ -97,10 +97,11 @@ class Placing:
         volumes.recheck()
 
     async def _check(
-        self, path: str, parts: Sequence[str], source: str, used: PersistentVolume | None,
-        *, replaces: bool = False,
+        self, volume: PersistentVolume, path: str, parts: Sequence[str], source: str,
+        used: PersistentVolume | None, *, replaces: bool = False,
     ) -> None:  # fmt: skip
-        volumes, grant = self._volumes, f"run `{command(Path(path), keep_owners=True)}`"
+        volumes, top = self._volumes, to_grant(volume, Path(path))
+        grant = f"run `{command(top, keep_owners=True)}`"
         try:
             found = await volumes.disks.inspect(volumes.reach(path))
         except Unavailable as error:

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 import trio.testing
 
+from edgek.api.kinds.persistentvolume import INTO_FOLDER, ONLY
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_UNGRANTED
 from edgek.cli.output import status_page
@@ -106,3 +107,15 @@ async def test_a_project_without_its_grant_is_told_that_one_grant():
     outside, inside = answer["notes"]
     assert outside.startswith("To protect /mnt/media like")
     assert inside.endswith("folder /home/pi/blog --keep-owners`, then apply the project again.")
+
+
+async def test_data_that_waits_for_its_folder_names_it():
+    volume, claim, _ = static_claim(project=True)
+    volume["metadata"]["annotations"] |= {INTO_FOLDER: "/srv/app", ONLY: "a.conf"}
+    async with serving() as world:
+        for doc in (claim, volume):
+            meta = {name: value for name, value in doc["metadata"].items() if name != "uid"}
+            key = ObjectKey(doc["kind"], meta.get("namespace", ""), meta["name"])
+            await world.store.commit([Create(key, {**doc, "metadata": meta})])
+        answer = (await (await world.client()).ask("GET", "/apis/edgek.dev/v1/data")).json()
+    assert "default/data waits to be put at /srv/app/a.conf on node old" in answer["notes"][0]

@@ -1,8 +1,10 @@
 """What a backup lists of folders, and where a restore puts them."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from attrs import evolve
 
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds import persistentvolume as pv
@@ -11,11 +13,15 @@ from edgek.api.kinds.pod import RESTORED_WITHOUT
 from edgek.backup import folders, volumes
 from edgek.backup import plan as planning
 from edgek.cache.index import Index
+from edgek.controllers.scheduler.folders import needs
+from edgek.controllers.storage import problems
 from edgek.errors import Conflict, NotFound
-from edgek.mounts.folders import Folders
+from edgek.mounts.folders import Folders, remedy, to_grant
+from edgek.storage.operations import backups
 from tests.support.offsitekit import static_claim, writer
 
 GRANT = "sudo edgek host folder {} --keep-owners"
+NOW = 1_800_000_000
 
 
 def old_node(folder="/srv/app", disk="/"):
@@ -27,7 +33,7 @@ def old_node(folder="/srv/app", disk="/"):
 def restore(*docs, with_data=("disk",), **moves):
     plan = planning.make(
         docs, node="new", namespace="", with_data=with_data, existing=lambda _: None,
-        directory=lambda name: f"/{name}", token="t", moves=moves,
+        directory=lambda name: f"/{name}", token="t", moves=moves, now=NOW,
     )  # fmt: skip
     return plan, {write.key.name: structure_lenient(write.doc) for write in plan.writes}
 
@@ -104,3 +110,47 @@ def test_what_the_backup_lacks_is_marked_and_named():
     assert made["disk"].metadata.annotations[pv.RESTORED_WITHOUT_DATA] == "true"
     assert "do not start without the files of /srv/a" in plan.notes[0]
     assert "has no data for claim default/data" in plan.warnings[0]
+
+
+def indexed(made):
+    """The store would give the claim its uid."""
+    index, claim = Index(), made["data"]
+    made["data"] = evolve(claim, metadata=evolve(claim.metadata, uid="uid-data"))
+    for each in made.values():
+        index.put(each)
+    return index
+
+
+@pytest.mark.parametrize("with_data", [(), ("disk",)])
+def test_an_old_volume_does_not_make_the_former_clusters_backups_foreign(with_data):
+    docs = static_claim()
+    docs[0]["metadata"]["creationTimestamp"] = "2020-01-01T00:00:00Z"
+    _, made = restore(*docs, with_data=with_data)
+    made.pop("pvc-t-0-new", None)  # The store dates a filled volume anew.
+    context = SimpleNamespace(cache=SimpleNamespace(snapshot=indexed(made)))
+    assert backups._began(made["data"], [], context) == NOW
+
+
+def test_a_folder_that_the_backup_lacks_can_be_given_to_this_node():
+    def said(docs):
+        plan, made = restore(*docs, with_data=())
+        assert made["disk"].node() == "old"  # That host may still join, with the real files.
+        index = indexed(made)
+        return plan.warnings[0], problems.why_lost(made["data"], index)
+
+    docs = static_claim(project=True)
+    take = f"`edgek annotate persistentvolume/disk {pv.NODE}=new --overwrite`"
+    assert all(f"/srv/app/data on node new, and run {take}" in text for text in said(docs))
+    term = {"matchExpressions": [{"key": folders.HOSTNAME, "operator": "In", "values": ["old"]}]}
+    docs[0]["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
+    assert not any("annotate" in text for text in said(docs))
+
+
+def test_later_messages_name_the_grant_of_the_restore():
+    docs = *static_claim(project=True), old_node()
+    volume = restore(*docs, **{"/srv/app": "/opt/shop"})[1]["pvc-t-0-new"]
+    assert to_grant(volume, Path("/opt/shop/data")) == Path("/opt/shop")
+    assert to_grant(volume, Path("/opt/other")) == Path("/opt/other")
+    _, made = restore(*docs, with_data=())
+    assert GRANT.format("/srv/app") in remedy(made["disk"], "Permission denied")
+    assert [n.command for n in needs(made["app"], indexed(made))] == [GRANT.format("/srv/app")]
