@@ -305,7 +305,7 @@ def _note_waiting(
         if lines := lacking.get(key):
             created[key] = _marked(doc, {RESTORED_WITHOUT: "\n".join(dict.fromkeys(lines))})
             plan.notes.append(
-                f"the pods of {key} do not start without the files of {', '.join(sorted({*lines}))}"
+                f"the pods of {key} wait while there are no files in {', '.join(sorted({*lines}))}"
                 f"; to start them without: {command('annotate', key, f'{RESTORED_WITHOUT}-')}"
             )
         other, pin = folders.pinned(key, doc, node)

@@ -7,15 +7,16 @@ import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from os.path import dirname
+from os.path import dirname, join
 
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
+from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.kinds.user import User
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.backup import admit, folders, images, volumes
+from edgek.backup import admit, folders, images, released, volumes
 from edgek.backup import plan as planning
 from edgek.backup.context import Context, cluster_of
 from edgek.backup.plan import Plan
@@ -60,7 +61,12 @@ async def objects(
     with reading():
         if not namespace:
             require_empty(context)
+        docs, kept = await released.keep(
+            docs, context.cache.snapshot, partial(_has_files, local), namespace=namespace,
+            node=context.config.node_name, moves=moves,
+        )  # fmt: skip
         plan = _plan(context, docs, namespace, staged, moves, local)
+        plan.warnings += kept
         await _check_targets(plan, local, context.config.node_name)
         view = admission(context, context.rights, plan.documents())
         await admit.check(plan, view, context.config)
@@ -110,8 +116,16 @@ def _plan(
     )  # fmt: skip
 
 
+async def _has_files(local: NodeVolumes, path: str) -> bool:
+    """It is False for a path that this node may not look at."""
+    with suppress(Unavailable):
+        exists = (await local.disks.inspect(reached := local.reach(path))).mode is not None
+        return exists and bool(await local.disks.change("has_files", reached))
+    return False
+
+
 async def _check_targets(plan: Plan, local: NodeVolumes, node: str) -> None:
-    """Raises Conflict for a missing disk, and notes the grants that the folders need."""
+    """Raises Conflict for a missing disk, and notes what the folders will wait for."""
     if not plan.targets:
         return
     mounted, denied = (await local.disks.inspect("/")).tables.host, {t.path for t in plan.targets}
@@ -120,6 +134,13 @@ async def _check_targets(plan: Plan, local: NodeVolumes, node: str) -> None:
         with suppress(Unavailable):
             if (await local.disks.inspect(str(target.path))).writable:
                 denied.discard(target.path)
+    for marks in (doc["metadata"]["annotations"] for doc in plan.filled.values()):
+        path = join(marks.get(pv.INTO_FOLDER, ""), marks.get(pv.ONLY, "")).rstrip("/")
+        if pv.INTO_FOLDER in marks and await _has_files(local, path):
+            plan.warnings.append(
+                f"{path} is not empty, and a restore replaces no file; if it differs from the "
+                "backup, its pods wait until you move it away (see `edgek status`)"
+            )
     if needed := folders.grants(plan.targets, local.folders(), denied):
         plan.notes.append(f"The folders and their pods wait until you run this on node {node}:")
         plan.notes += (f"  {line}" for line in needed)

@@ -10,11 +10,11 @@ from edgek.api.codec import structure_lenient
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.pod import RESTORED_WITHOUT
-from edgek.backup import folders, volumes
+from edgek.backup import folders, released, volumes
 from edgek.backup import plan as planning
 from edgek.cache.index import Index
 from edgek.controllers.scheduler.folders import needs
-from edgek.controllers.storage import problems
+from edgek.controllers.storage import folder_claims, problems
 from edgek.errors import Conflict, NotFound
 from edgek.mounts.folders import Folders, remedy, to_grant
 from edgek.storage.operations import backups
@@ -108,7 +108,7 @@ def test_what_the_backup_lacks_is_marked_and_named():
     plan, made = restore(*static_claim(project=True), pod, with_data=())
     assert made["other"].metadata.annotations[RESTORED_WITHOUT] == "/srv/a"
     assert made["disk"].metadata.annotations[pv.RESTORED_WITHOUT_DATA] == "true"
-    assert "do not start without the files of /srv/a" in plan.notes[0]
+    assert "wait while there are no files in /srv/a" in plan.notes[0]
     assert "has no data for claim default/data" in plan.warnings[0]
 
 
@@ -154,3 +154,42 @@ def test_later_messages_name_the_grant_of_the_restore():
     _, made = restore(*docs, with_data=())
     assert GRANT.format("/srv/app") in remedy(made["disk"], "Permission denied")
     assert [n.command for n in needs(made["app"], indexed(made))] == [GRANT.format("/srv/app")]
+
+
+async def over_folder(docs, *left, node="old", is_filled=True, moves=()):
+    """Plan the restore of a namespace whose deleted claim has `left` these volumes."""
+
+    async def has_files(path):
+        return is_filled and path == "/srv/app/data"
+
+    index = Index()
+    for doc in left:
+        index.put(structure_lenient(doc))
+    docs, said = await released.keep(
+        docs, index, has_files, namespace="default", node=node, moves=dict(moves)
+    )
+    plan, made = restore(*docs)
+    return bool(plan.filled), made["data"], " ".join(said)
+
+
+async def test_a_deleted_claims_folder_is_taken_as_it_is():
+    docs = static_claim(project=True)
+    is_restored, claim, said = await over_folder(docs, docs[0])
+    assert (is_restored, folder_claims.is_new(claim)) == (False, True)
+    assert "/srv/app/data is not restored" in said
+    docs = static_claim()
+    is_restored, claim, said = await over_folder(docs, docs[0])
+    assert (is_restored, claim.spec.volume_name, claim.is_decided()) == (False, "disk", False)
+    assert "edgek patch pv disk" in said
+
+
+async def test_a_folder_that_is_empty_stale_or_elsewhere_is_not_taken():
+    docs = static_claim(project=True)
+    volume = docs[0]
+    marks = {pv.NODE: "other", pv.EPOCH: "2", pv.PROVISIONED_BY: "edgek"}
+    newer = {**volume, "metadata": {"name": "newer", "uid": "uid-newer", "annotations": marks}}
+    assert (await over_folder(docs, volume, is_filled=False))[0]
+    assert (await over_folder(docs, volume, moves={"/srv": "/opt"}))[0]
+    assert (await over_folder(docs, volume, newer))[0]
+    is_restored, _, said = await over_folder(docs, volume, node="new")
+    assert (is_restored, "on node old, which may be newer" in said) == (True, True)
