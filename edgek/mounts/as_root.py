@@ -52,7 +52,7 @@ def bind(
     root = _open(AT_FDCWD, volume, RESOLVE_NO_SYMLINKS if exact else 0, "has become a link")
     try:
         if make:
-            _make_dirs(root, path, mode or stat.S_IMODE(os.fstat(root).st_mode) & 0o777)
+            _make_dirs(root, path, mode)
         found = _beneath(root, path) if path else os.dup(root)
         try:
             _make_mount_point(target, folder=stat.S_ISDIR(os.fstat(found).st_mode))
@@ -111,8 +111,9 @@ def read_only(pid: int, paths: list[str], but: list[str]) -> None:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), path)
 
 
-def _make_dirs(root: int, path: str, mode: int) -> None:
+def _make_dirs(root: int, path: str, mode: int = 0) -> None:
     """Create each component relative to the descriptor of its parent."""
+    mode = mode or stat.S_IMODE(os.fstat(root).st_mode) & 0o777
     parts = path.split("/")
     for depth in range(1, len(parts) + 1):
         try:

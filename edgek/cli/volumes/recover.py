@@ -197,7 +197,8 @@ def _report(done: Item, place: Place, form: str) -> None:
             if folder := one_line(kept.get("folder", "")):
                 output.write(f"The folder {folder} there is now stale: pods do not use it.\n")
         for other in done.get("elsewhere", ()):
+            name, node = f"{place.namespace}/{other}", copy["node"]
             output.write(
-                f"Its pods also need the claim {other} on node {copy['node']}. Choose a copy there "
-                f"with `edgek volume recover {place.namespace}/{other}`.\n"
+                f"Its pods also need the claim {other} on node {node}. Run `edgek volume move "
+                f"{name} {node}`, or if its host is lost, `edgek volume recover {name}`.\n"
             )

@@ -23,14 +23,17 @@ from edgek.util.humanize import binary_size
 Volumes = Sequence[PersistentVolume]
 
 
-def with_companions(volumes: Volumes, snapshot: Snapshot) -> list[PersistentVolume]:
-    """Add the other local volumes of the volumes' pods, and those of their pods in turn."""
-    found = {volume.key: volume for volume in volumes}
+def with_companions(
+    volumes: Volumes, snapshot: Snapshot, *, anywhere: bool = False
+) -> list[PersistentVolume]:
+    """Add the other local volumes of the volumes' pods, and those of their pods in turn. Only
+    `anywhere` adds those on other nodes, as after a recovery of one of them."""
+    found, nodes = {volume.key: volume for volume in volumes}, {v.node() for v in volumes}
     while more := {
         other.key: other
         for pod in _pods([*found.values()], snapshot)
         for other in _volumes(pod, snapshot)
-        if other.node() and other.key not in found
+        if other.node() and (anywhere or other.node() in nodes) and other.key not in found
     }:
         found |= more
     return [*found.values()]

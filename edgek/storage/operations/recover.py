@@ -439,7 +439,7 @@ async def _outcome(
     paths = {v.key: {"folder": v.data_path()} for v in stale}
     kept = [{"volume": v.key.name, "node": v.node(), **paths.get(v.key, {})} for v in left]
     stalls = (text for text, is_stalled in (move.state(v, snapshot) for v in bound) if is_stalled)
-    beside = move_checks.with_companions(bound, snapshot)
+    beside = move_checks.with_companions(bound, snapshot, anywhere=True)
     apart = [k.name for v in beside if v.node() != copy.node and (k := v.claim_key())]
     return {
         "from": _described(copy), "volume": name, "kept": kept, "risk": risk, "majority": told,

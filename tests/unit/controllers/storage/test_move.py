@@ -11,7 +11,7 @@ from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cache import claims
-from edgek.controllers.storage import move, move_checks
+from edgek.controllers.storage import move, move_checks, switch
 from edgek.errors import Unavailable
 from edgek.storage.copies.interface import Progress
 from edgek.storage.obstacles import find
@@ -275,6 +275,15 @@ def test_what_cannot_work_is_refused(manifests, problem):
     asked, snapshot = bound(bench, "data"), bench.snapshot
     found = move_checks.why_immovable(asked, snapshot)
     assert problem in (found or move_checks.why_refused(asked, "n3", snapshot))
+
+
+def test_a_claim_can_follow_the_other_claim_of_its_pod():
+    bench = cluster(workload_yaml(claims=NAMES), names=NAMES)
+    apart = switch.successor(*bound(bench, "logs"), "n3", bench.snapshot)
+    bench.commit(*switch.switch([apart], bench.snapshot, keep=True))
+    bench.settle()
+    assert move_checks.why_immovable(bound(bench, "data"), bench.snapshot) == ""
+    assert move_checks.why_refused(bound(bench, "data"), "n3", bench.snapshot) == ""
 
 
 def test_the_target_needs_room_beside_the_volumes_on_their_way():
