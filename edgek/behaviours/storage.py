@@ -129,6 +129,8 @@ def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snaps
 def _unbound_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     if problem := matching.why_unmatched(claim, snapshot):
         remedy = "create what it lacks, or delete the claim and apply a corrected one"
+        if "may be stale" in problem:  # See `folder_claims.obstacle`, which names the choices.
+            remedy = "decide which data counts, and take that one of the steps above"
         return Settled(UNSETTLED, problem, remedy=remedy)
     asked = snapshot.get(PersistentVolume, "", claim.spec.volume_name or "")
     if asked is not None and claim in volume_controller.applicants(asked, snapshot):

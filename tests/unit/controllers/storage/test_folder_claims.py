@@ -7,6 +7,7 @@ import pytest
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
+from edgek.behaviours import registry
 from edgek.store.api import Create
 from tests.support.storagekit import (
     claim,
@@ -70,6 +71,8 @@ def test_a_new_claim_does_not_start_on_a_stale_folder(bench, path):
     bench.settle()
     assert "may be stale" in refusal(pod(bench))
     assert "edgek delete pv newer" in refusal(pod(bench))
+    claim = bench.snapshot.get(PersistentVolumeClaim, "default", "data")
+    assert "which data counts" in registry.settled(claim, bench.snapshot, bench.now).remedy
     bench.delete(pv.PersistentVolume, "newer", "")
     bench.settle()
     assert pod(bench).spec.node_name == "n2"
