@@ -35,7 +35,7 @@ GONE = ObjectKey("ConfigMap", "default", "gone")
 TWICE = ObjectKey("ConfigMap", "default", "twice")
 HELD = ObjectKey("ConfigMap", "default", "held")
 EVENT = ObjectKey("Event", "default", "web.1")
-KINDS = ("Deployment", "Pod", "Service", "ConfigMap", "Event", "Node", "Notifier")
+KINDS = ("Deployment", "Pod", "Service", "ConfigMap", "Event", "Node", "Notifier", "WorkloadPolicy")
 
 
 def highest_level() -> int:
@@ -78,6 +78,8 @@ def build() -> MemoryStore:
     store.commit_now([Create(ObjectKey("Pod", "default", "level-2"), {"spec": tuned})])
     selective = {"slack": {"url": {"name": "hook", "key": "url"}}, "namespaces": ["shop"]}
     store.commit_now([Create(ObjectKey("Notifier", "default", "level-3"), {"spec": selective})])
+    waiver = {"targets": {"selector": {}}, "unprotected": ["/mnt/media"]}
+    store.commit_now([Create(ObjectKey("WorkloadPolicy", "default", "level-4"), {"spec": waiver})])
     _add_conflict(store)
     return store
 
