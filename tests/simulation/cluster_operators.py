@@ -193,7 +193,9 @@ class Operators:
             volume for volume in snapshot.list(PersistentVolume) if not volume.is_provisioned()
         ]
         staying = {"", *(machine.name for machine in self.world.staying)}
-        whole = (volume for volume in static if PLACING not in volume.metadata.annotations)
+        # A folder that has just got its claim back still shows Released for a moment.
+        free = (volume for volume in static if claims.claim_of(volume, snapshot) is None)
+        whole = (volume for volume in free if PLACING not in volume.metadata.annotations)
         yield from (v for v in static if v.node() not in staying)
         yield from (v for v in whole if v.node() in staying and v.status.phase == "Released")
         available = any(volume.spec.claim_ref is None for volume in static)

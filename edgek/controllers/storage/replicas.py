@@ -81,7 +81,9 @@ def disk_problem(replica: VolumeReplica, name: str, snapshot: Snapshot) -> str:
 def folder_class(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     """Return the class for the copies of a claim that is or was on a folder, or else ""."""
     known = claims.every_volume_of(claim, snapshot)
-    if not claim.folder() and not any(volume.is_folder() for volume in known):
+    own = claims.storage_class(claims.class_name(claim, snapshot), snapshot)
+    has_left = claim.recorded_epoch() > 1 and not (own and own.provisions())
+    if not (claim.folder() or has_left or any(volume.is_folder() for volume in known)):
         return ""
     newest = max(known, key=PersistentVolume.epoch, default=None)
     return claims.local_class((newest and newest.spec.storage_class_name) or "", snapshot)

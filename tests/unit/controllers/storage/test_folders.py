@@ -8,7 +8,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.behaviours import registry
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import folders, losses, places, placing, switch
+from edgek.controllers.storage import folders, losses, places, placing, recovery, switch
 from edgek.errors import Conflict
 from tests.support.storagekit import (
     claim,
@@ -158,6 +158,17 @@ def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mo
     assert any(place.is_data() for place in places.of(bench.snapshot)) == is_mounted
     remedy = registry.settled(claim(bench), bench.snapshot, bench.now).remedy
     assert ("edgek delete" in remedy) != is_mounted
+
+
+def test_a_claim_whose_static_volume_was_given_up_can_still_be_recovered():
+    bench, manual = three_nodes(), {"storageClassName": "manual"}
+    bench.apply(volume_yaml(on=["n1"], **manual), claim_yaml(**manual), pod_yaml())
+    bench.run_all()
+    switched(bench, "n2")
+    bench.delete(pv.PersistentVolume, "disk", "")
+    bench.run_all()
+    assert volume(bench) is None
+    assert recovery.class_name(claim(bench), bench.snapshot) == "local"
 
 
 def test_an_older_member_keeps_a_folder_where_it_is():
