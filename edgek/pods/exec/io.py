@@ -185,14 +185,17 @@ class NodePodIO:
         status = _status(pod, container)
         waits = status is not None and status.state.waiting is not None
         if previous:
-            # In a crash loop the next attempt has no log yet, so the last one is the previous.
-            back = 1 if waits and status is not None and status.last_state.terminated else 2
-            if len(kept) < back:
+            earlier = kept[:-1]
+            if waits and status is not None and (ended := status.last_state.terminated):
+                # In a crash loop, the next attempt may or may not have its empty log already.
+                last = status.restart_count - (ended.container_id != status.container_id)
+                earlier = [attempt for attempt in kept if attempt <= last]
+            if not earlier:
                 raise BadRequest(
                     f"previous terminated container {container} in pod {pod.metadata.name} "
                     "not found"
                 )
-            return kept[-back]
+            return earlier[-1]
         if not kept and pod.metadata.deletion_timestamp is not None:
             raise NotFound(f"pod {pod.metadata.name} is being deleted: its logs are gone")
         if not kept:

@@ -85,6 +85,7 @@ class Keepers:
             "edgek volume delete-snapshot": lambda a, _: self._use_snapshot(a, "delete-snapshot"),
             "edgek patch pv ": self._last_resort, "edgek delete pv ": self._last_resort,
             "edgek annotate pv ": self._last_resort,
+            "edgek annotate statefulset/": lambda *_: None,  # It is for a host that stays off.
         }  # fmt: skip
 
     # --- advice ----------------------------------------------------------------------------------
