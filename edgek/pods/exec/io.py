@@ -189,7 +189,7 @@ class NodePodIO:
             if waits and status is not None and (ended := status.last_state.terminated):
                 # In a crash loop, the next attempt may or may not have its empty log already.
                 last = status.restart_count - (ended.container_id != status.container_id)
-                earlier = tuple(attempt for attempt in kept if attempt <= last)
+                earlier = tuple(n for n in kept if n <= last) if status.container_id else kept
             if not earlier:
                 raise BadRequest(
                     f"previous terminated container {container} in pod {pod.metadata.name} "
