@@ -32,6 +32,7 @@ SYSTEM = (
     "python3 python3-venv procps util-linux busybox-static haproxy sudo git curl redis-tools "
     "mosquitto-clients rsync age"
 )
+DOCKER = "docker.io docker-cli docker-compose iptables"
 SERVERS = "nginx redis-server mosquitto"
 NGINX = 'CMD ["nginx", "-g", "daemon off;"]'
 # archive: (name of the image, format, Containerfile instructions)
@@ -172,8 +173,8 @@ def _base() -> Path:
     return _cached("base", SUITE, build)
 
 
-def _debian(into: Path, packages: str, setup: str = "") -> None:
-    sh("cp", "-a", _base(), into)
+def _debian(into: Path, packages: str, setup: str = "", base: Path | None = None) -> None:
+    sh("cp", "-a", base or _base(), into)
     shutil.copyfile("/etc/resolv.conf", into / "etc/resolv.conf")
     script = f"""
         mount -t proc -o ro proc /proc
@@ -192,6 +193,12 @@ def _debian(into: Path, packages: str, setup: str = "") -> None:
 def system() -> Path:
     """The root file system of a Debian 13 with systemd, Podman and the servers' clients."""
     return _cached("system", (SUITE, SYSTEM), lambda into: _debian(into, SYSTEM))
+
+
+def system_with_docker() -> Path:
+    """The same with Debian 13's Docker and Compose."""
+    base = system()
+    return _cached("docker", (str(base), DOCKER), lambda into: _debian(into, DOCKER, base=base))
 
 
 def haproxy() -> Path:

@@ -97,18 +97,22 @@ class Rig:
         """Where this machine finds a file of the running rig."""
         return Path(f"/proc/{self._init()}/root{inside}")
 
-    def up(self, switch: str = "", hostname: str = "", wheel: Path | None = None) -> None:
+    def up(
+        self, switch: str = "", hostname: str = "", wheel: Path | None = None, docker: bool = False
+    ) -> None:
         """Boot it, with `wheel` (by default one of the working tree) in /opt/wheels."""
         if reason := lacking():
             raise RigError(reason)
         if self.folder.exists():
             raise RigError(f"the rig {self.name} exists: run scripts/rig down --name {self.name}")
+        root = cache.system_with_docker if docker else cache.system
         with ThreadPoolExecutor() as pool:
-            parts = [pool.submit(part) for part in (cache.system, cache.images, cache.dependencies)]
+            parts = [pool.submit(part) for part in (root, cache.images, cache.dependencies)]
         system, images, dependencies = (part.result() for part in parts)
         RUNNING.mkdir(mode=0o700, exist_ok=True)
         self.folder.mkdir()
         try:
+            (self.folder / "system").symlink_to(system)
             self._write_files(system, _checked(hostname or self.name))
             wheels = self.folder / "upper/opt/wheels"
             shutil.copytree(dependencies, wheels, copy_function=os.link)
@@ -229,7 +233,7 @@ class Rig:
     def boot_again(self, switch: str) -> None:
         shutil.rmtree(self.folder / "work/work")  # A mark in it forbids a second volatile mount.
         self._plug_in(switch.removeprefix("edgek-switch."))
-        self._boot(cache.system(), cache.images())
+        self._boot((self.folder / "system").resolve(), cache.images())
 
     def down(self) -> None:
         """End all its processes and remove all its files. It need not be running."""
