@@ -74,6 +74,7 @@ def values_options(command: F) -> F:
 def compose_options(command: F) -> F:
     for names, metavar, text in (
         (["--env-file"], "FILE", "Compose variables, in place of .env. May be repeated."),
+        (["--without"], "SERVICE", "Leave a Compose service out. May be repeated."),
         (["--profile"], "NAME", "Include the services of a Compose profile. May be repeated."),
         (["-p", "--project-name"], "NAME", "The Compose project's name, which is its namespace."),
     ):

@@ -22,6 +22,7 @@ from edgek.compose.values import Report, Value, merge
 from edgek.compose.variables import read_env, substitute
 from edgek.errors import FieldError
 
+DISABLED = "disabled"  # A profile whose services, while it is not chosen, no other waits for.
 _SECTIONS = ("volumes", "networks", "secrets", "configs")
 _TARGETS = {"secrets": "/run/secrets", "configs": "/", "devices": "", "volumes": ""}
 _REPEATING = ("command", "entrypoint", "gpus", "x-edgek")  # lists that may have an entry twice
@@ -36,6 +37,7 @@ def load(
     default_name: str = "",
     profiles: Collection[str] = (),
     env_files: Sequence[str] = (),
+    without: Collection[str] = (),
 ) -> Project:
     """`variables` win over `env_files`, which replace `.env`. Raises Invalid."""
     folder, report = posixpath.dirname(files[0]), Report()
@@ -58,7 +60,8 @@ def load(
     report.check()
     if not name:
         report.refuse(root, "the project's name has no letter from a to z", "write `name: shop`")
-    loader.complete(root, {*profiles} or {*re.split("[, ]+", known.get("COMPOSE_PROFILES", ""))})
+    profiles = profiles or re.split("[, ]+", known.get("COMPOSE_PROFILES", ""))
+    loader.complete(root, {*profiles}, {*without})
     _check_text(root, report)
     report.check()
     once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
@@ -104,17 +107,22 @@ class _Loader:
         self.report.errors += [evolve(error, file=file) for error in errors]
         return [(Parser(file, tags, self.known, self.report), *each) for each in found]
 
-    def complete(self, root: Value, profiles: set[str]) -> None:
+    def complete(self, root: Value, profiles: set[str], without: set[str]) -> None:
         """Keeps the active services and what they use, and fills in what they leave out."""
         defined, services = root.entries("services"), {}
+        for name in sorted(without - defined.keys()):
+            hint = did_you_mean(name, defined)
+            self.report.warn(root, f"there is no service {name[:80]!r} to leave out", hint)
         for name, service in defined.items():
-            if not isinstance(service.data, dict):
+            if not isinstance(service.data, dict) or name in without:
                 continue
             wanted = {each.data for each in service.items("profiles")}
             if not wanted or "*" in profiles or wanted & profiles:
                 services[name] = service
                 if service.get("image") in (None, "") and service.get("build") is keys.BUILD:
                     service.data["build"].data = keys.NO_IMAGE
+            elif DISABLED in wanted:
+                without.add(name)
         sections = {section: root.entries(section) for section in _SECTIONS}
         sections["networks"].setdefault("default", root.made({}))
         root.data |= {key: root.made({}) for key in (*_SECTIONS, "services")}
@@ -123,10 +131,11 @@ class _Loader:
         self.report.check()
         if not services:
             hint = "choose a profile with COMPOSE_PROFILES" if defined else "add `services`"
+            hint = "all are left out, so skip this project" if defined.keys() & without else hint
             self.report.refuse(root, "the project has no active service", hint)
         for name, service in services.items():
             self._service(name, service)
-            self._dependencies(service, services, defined)
+            self._dependencies(service, services, defined, without)
             for section, key, at in _references(service):
                 found = sections[section].get(key)
                 if found is None or not isinstance(found.data, dict):
@@ -191,12 +200,15 @@ class _Loader:
         return path if path.partition("/")[0] in ("", ".", "..") else f"./{path}"
 
     def _dependencies(
-        self, service: Value, active: dict[str, Value], defined: dict[str, Value]
+        self, service: Value, active: dict[str, Value], defined: dict[str, Value], without: set[str]
     ) -> None:
         needed = service.entries("depends_on")
         implied = [(v.data, v) for v in service.items("links")]
         for at in (service.data[key] for key in ("network_mode", "pid") if key in service.data):
             implied += [(at.data[8:], at)] if at.data.startswith("service:") else []
+            if at.data.startswith("service:") and at.data[8:] in without & defined.keys():
+                message = f"it cannot run without the service {at.data[8:88]!r}, which is left out"
+                self.report.refuse(at, message, "leave out both, or neither")
         for text, at in implied:
             started = at.made({"condition": "service_started", "required": True})
             needed.setdefault(text.partition(":")[0], started)
@@ -205,7 +217,7 @@ class _Loader:
             if name not in defined:
                 hint = did_you_mean(name, defined) or "add it to `services`"
                 self.report.refuse(at, f"the service {name[:80]!r} is not defined", hint)
-            elif at.get("required"):
+            elif at.get("required") and name not in without:
                 hint = "choose its profile too, or set `required: false`"
                 self.report.refuse(at, f"the service {name[:80]!r} is not active", hint)
         if needed:

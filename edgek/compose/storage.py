@@ -12,6 +12,7 @@ from typing import Any
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE
 from edgek.api.machinery.data import DATA_BYTES_MAX
 from edgek.api.podspec import options
+from edgek.compose import socket_tools
 from edgek.compose.containers import quantity
 from edgek.compose.draft import Draft, Node, Unit, dns_name
 from edgek.document import Doc
@@ -165,10 +166,7 @@ def _host_path(draft: Draft, at: Node, path: str, leads_to: str | None) -> tuple
 def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     path = posixpath.normpath(at["source"].value)
     if _SOCKET.search(path):
-        hint = (
-            "remove a service that manages containers: edgek has a proxy (`edgek help ingress`), "
-            "logs and a dashboard. If the socket is optional, remove this mount"
-        )
+        hint = socket_tools.advice(unit.key, unit.node["image"].value)
         draft.refuse(at, "there is no Docker socket", hint)
     if at["bind"]["propagation"].value not in (None, "private", "rprivate"):
         draft.warn(at, "mounts do not propagate", "see `edgek help monitoring`")

@@ -24,6 +24,7 @@ class Options(NamedTuple):
     default_name: str = ""  # instead of the name of its folder
     variables: Mapping[str, str] = {}
     profiles: Sequence[str] = ()
+    without: Sequence[str] = ()  # services to leave out
     env_files: Sequence[str] = ()
     host_paths: bool = False  # Relative bind mounts are paths of `node`.
     node: str = ""
@@ -71,6 +72,7 @@ def compose(
     project = load(
         files, tree, options.variables, name=options.name, profiles=options.profiles,
         default_name=options.default_name or os.path.basename(folder), env_files=options.env_files,
+        without=options.without,
     )  # fmt: skip
     warnings += project.warnings
     host = options.survey(dns_name(project.name)) if options.survey else Host()

@@ -82,7 +82,7 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
     asks = verb not in (*_WITHOUT_AGENT, "delete") or (verb == "convert" and node)
     options = objects.Options(
         name=name, variables=os.environ, profiles=meta.get("edgek.profile", ()),
-        env_files=meta.get("edgek.env_file", ()), node=node,
+        env_files=meta.get("edgek.env_file", ()), without=meta.get("edgek.without", ()), node=node,
         host_paths=bool(node) or ctx.command.name in _WITHOUT_AGENT,
         survey=partial(_survey, node) if asks else None, warns=verb != "delete",
     )  # fmt: skip

@@ -417,7 +417,7 @@ def check_values_used() -> None:
         if _of_command().get(f"edgek.{option}") and not ran_application():
             hint = "name one with -f app.py; change YAML manifests with an overlay"
             raise Failure(f"--{option} needs an application, which is a Python file", hint)
-    for option in ("project-name", "profile", "env-file"):
+    for option in ("project-name", "profile", "without", "env-file"):
         given = _of_command().get(f"edgek.{option.replace('-', '_')}")
         if given and "edgek.compose" not in _of_command():
             raise Failure(f"--{option} needs a Compose file", "name one with -f compose.yaml")
