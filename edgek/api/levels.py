@@ -9,7 +9,7 @@ replicates annotations. See docs/compatibility.md.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import orjson
@@ -111,6 +111,11 @@ def lacking(level: int, members: Iterable[Member], me: str = "") -> list[str]:
         for meta in (member.metadata for member in members)
         if meta.name != me and not meta.deletion_timestamp and advertised(meta.annotations) < level
     )
+
+
+def common(members: Sequence[Member], me: str) -> int:
+    """The highest level that every member has."""
+    return next((n for n in range(LEVEL, 1, -1) if not lacking(n, members, me)), 1)
 
 
 def advertised(annotations: Mapping[str, str] | None) -> int:

@@ -35,6 +35,8 @@ class Held(NamedTuple):
 class Host:
     """The defaults know nothing, so bind mounts stay what they were before feature level 4."""
 
+    # Services may use feature level 4. If not, the objects are exactly those of 2026.12.2.
+    as_docker: bool = True
     has_folder_claims: bool = False  # Every member of the cluster understands them.
     granted: tuple[str, ...] = ()  # the node's folders that keep their owners
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE

@@ -15,7 +15,7 @@ from edgek.admission import gate
 from edgek.admission.batch import Batch
 from edgek.admission.request import field_errors
 from edgek.admission.reserved import RECORDS_NAMESPACE, is_ensured
-from edgek.api import pruning
+from edgek.api import levels, pruning
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.manifest import Manifest
@@ -46,6 +46,10 @@ class Committer:
         docs = self._store.list("ConfigMap", RECORDS_NAMESPACE).docs
         index, elsewhere = records.split(docs, self._node, self._removed)
         return {name: self._complete(applied) for name, applied in index.items()}, elsewhere
+
+    def has_level_4(self) -> bool:
+        """Whether every member would run Compose services as Docker does."""
+        return levels.common(self._cache.snapshot.list(Member), self._node) >= 4
 
     def _removed(self, node: str) -> bool:
         return self._store.is_deleted(ObjectKey(Member.KIND, "", node))

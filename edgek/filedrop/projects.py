@@ -38,12 +38,15 @@ class _Project:
     manifests: tuple[Manifest, ...]  # only until they are applied
     inputs: dict[str, Stamp]
     uses: frozenset[str]  # the real paths of `inputs`
+    as_docker: bool  # as in `compose.host.Host`
 
 
 class Projects:
     def __init__(
-        self, config: Config, watcher: watching.DirectoryWatcher, wall: Callable[[], float]
-    ) -> None:
+        self, config: Config, watcher: watching.DirectoryWatcher, wall: Callable[[], float],
+        applied: Callable[[str], ManifestFile | None], has_level_4: Callable[[], bool],
+    ) -> None:  # fmt: skip
+        self._applied, self._has_level_4 = applied, has_level_4
         self._config = config
         self._watcher = watcher
         self._wall = wall
@@ -101,14 +104,19 @@ class Projects:
 
     async def _current(self, head: str, *, parse: bool) -> _Project | None:
         """The project as its files are now, or None while they are changing."""
-        project = self._built.get(head)
+        project, as_docker = self._built.get(head), self._has_level_4()
         if project is not None:
             same, settled = await trio.to_thread.run_sync(self._compare, project)
             if not settled:
                 return None
             if same and (project.manifests or project.seen.error or not parse):
                 return project
-        before, project = project, await self._build(head, project)
+            as_docker = project.as_docker if same else as_docker
+        before, project = project, await self._build(head, project, as_docker)
+        applied = None if before or head.endswith(tuple(KUSTOMIZATIONS)) else self._applied(head)
+        if applied and applied.hash != project.seen.hash:  # An upgrade must change no project.
+            other = await self._build(head, None, not as_docker)
+            project = other if applied.hash and other.seen.hash == applied.hash else project
         self._built[head] = project
         if before is None or (before.seen, before.uses) != (project.seen, project.uses):
             self._follow(head, project.inputs)
@@ -126,7 +134,7 @@ class Projects:
         ages = (abs(self._wall() - one[0] / 1e9) for one in (*now.values(), *gone) if one)
         return now == project.inputs, all(age >= watching.SETTLE_S for age in ages)
 
-    async def _build(self, head: str, before: _Project | None) -> _Project:
+    async def _build(self, head: str, before: _Project | None, as_docker: bool) -> _Project:
         file = self._config.manifests_dir.absolute() / head
         own, root, path, name = await trio.to_thread.run_sync(_locate, file)
         built = await process.build(
@@ -136,6 +144,7 @@ class Projects:
             node=self._config.node_name,
             bytes_max=self._config.body_bytes_max,
             recursive=False,
+            as_docker=as_docker,
         )
         for warning in built.warnings[:ERRORS_SHOWN_MAX]:
             log.warning("filedrop.warning file=%s %s", shown(head), shown(str(warning)))
@@ -158,7 +167,8 @@ class Projects:
                     f"edgek build it; to apply it, run `sudo touch {shlex.quote(shown(str(file)))}`"
                 )
                 seen = ManifestFile("", error=message, mentions=None)
-            return _Project(seen, built.manifests, inputs, frozenset(map(os.path.realpath, inputs)))
+            uses = frozenset(map(os.path.realpath, inputs))
+            return _Project(seen, built.manifests, inputs, uses, as_docker)
 
         return await trio.to_thread.run_sync(made)
 

@@ -221,7 +221,10 @@ class FileDrop:
         if found.head and self._projects is None:
             from edgek.filedrop.projects import Projects
 
-            self._projects = Projects(self._config, self._watching, self._wall)
+            self._projects = Projects(
+                self._config, self._watching, self._wall, self._as_applied,
+                self._committer.has_level_4,
+            )  # fmt: skip
         if self._projects is None:
             return found
         applied = name in self._index

@@ -52,6 +52,7 @@ class Applier:
     def __init__(self, config: Config, store: Store, cache: Cache, source: GitSource) -> None:
         self._config, self._store, self._cache, self._source = config, store, cache, source
         self._committer = Committer(config, store, cache)
+        self.has_level_4 = self._committer.has_level_4
         self.elsewhere: dict[ObjectKey, str] = {}  # the file or GitSource that lists it too
         self.applied, self.commit = core.Applied(str(source.key), "", source.metadata.uid or ""), ""
         self._records: dict[ObjectKey, core.Applied] = {}

@@ -24,8 +24,9 @@ class Repositories:
         self._config, self._turn = config, trio.Lock()
 
     async def read(
-        self, source: GitSource, secret: Mapping[str, bytes], variables: Mapping[str, bytes]
-    ) -> tuple[str, process.Built]:
+        self, source: GitSource, secret: Mapping[str, bytes], variables: Mapping[str, bytes],
+        as_docker: bool = True,
+    ) -> tuple[str, process.Built]:  # fmt: skip
         spec, folder = source.spec, self._config.state_dir / ".checkout"
         remove = partial(trio.to_thread.run_sync, shutil.rmtree, folder, True)
         async with self._turn:
@@ -37,6 +38,7 @@ class Repositories:
                     folder / "tree", spec.path or ".", name=source.key.name,
                     namespace=spec.namespace or "default", bytes_max=self._config.body_bytes_max,
                     variables={name: v.decode(errors="replace") for name, v in variables.items()},
+                    as_docker=as_docker,
                 )  # fmt: skip
             except OSError as error:
                 raise Unavailable(f"check out the repository: {error.strerror}") from error

@@ -198,8 +198,17 @@ class _Follower:
         if self._read is None or self._read[0] != (head, self._inputs):
             variables = self._data(spec.variables_ref)
             version = spec.variables_ref and self._version(spec.secrets()[-1])
+            request = source.metadata.annotations.get(kind.SYNC)
+
+            def digest(id_: str, as_docker: bool) -> str:
+                parts = repr((id_, spec.path, spec.namespace, version, request)).encode()
+                return blake2b(parts + b"4" * as_docker, digest_size=16).hexdigest()
+
+            # The applied commit is read as it was then, so that an upgrade changes no project.
+            applier, ways = self._applier(source), {digest(head, way): way for way in (False, True)}
+            as_docker = ways.get(applier.applied.hash, applier.has_level_4())
             try:
-                id_, built = await self._agent.git.read(source, secret, variables)
+                id_, built = await self._agent.git.read(source, secret, variables, as_docker)
                 if not built.manifests:
                     raise Invalid(f"{spec.path or 'it'} has no objects, so nothing is deleted")
             except EdgekError as error:
@@ -207,12 +216,10 @@ class _Follower:
                     raise
                 self._read = (head, self._inputs), error
             else:
-                request = source.metadata.annotations.get(kind.SYNC)
-                parts = repr((id_, spec.path, spec.namespace, version, request)).encode()
-                digest = blake2b(parts, digest_size=16).hexdigest()
                 objects = {m.key: m for m in built.manifests}
                 warnings = _listed([self._hidden(str(warning)) for warning in built.warnings])
-                commit = Commit(id_, digest, objects, warnings, spec.path or "", built.units)
+                path = spec.path or ""
+                commit = Commit(id_, digest(id_, as_docker), objects, warnings, path, built.units)
                 self._read = (id_, self._inputs), commit
         if isinstance(found := self._read[1], EdgekError):
             raise found.with_traceback(None)

@@ -29,6 +29,7 @@ class Options(NamedTuple):
     host_paths: bool = False  # Relative bind mounts are paths of `node`.
     node: str = ""
     survey: Callable[[str], Host] | None = None  # It takes the namespace.
+    as_docker: bool = True  # as in Host, if there is no `survey`
     warns: bool = True  # of how the services would run, and not only of how the files are read
 
 
@@ -75,6 +76,7 @@ def compose(
         without=options.without,
     )  # fmt: skip
     warnings += project.warnings
-    host = options.survey(dns_name(project.name)) if options.survey else Host()
+    survey = options.survey or (lambda _: Host(as_docker=options.as_docker))
+    host = survey(dns_name(project.name))
     site = Site(tree, folder if options.host_paths else None, options.node, host)
     return translate(project, site, warnings if options.warns else [])

@@ -47,6 +47,7 @@ async def build(
     recursive: bool = True,
     variables: Mapping[str, str] | None = None,
     node: str = "",
+    as_docker: bool = True,
 ) -> Built:
     """Reads a file or a tree, and nothing outside `root`. An empty result is an error.
 
@@ -57,7 +58,7 @@ async def build(
     question = [
         os.path.join(os.getcwd(), root),
         path,
-        options,
+        {**options, "as_docker": as_docker},
         namespace,
         bytes_max,
         recursive,

@@ -55,6 +55,8 @@ def host(client: Client, node: str, project: str, *, pulls: bool) -> Host:
         name == node or levels.advertised(_marks(member)) >= FOLDER_LEVEL
         for name, member in every("Member").items()
     )
+    # An editor cannot list the Members. An older agent does not answer this.
+    found.as_docker = client.get("/apis/edgek.dev/v1/status").get("featureLevel", 0) >= 4
     return found
 
 

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any
 import trio
 from attrs import evolve
 
+from edgek.api import levels
+from edgek.api.cluster import Member
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
@@ -55,8 +57,10 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
         whole = _visible(context, whole)
     listed = whole.objects if every else whole.objects[:UNSETTLED_MAX]
     entries = [_entry(key, verdict, now) for key, verdict in listed]
+    node = context.config.node_name
     return {
-        "node": context.config.node_name,
+        "node": node,
+        "featureLevel": levels.common(context.cache.snapshot.list(Member), node),
         "settled": {"state": whole.state, "reason": whole.reason},
         "unsettled": entries,
         "unsettledCount": len(whole.objects),

@@ -399,3 +399,16 @@ def test_a_wrong_spec_is_refused(spec):
 )
 def test_the_usual_urls_are_accepted(url):
     assert load(json.dumps(gitsource(url=url)).encode())[0].obj.spec.url == url
+
+
+async def test_an_applied_commit_is_read_as_it_was_when_a_member_was_older(monkeypatch):
+    with monkeypatch.context() as older:
+        older.setattr(Committer, "has_level_4", lambda _: False)
+        async with following(maps("a")) as it:
+            assert not it.git.as_docker
+    before = it.store.revision()
+    async with it.agent():
+        assert await it.rests()
+        assert (it.git.as_docker, it.store.revision()) == (False, before)
+        await it.push(maps("b"))
+        assert it.git.as_docker

@@ -201,6 +201,7 @@ async def test_status_tells_what_has_not_settled_and_the_agents_own_part():
         await client.ask("POST", APPLY, {"items": [deployment()]})
         said = (await client.ask("GET", "/apis/edgek.dev/v1/status")).json()
         assert said["node"] == "n1"
+        assert said["featureLevel"] >= 4
         assert said["store"] == {"objects": 7}
         assert said["settled"]["state"] == "Settling"
         assert [(u["kind"], u["name"]) for u in said["unsettled"]] == [("Deployment", "web")]
