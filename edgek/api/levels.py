@@ -17,7 +17,7 @@ import orjson
 from edgek.api.cluster import Member
 from edgek.api.kinds.ingress_annotations import RESTRICTING
 from edgek.api.kinds.service import ALIASES, NETWORKS, SOURCE_RANGES
-from edgek.api.podspec import options, sysctls
+from edgek.api.podspec import hostports, options, sysctls
 from edgek.api.registry import KINDS
 
 LEVEL = 4  # of this agent
@@ -26,6 +26,7 @@ ANNOTATION = "edgek.dev/feature-level"  # on a Member; without it the level is 1
 # In a path, "*" stands for every entry of a list. A field counts unless it is null, false or an
 # empty list. With "=" and a JSON value, as in "hostUsers=false", only that value counts.
 # With "=relaxed", only a variable name that `_PLAIN_NAME` does not match counts.
+# With "=loopback", only a loopback address counts.
 _PLAIN_NAME = re.compile(r"[A-Za-z._-][A-Za-z0-9._-]*")
 
 # Paths in the spec of a pod or a pod template.
@@ -39,6 +40,8 @@ POD_FIELDS: Mapping[str, int] = {
     "serviceAccountName": 2,
     "automountServiceAccountToken": 2,
     "hostPID": 3,
+    "containers.*.ports.*.hostIP=loopback": 4,
+    "initContainers.*.ports.*.hostIP=loopback": 4,
     **{f'securityContext.sysctls.*.name="{name}"': 3 for name in sysctls.UNSAFE},
     **{
         f"{group}.*.{path}": 3
@@ -73,7 +76,7 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
     "HorizontalPodAutoscaler": {"autoscaling.keda.sh/paused": 3},
     "Ingress": dict.fromkeys(RESTRICTING, 3),
     "PersistentVolumeClaim": {"edgek.dev/folder": 4},
-    "Pod": dict.fromkeys(options.FORMS, 3),
+    "Pod": {**dict.fromkeys(options.FORMS, 3), hostports.AS_DOCKER: 4},
     "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3),
 }
 _TEMPLATES = ("spec.template", "spec.jobTemplate.spec.template")
@@ -156,6 +159,8 @@ def _values(root: Any, path: str) -> list[Any]:
             break
     if wanted == "relaxed":
         return [name for name in found if name and not _PLAIN_NAME.fullmatch(name)]
+    if wanted == "loopback":
+        return [address for address in found if hostports.is_loopback(str(address))]
     if wanted:
         return [value for value in found if value == orjson.loads(wanted)]
     return [value for value in found if value is not False and value not in (None, [], ())]

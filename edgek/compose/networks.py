@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from edgek.api.kinds.service import ALIASES, NETWORKS
-from edgek.api.podspec import options
+from edgek.api.podspec import hostports, options
 from edgek.compose.draft import Draft, Node, Unit, dns_name
 from edgek.document import Doc
 
@@ -95,24 +95,23 @@ def _names(draft: Draft, unit: Unit) -> None:
 
 def _ports(draft: Draft, unit: Unit) -> None:
     for at in unit.node["ports"].each():
-        target, address = at["target"].value, at["host_ip"].value or ""
+        target, address = at["target"].value, (at["host_ip"].value or "").removeprefix("::ffff:")
         protocol = (
             {} if at["protocol"].value == "tcp" else {"protocol": at["protocol"].value.upper()}
         )
         published = int((at["published"].value or "0").partition("-")[0])
         if unit.node["network_mode"].value in ("host", "none") or _is_internal(draft, unit):
             draft.warn(at, "as in Docker, it has no effect on this service's network")
-        elif address.startswith(("127.", "::ffff:127.")) or address == "::1":
-            forward = f"port-forward -n {draft.namespace} deploy/{draft.units[unit.owner].name}"
-            hint = f"remove it, and run `edgek {forward} {published or target}:{target}`"
-            draft.refuse(at, "a port cannot be published on the loopback address only", hint)
         elif not published:
             draft.warn(at, "it is not published", f'choose a port, as in "{target}:{target}"')
         else:
             entry = {"containerPort": target, "hostPort": published, **protocol}
             draft.put(entry, "hostIP", at, "" if address in _FAMILIES else address)
             draft.append(unit.container, "ports", at, entry)
-            draft.admit(unit, at, {"port": target, **protocol}, _FAMILIES.get(address, ""))
+            if draft.site.host.as_docker:
+                unit.annotate(hostports.AS_DOCKER, "true")
+            if not hostports.is_loopback(address):  # A host always reaches its own pods.
+                draft.admit(unit, at, {"port": target, **protocol}, _FAMILIES.get(address, ""))
 
 
 def _resolver(draft: Draft, unit: Unit) -> None:

@@ -294,6 +294,10 @@ class _Run:
                 self._store(reg, _name(packet.leaves_by))
             case expressions.Ct("state", reg):
                 self._store(reg, _host(packet.state))
+            case expressions.Ct("direction", reg):
+                self._store(reg, b"\0")
+            case expressions.CtAddress(reg, _, _):
+                self._store(reg, ip_address(packet.source).packed)
             case expressions.Ct(_, reg):
                 self._store(reg, _host(expressions.DST_NAT if packet.translated else 0))
             case expressions.AddressType(reg):

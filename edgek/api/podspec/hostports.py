@@ -10,13 +10,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 from ipaddress import IPv6Address
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from edgek.api.kinds.pod import Pod
 
 # Marks a Node that allows hostNetwork pods (the grant host-network).
 ALLOWED = "edgek.dev/host-network"
+# On a pod, "true": its host ports also answer at localhost, and are not taken from other holders.
+AS_DOCKER = "edgek.dev/docker-ports"
 ANY = "0.0.0.0"  # hostIP of a port that is open at every address of the host
+LOCALHOST = ("127.0.0.1", "127.0.1.1", "::1")  # Debian gives the second to the host's name.
 
 
 @frozen(order=True)
@@ -45,6 +48,23 @@ def host_ports(pod: Pod) -> tuple[HostPort, ...]:
         for p in c.ports
         if p.host_port
     )
+
+
+def published(pod: Pod) -> tuple[HostPort, ...]:
+    """Returns the host ports, with those that Docker would open on loopback for them."""
+    return with_localhost(host_ports(pod)) if as_docker(pod) else host_ports(pod)
+
+
+def as_docker(pod: Pod) -> bool:
+    return pod.metadata.annotations.get(AS_DOCKER) == "true"
+
+
+def with_localhost(ports: tuple[HostPort, ...]) -> tuple[HostPort, ...]:
+    return (*ports, *(evolve(p, address=a) for p in ports if p.address == ANY for a in LOCALHOST))
+
+
+def is_loopback(address: str) -> bool:
+    return address.startswith("127.") or address == "::1"
 
 
 def _plain(address: str) -> str:

@@ -52,13 +52,6 @@ def host_address(found: Findings, at: str, text: str | None) -> None:
     _address(found, at, text)
     if text == "::":
         found.bad(at, "cannot open a port for IPv6 only", "leave hostIP out")
-    elif text.startswith("127.") or text == "::1":
-        found.bad(
-            at,
-            f"expected a non-loopback address, got {show(text)}: the kernel does not "
-            "forward loopback packets",
-            "leave hostIP out, and reach the pod by its own address from this host",
-        )
 
 
 def _dns_config(found: Findings, at: str, config: PodDNSConfig) -> None:

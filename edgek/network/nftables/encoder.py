@@ -32,7 +32,8 @@ REG32 = 8  # NFT_REG32_00: ours is 0
 HOOKS = {"prerouting": 0, "input": 1, "forward": 2, "output": 3, "postrouting": 4}
 HEADERS = {"network": 1, "transport": 2}
 META = {"nfproto": 15, "l4proto": 16, "iifname": 6, "oifname": 7}
-CT = {"state": 0, "status": 2}
+CT = {"state": 0, "direction": 1, "status": 2}
+CT_SOURCE, CT_SOURCE6 = 19, 21  # Each is followed by the destination's key.
 FIB_OIF, FIB_OIFNAME, FIB_ADDRTYPE = 1, 2, 3
 FIB_OF_SADDR, FIB_OF_DADDR, FIB_BY_IIF = 1, 2, 8
 DROP, ACCEPT, JUMP, GOTO, RETURN = 0, 1, -3, -4, -5
@@ -154,6 +155,13 @@ def _parts(step: Step) -> tuple[str, Attributes]:
             return "meta", {1: REG32 + reg, 2: META[key]}
         case steps.Ct(key, reg):
             return "ct", {1: REG32 + reg, 2: CT[key]}
+        case steps.CtAddress(reg, ipv6, translated):  # the source, or the replies' destination
+            which = (CT_SOURCE6 if ipv6 else CT_SOURCE) + translated
+            return "ct", {1: REG32 + reg, 2: which, 3: bytes([translated])}
+        case steps.Rewrite(offset, reg, ipv6):
+            length_and_checksum = {4: 16} if ipv6 else {4: 4, 6: 1, 7: 10}
+            place = {2: HEADERS["network"], 3: offset, 5: REG32 + reg}
+            return "payload", {**place, **length_and_checksum, 8: 1}  # 8: TCP's and UDP's too
         case steps.AddressType(reg):
             return "fib", {1: REG32 + reg, 2: FIB_ADDRTYPE, 3: FIB_OF_DADDR}
         case steps.ReversePath(reg):

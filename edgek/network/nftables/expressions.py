@@ -108,10 +108,29 @@ class Meta:
 
 @frozen
 class Ct:
-    """ "state" or "status" of the connection, a host-endian bit mask, into a register."""
+    """ "state" or "status" of the connection, a host-endian bit mask, into a register. Or the
+    packet's "direction", one byte that is 1 for a reply."""
 
     key: str
     reg: int
+
+
+@frozen
+class CtAddress:
+    """The address of the connection's client into registers: its own, or the one after SNAT."""
+
+    reg: int
+    ipv6: bool
+    translated: bool = False
+
+
+@frozen
+class Rewrite:
+    """Writes an address into the network header and corrects the checksums. It is not NAT."""
+
+    offset: int
+    reg: int
+    ipv6: bool
 
 
 @frozen
@@ -262,7 +281,7 @@ class Goto:
 Step = (
     Payload | Meta | Ct | AddressType | ReversePath | Origin | Mask | Compare | Load | Random
     | Lookup | Learn | Dnat | Snat | Masquerade | Reject | Drop | Accept | Return | Jump | Goto
-    | Log | Limit
+    | Log | Limit | CtAddress | Rewrite
 )  # fmt: skip
 
 

@@ -23,7 +23,7 @@ from edgek.api.core import Service, ServicePort, ServiceSpec
 from edgek.api.kinds.service import AFFINITY_S, ip_families, source_ranges, source_ranges_problem
 from edgek.api.machinery.dualstack import IPV6, origin
 from edgek.api.pod import Pod
-from edgek.api.podspec.hostports import host_ports
+from edgek.api.podspec.hostports import published
 from edgek.network.nftables.balancing import Hold, chain_id, chain_of, hold_chain_id
 from edgek.network.nftables.expressions import (
     AFFINE,
@@ -239,7 +239,7 @@ def pod_ports(pod: Pod) -> tuple[Port, ...]:
         return ()
     return tuple(
         _outside(at, PROTOCOLS[p.protocol], p.port, target(address, p.container_port))
-        for p in host_ports(pod)
+        for p in published(pod)
         if (at := raw(p.address)) is not None
     )
 

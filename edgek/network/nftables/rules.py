@@ -23,6 +23,7 @@ from ipaddress import IPv4Network
 from attrs import evolve
 
 from edgek.network.links.route_plan import TUNNEL_PORT
+from edgek.network.nftables import loopback
 from edgek.network.nftables.expressions import (
     DST_NAT,
     ESTABLISHED,
@@ -60,8 +61,7 @@ from edgek.network.nftables.expressions import (
 from edgek.network.nftables.headers import SPARE, Family, families, prefix_of
 from edgek.network.policy import chains as isolation
 
-FORMAT = 12  # raised when a rule or what an element means changes: the table is replaced whole
-LOOPBACK_IPV6 = bytes(15) + b"\1"
+FORMAT = 13  # raised when a rule or what an element means changes: the table is replaced whole
 ANNOUNCED = b"eklb"  # how devices begin that carry an external address; pods' are "ek" and hex
 
 
@@ -90,18 +90,21 @@ def _chains(
     forward = (*plain, _established(), _still_vip(f, pods, services))
     # Each frame of the tunnel is looked at: who sent the first may be no member any more.
     received = (*plain, *(() if f.ipv6 else (_refused_tunnel(f),)), _established())
-    sent = (_still_vip(f, pods, services), isolation.sent(f, pods))
+    sent = (*loopback.sent(f), _still_vip(f, pods, services), isolation.sent(f, pods))
     begun = (_refused_node_port(f), _refused_external(f), isolation.received(f))
     return (
         Chain("elsewhere", _elsewhere(f)),
         # Before conntrack, which so never hears of what is forged.
         Chain("senders", _senders(f, pods), "filter", "prerouting", -300),
         Chain("dispatch", (*_to_address(f, services), _to_node_port(f))),
-        Chain("prerouting", (_jump(f, "dispatch"),), "nat", "prerouting", -100),
+        Chain(
+            "prerouting", (loopback.received(f), _jump(f, "dispatch")), "nat", "prerouting", -100
+        ),
         Chain("output", (_jump(f, "dispatch"),), "nat", "output", -100),
         Chain("postrouting", _source_rules(f, pods, services), "nat", "postrouting", 100),
         Chain("refuse", _refusals(f)),
         *isolation.chains(f),
+        *loopback.chains(f),
         Chain("filter-forward", (*forward, *isolation.forwarded(f)), "filter", "forward", 0),
         Chain("filter-output", sent, "filter", "output", 0),
         Chain("filter-input", (*received, *begun), "filter", "input", 0),
@@ -163,9 +166,9 @@ def _host_but_loopback(f: Family) -> tuple[Step, ...]:
     if not f.ipv6:
         return (*local, Payload("network", f.target, 1, 0), Compare(0, b"\x7f", negate=True))
     begin = f.target - 12
-    loopback = (Payload("network", begin, 16, 0), Compare(0, LOOPBACK_IPV6, negate=True))
+    other = (Payload("network", begin, 16, 0), Compare(0, loopback.LOOPBACK_IPV6, negate=True))
     ten_bits = (Payload("network", begin, 2, 0), Mask(0, b"\xff\xc0"))
-    return (*local, *loopback, *ten_bits, Compare(0, b"\xfe\x80", negate=True))
+    return (*local, *other, *ten_bits, Compare(0, b"\xfe\x80", negate=True))
 
 
 def _source_rules(f: Family, pods: IPv4Network, services: IPv4Network) -> tuple[Rule, ...]:
@@ -184,6 +187,7 @@ def _source_rules(f: Family, pods: IPv4Network, services: IPv4Network) -> tuple[
     )
     addresses = (*f.known(f.source, 0), *f.known(f.target, 1))
     return (
+        loopback.leaving(f),
         # A pod that reached itself through a VIP would drop a packet with its own source.
         Rule("hairpin", (*addresses, Lookup("hairpins", 0, into=3), *f.snat(3))),
         Rule(

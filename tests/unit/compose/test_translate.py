@@ -201,6 +201,13 @@ def test_a_password_that_cannot_be_hidden_is_a_warning():
     assert "may be a password" in warning.message
 
 
+def test_a_port_on_loopback_is_opened_to_no_other_pod_or_host():
+    result = web("ports: ['127.0.0.1:81:80', '[::1]:81:80']")
+    assert [port["hostIP"] for port in result.container()["ports"]] == ["127.0.0.1", "::1"]
+    with pytest.raises(KeyError):
+        result.spec("NetworkPolicy/web-ports")
+
+
 def test_a_published_port_is_open_no_wider_than_the_file_says():
     result = web("ports: ['8080:80', '0.0.0.0:8443:443', '9000']")
     assert result.spec("NetworkPolicy/web-ports")["ingress"] == [
@@ -322,8 +329,6 @@ def test_other_mounts():
 @pytest.mark.parametrize(
     ("keys", "rest", "line", "words"),
     [
-        ("ports: ['127.0.0.1:81:80']", "", 3, "port-forward -n my-app deploy/web 81:80"),
-        ("ports: ['[::1]:81:80']", "", 3, "port-forward"),
         ("volumes: ['/var/run/docker.sock:/s:ro']", "", 3, "no Docker socket"),
         ("network_mode: 'container:other'", "", 3, "cannot join"),
         ("volumes: [a_b:/a, a-b:/b]", "volumes: {a_b: {}, a-b: {}}", 4, "would both be"),

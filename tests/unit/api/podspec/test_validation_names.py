@@ -50,8 +50,6 @@ def test_what_is_fine():
     ("said", "path", "part"),
     [
         ({"hostPort": 65536}, "hostPort", "1 to 65535"),
-        ({"hostPort": 80, "hostIP": "127.0.0.1"}, "hostIP", "does not forward loopback"),
-        ({"hostPort": 80, "hostIP": "::1"}, "hostIP", "does not forward loopback"),
         ({"hostPort": 80, "hostIP": "::"}, "hostIP", "for IPv6 only"),
         ({"hostPort": 80, "hostIP": "eth0"}, "hostIP", "an IP address"),
     ],
