@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from attrs import field, frozen
 
-DEVICE = "device"
+DEVICE, DOCKER = "device", "docker"
 HOST_NETWORK, PRIVILEGED = "host-network", "privileged"
 HOST_PID, HOST_MOUNTS, LOGS = "host-pid", "host-mounts", "logs"
 LOG_LINKS = "pods/by-name"  # in the state directory: where the links of LOGS lead

@@ -235,7 +235,8 @@ def _blocks(
     try:
         netfilter = Netfilter()
         try:
-            return tuple(firewall.read_blocks(netfilter, filter_chains(netfilter), flows))
+            blocks = firewall.read_blocks(netfilter, filter_chains(netfilter), flows)
+            return (*blocks, *firewall.legacy_blocks(netfilter, config, flows))
         finally:
             netfilter.close()
     except (OSError, NetworkUnavailable) as error:

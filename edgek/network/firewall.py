@@ -13,17 +13,20 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import NamedTuple
 
+from edgek.api.grant import DOCKER, host_command
 from edgek.api.machinery.dualstack import ipv6_block_of, ipv6_of
 from edgek.config import Config, Encryption
-from edgek.network.foreign import FORWARD, INPUT, OUTPUT, BaseChain, ForeignTable
+from edgek.network import legacy
+from edgek.network.foreign import FORWARD, INPUT, OUTPUT, BaseChain, ForeignTable, has_legacy_docker
 from edgek.network.links.route_plan import TUNNEL_PORT
-from edgek.network.nftables.expressions import INET, IPV6
+from edgek.network.nftables.expressions import INET, IPV4, IPV6
 from edgek.network.nftables.nfnl import Netfilter
-from edgek.network.nftables.verdicts import TCP, UDP, Packet, Walk
+from edgek.network.nftables.verdicts import ACCEPT, DROP, TCP, UDP, Packet, Walk
 from edgek.node.findings import ERROR, WARNING, Finding
 
 _POD, _OTHER_POD = "ek00000000001", "ek00000000002"
 _WORLD = "198.51.100.1"
+_USER = "DOCKER-USER"
 _PROTOCOLS = {TCP: "tcp", UDP: "udp"}
 
 
@@ -53,6 +56,7 @@ class Block(NamedTuple):
     flow: Flow
     chain: BaseChain
     passed: tuple[str, ...]
+    by_policy: bool = False  # No rule drops it.
 
 
 def read_routes() -> list[Route]:
@@ -142,8 +146,26 @@ def read_blocks(
             if applies and chain.hook == flow.hook:
                 walk = Walk(tables[chain.family, chain.table], flow.packet)
                 if walk.is_blocked(chain.name, chain.policy):
-                    found.append(Block(flow, chain, tuple(walk.chains)))
+                    by_policy = not walk.is_blocked(chain.name, ACCEPT)
+                    found.append(Block(flow, chain, tuple(walk.chains), by_policy))
     return found
+
+
+def legacy_blocks(netfilter: Netfilter, config: Config, wanted: Sequence[Flow]) -> list[Block]:
+    """Return the flows that Docker blocks with iptables-legacy. Raises NetworkUnavailable."""
+    forwarded = [f for f in wanted if f.hook == FORWARD] if has_legacy_docker(netfilter) else []
+    ranges = {_pods(config, flow.packet) for flow in forwarded}
+    dropped = set(filter(legacy.docker_drops, ranges))
+    chain = BaseChain(IPV4, "filter", "FORWARD", FORWARD, DROP)
+    return [
+        Block(flow, chain._replace(family=IPV6) if flow.packet.ipv6 else chain, (_USER,), True)
+        for flow in forwarded
+        if _pods(config, flow.packet) in dropped
+    ]
+
+
+def _pods(config: Config, packet: Packet) -> str:
+    return ipv6_block_of(config.ipv6_prefix, config.pod_cidr) if packet.ipv6 else config.pod_cidr
 
 
 def check(config: Config, blocks: Sequence[Block]) -> list[Finding]:
@@ -161,7 +183,7 @@ def check(config: Config, blocks: Sequence[Block]) -> list[Finding]:
             message += " This matters only if you use them."
         if owner == "firewalld":
             fix.append("sudo firewall-cmd --reload")
-        elif owner != "ufw":
+        elif owner != "ufw" and fix != [host_command(DOCKER)]:
             message += " The fix lasts until the next boot, unless you save the rules."
         findings.append(Finding("firewall", WARNING if optional else ERROR, message, tuple(fix)))
     return findings
@@ -173,7 +195,7 @@ def _owner(block: Block) -> str:
         return "firewalld"
     if any(name.startswith("ufw") for name in block.passed):
         return "ufw"
-    if "DOCKER-USER" in block.passed:
+    if _USER in block.passed:
         return "Docker"
     of_iptables = chain.family != INET and chain.table == "filter" and chain.name.isupper()
     return "iptables" if of_iptables else "nftables"
@@ -181,7 +203,9 @@ def _owner(block: Block) -> str:
 
 def _commands(config: Config, owner: str, block: Block) -> list[str]:
     flow, chain, packet = block.flow, block.chain, block.flow.packet
-    pods = ipv6_block_of(config.ipv6_prefix, config.pod_cidr) if packet.ipv6 else config.pod_cidr
+    if owner == "Docker" and block.by_policy:
+        return [host_command(DOCKER)]
+    pods = _pods(config, packet)
     protocol, port = _PROTOCOLS[packet.protocol], packet.port
     sides = {FORWARD: ("from", "to"), INPUT: ("from",), OUTPUT: ("to",)}[flow.hook]
     if owner == "firewalld":
@@ -206,5 +230,5 @@ def _commands(config: Config, owner: str, block: Block) -> list[str]:
     if flow.by_port:
         matches = [f"-p {protocol} --dport {port}"]
     program = "ip6tables" if packet.ipv6 else "iptables"
-    name = "DOCKER-USER" if owner == "Docker" else chain.name
+    name = _USER if owner == "Docker" else chain.name
     return [f"sudo {program} -I {name} {match} -j ACCEPT" for match in matches]

@@ -2,7 +2,7 @@
 
 A packet must pass every base chain, so nothing in edgek's own table can overrule them. edgek never
 changes them: `edgek.network.firewall` tells the operator what they block and how to allow it.
-Rules of iptables-legacy are not visible here.
+Rules of iptables-legacy are not visible here (see `legacy`).
 """
 
 from __future__ import annotations
@@ -62,6 +62,13 @@ def filter_chains(netfilter: Netfilter) -> list[BaseChain]:
                 policy = _u32(parts[5])
                 found.append(BaseChain(family, named(parts[1]), named(parts[3]), hook, policy))
     return found
+
+
+def has_legacy_docker(netfilter: Netfilter) -> bool:
+    """Return whether Docker has run on this host and has put no rules into nftables."""
+    if all(name != "docker0" for _, name in socket.if_nameindex()):
+        return False
+    return all(b"DOCKER" not in bytes(m.body) for m in netfilter.dump(NFT, GETCHAIN, b"", IPV4))
 
 
 class ForeignTable:

@@ -33,7 +33,7 @@ from edgek.membership import Membership, View
 from edgek.network import lan
 from edgek.network.change_tracker import INGRESS_OWNER, KINDS, ChangeTracker
 from edgek.network.external import format_claims
-from edgek.network.foreign import FORWARD, filter_chains
+from edgek.network.foreign import FORWARD, filter_chains, has_legacy_docker
 from edgek.network.host_ports import HostPorts
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links.announce import RENEWALS
@@ -197,6 +197,8 @@ class _Reconciler:
                 keys -= users
                 self._uses = None
                 self._wake_up()
+            # iptables-legacy sends no events, but a grant that changes it appears in the Node.
+            self._foreign_dirty |= ObjectKey(Node.KIND, "", self._config.node_name) in keys
             scaling = {key for key in keys if key.kind in _SCALING}
             self._read_again((keys - scaling) | self.read_scaling(scaling))
 
@@ -350,7 +352,9 @@ class _Reconciler:
             raise
 
     async def _keep_lans(self) -> None:
-        self._overlaps = lan.overlaps(self._config, await self._thread.run(self._thread_links.lans))
+        lans = await self._thread.run(self._thread_links.lans)
+        self._foreign_dirty |= any(each.device == "docker0" for each in lans)
+        self._overlaps = lan.overlaps(self._config, lans)
         self._link_events.lans_matter = bool(self._overlaps)
         winners = [overlap for overlap in self._overlaps if overlap.wins]
         networks = tuple(sorted({overlap.shared for overlap in winners}))
@@ -424,7 +428,7 @@ class _Reconciler:
     def _blocked(self, uses: _FeaturesInUse) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the forward chains that block pods, and the findings. Runs in a thread."""
         chains = filter_chains(self._foreign)
-        if not chains:
+        if not chains and not has_legacy_docker(self._foreign):
             return (), ()
         from edgek.network import firewall  # A host without a firewall never loads it.
 
@@ -437,7 +441,9 @@ class _Reconciler:
             ingress=uses.ingress,
             users=uses.users,
         )
-        blocks = firewall.read_blocks(self._foreign, chains, [f for f in flows if f.needed])
+        needed = [flow for flow in flows if flow.needed]
+        blocks = firewall.read_blocks(self._foreign, chains, needed)
+        blocks += firewall.legacy_blocks(self._foreign, self._config, needed)
         drops = {str(block.chain) for block in blocks if block.chain.hook == FORWARD}
         return tuple(sorted(drops)), tuple(map(str, firewall.check(self._config, blocks)))
 

@@ -10,7 +10,7 @@ from attrs import asdict
 from edgek.api.grant import DEVICE, Grant
 from edgek.cli import options
 from edgek.cli.failure import Failure
-from edgek.cli.grants import access, common, device, folder, lan, monitoring, share
+from edgek.cli.grants import access, common, device, docker, folder, lan, monitoring, share
 from edgek.cli.output import formats
 from edgek.cli.output.documents import json_text
 from edgek.install.grants import ledger
@@ -96,6 +96,7 @@ def _of_settings() -> list[Grant]:
         device.device,
         lan.lan,
         folder.folder,
+        docker.docker,
     ],
     epilog=options.examples("""
 edgek host list                      list this host's grants

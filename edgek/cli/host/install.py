@@ -17,6 +17,7 @@ from edgek import __version__
 from edgek.cli import options
 from edgek.cli.failure import Failure
 from edgek.install import host, packages, sample
+from edgek.install.grants import ledger
 from edgek.install.system import MANIFESTS, STATE, USER, VENV, InstallError, has_systemd, run
 
 _EDGEK = VENV / "bin" / "edgek"
@@ -63,6 +64,8 @@ def install(token: str | None, with_sample: bool, root: Path | None) -> None:
             _join(token)
         _step("Waiting until the node is ready")
         node = _wait_for_node()
+        if ledger.lacks_docker():
+            _offer_docker_grant()
         if with_sample:
             _run_sample(image)
         membership = json.loads(run(_EDGEK, "members", "-o", "json", check=False).stdout or "{}")
@@ -132,6 +135,14 @@ def _join(token: str) -> None:
             raise Failure("edgek is installed, but this host cannot join.", finding["message"])
     _step("Joining the cluster")
     _edgek("join", "-", stdin=token.encode())
+
+
+def _offer_docker_grant() -> None:
+    _step("Docker is on this host, and its firewall rules can block the traffic of edgek's pods")
+    if sys.stdin.isatty() and click.confirm("Let that traffic through?", default=True):
+        _edgek("host", "docker")
+    else:
+        _step("To let it through, run: sudo edgek host docker")
 
 
 def _wait_for_node() -> str:

@@ -14,7 +14,7 @@ from attrs import evolve
 
 from edgek.api.grant import Grant, host_command
 from edgek.install import record
-from edgek.install.grants import access, device, folder, lan, monitoring, share
+from edgek.install.grants import access, device, docker, folder, lan, monitoring, share
 from edgek.install.grants.base import Files, GrantType, reload
 from edgek.install.grants.text import plain
 from edgek.install.system import InstallError, exclusive
@@ -32,6 +32,7 @@ TYPES = (
     device.DEVICE,
     lan.LAN,
     folder.TYPE,
+    docker.TYPE,
 )
 
 
@@ -47,6 +48,12 @@ def recorded() -> list[Entry]:
         return grant_file.read(FILE)
     except ValueError as error:
         raise InstallError(str(error)) from error
+
+
+def lacks_docker() -> bool:
+    """Return whether Docker is on this host, and the grant `docker` is not."""
+    given = (entry.grant.type for entry in recorded() if not entry.pending)
+    return docker.is_installed() and docker.TYPE.name not in given
 
 
 def give(grant: Grant, secrets: Mapping[Path, str] = {}) -> None:

@@ -10,7 +10,10 @@ import pytest
 import trio
 
 import edgek
+from edgek.api.grant import DOCKER as GRANT
+from edgek.api.grant import Grant
 from edgek.api.machinery.dualstack import ipv6_of
+from edgek.install.grants import docker
 from edgek.membership import Peer
 from edgek.network import firewall
 from edgek.network.foreign import filter_chains
@@ -68,6 +71,14 @@ FIREWALLS = {
     # It accepts whatever was translated: Services and DNS work, pods' own addresses do not.
     "firewalld": (firewalls.START["firewalld"], {BETWEEN, OUT, IPV6, MEMBERS, USERS}),
     "Docker": (DOCKER, {BETWEEN, OUT, NODE_PORTS}),
+    "Docker, with IPv6": (
+        DOCKER + DOCKER.replace("iptables", "ip6tables"),
+        {BETWEEN, OUT, NODE_PORTS, IPV6},
+    ),
+    "Docker, with a rule of the owner's": (
+        DOCKER + "iptables -I DOCKER-USER -j DROP",
+        {BETWEEN, OUT, NODE_PORTS},
+    ),
     "nftables": (NFTABLES, EVERYTHING),
     "iptables": (REJECT_AT_THE_END, EVERYTHING - {IPV6}),
 }
@@ -85,6 +96,11 @@ def doctor(host, tmp_path):
     code = "from edgek.cli.host.doctor import doctor; doctor()"
     output = host.sh(f"{sys.executable} -c '{code}' --config {settings} -o json", check=False)
     return [f for f in json.loads(output)["findings"] if f["check"] == "firewall"]
+
+
+def docker_grant():
+    ranges = f"{CONFIG.pod_cidr},fd65:6467:6b::a2a:0/112"
+    return docker.script(Grant(type=GRANT, options={docker.RANGES: ranges}))
 
 
 async def failing(s):
@@ -152,7 +168,11 @@ async def test_what_is_reported_is_blocked_and_the_printed_remedy_lets_it_throug
             assert (ok, reason) == (False, "ForeignFirewall")
             assert s.plane.health.foreign_drops
             for line in message.splitlines():
-                await trio.to_thread.run_sync(run, line.partition("To fix it, run: ")[2])
+                fix = line.partition("To fix it, run: ")[2]
+                assert (fix == "sudo edgek host docker") == (
+                    name in ("Docker", "Docker, with IPv6")
+                )
+                await trio.to_thread.run_sync(run, docker_grant() if "edgek host" in fix else fix)
             assert await failing(s) == blocked & {INGRESS, MEMBERS, USERS}
             await eventually(lambda: s.board.lines["network"][0])
             assert s.plane.health.foreign_drops == ()
@@ -173,6 +193,34 @@ def test_the_commands_in_the_manual_leave_no_finding(name, tree, tmp_path):
         assert doctor(host, tmp_path)
         run(commands)
         assert doctor(host, tmp_path) == []
+
+
+def test_dockers_policy_is_found_in_iptables_legacy_until_the_grant_opens_it(tmp_path):
+    skip_unless_possible()
+    if not Path("/proc/net/ip6_tables_names").exists():
+        pytest.skip("the kernel has no iptables-legacy loaded")
+    with topology() as (host, _):
+
+        def run(script, program):
+            path = tmp_path / "script"
+            path.write_text(script.replace("tables", program))
+            host.sh(f"sh -e {path}")
+
+        host.sh("ip link add docker0 type bridge")
+        run(DOCKER.replace("DROP", "ACCEPT"), "tables-legacy")
+        assert doctor(host, tmp_path) == []
+        run("iptables -P FORWARD DROP", "tables-legacy")
+        run(DOCKER.replace("iptables", "ip6tables"), "tables-legacy")
+        found = doctor(host, tmp_path)[0]
+        assert found["fix"] == ["sudo edgek host docker"]
+        assert BETWEEN in found["message"]
+        assert IPV6 in found["message"]
+        with host.entered():
+            script = docker_grant()
+        for _ in range(2):
+            run(script, "tables")
+        assert doctor(host, tmp_path) == []
+        assert host.sh("iptables-legacy -S FORWARD").count(docker.CHAIN) == 1
 
 
 async def test_the_agent_names_closed_member_ports_once_there_is_another_member():
