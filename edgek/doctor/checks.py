@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from attrs import frozen
 
+from edgek.api.grant import DOCKER, host_command
 from edgek.config import Config, Encryption
 from edgek.doctor import rootless, start
 from edgek.doctor.programs import broken_python
@@ -85,6 +86,7 @@ class Facts:
     peer_ports: tuple[PeerPort, ...]
     # For each granted folder that keeps owners, its files that are setuid or setgid.
     armed: tuple[tuple[Path, tuple[str, ...]], ...] = ()
+    lacks_docker_grant: bool = False
     unchecked: tuple[tuple[str, str], ...]  # A check's name, and why it was not done.
 
 
@@ -102,7 +104,7 @@ def findings(facts: Facts) -> list[Finding]:
         *_peers(facts),
     ]
     if not facts.config.witness:  # A witness runs no pods.
-        for_pods = (_capability, _controllers, _programs, _kernel, _lans)
+        for_pods = (_capability, _controllers, _programs, _kernel, _lans, _docker)
         found += rootless.check(facts.rootless)
         found += [finding for check in for_pods for finding in check(facts)]
     return sorted(found, key=lambda f: (f.severity != ERROR, CHECKS.index(f.check)))
@@ -311,6 +313,13 @@ def _ports(facts: Facts) -> Iterator[Finding]:
             )
             fix = (_edit_settings(facts), "sudo systemctl restart edgek")
             yield Finding("ports", ERROR if needed else WARNING, message, fix)
+
+
+def _docker(facts: Facts) -> Iterator[Finding]:
+    """Docker sets its policy only if it is the first to turn forwarding on."""
+    if facts.lacks_docker_grant and not any(map(firewall.is_dockers, facts.blocks)):
+        message = "Docker is on this host, and can block the pods' traffic after the next boot."
+        yield Finding("firewall", WARNING, message, (host_command(DOCKER),))
 
 
 def _lans(facts: Facts) -> Iterator[Finding]:

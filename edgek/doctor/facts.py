@@ -28,8 +28,9 @@ from edgek.doctor.programs import read_python, run
 from edgek.doctor.rootless import text
 from edgek.errors import BadRequest, Invalid, NetworkUnavailable
 from edgek.install import packages
+from edgek.install.grants import ledger
 from edgek.install.grants.folder_files import survey
-from edgek.install.system import USER, has_systemd
+from edgek.install.system import USER, InstallError, has_systemd
 from edgek.network import firewall, lan
 from edgek.network.foreign import filter_chains
 from edgek.network.links.host import Links
@@ -98,8 +99,16 @@ def gather(file: Path | None) -> Facts:
         synchronized=_synchronized(unchecked),
         peer_ports=_peer_ports(peers),
         armed=tuple(_armed(config, unchecked)),
+        lacks_docker_grant=bool(unit) and _lacks_docker_grant(),
         unchecked=tuple(unchecked),
     )
+
+
+def _lacks_docker_grant() -> bool:
+    try:
+        return ledger.lacks_docker()
+    except (InstallError, OSError):  # `_armed` reports that.
+        return False
 
 
 def _armed(

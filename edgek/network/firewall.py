@@ -189,6 +189,11 @@ def check(config: Config, blocks: Sequence[Block]) -> list[Finding]:
     return findings
 
 
+def is_dockers(block: Block) -> bool:
+    """Return whether the grant `docker` lifts it."""
+    return block.by_policy and _owner(block) == "Docker"
+
+
 def _owner(block: Block) -> str:
     chain = block.chain
     if chain.table == "firewalld" or f"{chain.name}_direct" in block.passed:
@@ -203,7 +208,7 @@ def _owner(block: Block) -> str:
 
 def _commands(config: Config, owner: str, block: Block) -> list[str]:
     flow, chain, packet = block.flow, block.chain, block.flow.packet
-    if owner == "Docker" and block.by_policy:
+    if is_dockers(block):
         return [host_command(DOCKER)]
     pods = _pods(config, packet)
     protocol, port = _PROTOCOLS[packet.protocol], packet.port

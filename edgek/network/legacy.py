@@ -15,7 +15,7 @@ _GET_INFO, _GET_ENTRIES = 64, 65
 _INFO = struct.Struct("32s4x20x8xI8x4xI")  # the table, the place of FORWARD's policy, the size
 _ENTRIES = struct.Struct("32sI4x")
 _DROP = struct.pack("i", -1)
-# By IP version: the modules' prefix, the socket's family and level, and the place of a policy's verdict.
+# By IP version: the modules' prefix, the socket's family and level, and where a verdict lies.
 _FAMILIES = {
     4: ("ip", socket.AF_INET, socket.IPPROTO_IP, 144),
     6: ("ip6", socket.AF_INET6, socket.IPPROTO_IPV6, 200),
