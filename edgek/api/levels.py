@@ -76,7 +76,12 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
     "HorizontalPodAutoscaler": {"autoscaling.keda.sh/paused": 3},
     "Ingress": dict.fromkeys(RESTRICTING, 3),
     "PersistentVolumeClaim": {"edgek.dev/folder": 4},
-    "Pod": {**dict.fromkeys(options.FORMS, 3), hostports.AS_DOCKER: 4},
+    "Pod": {
+        **dict.fromkeys(options.FORMS, 3),
+        hostports.AS_DOCKER: 4,
+        options.HEALTHCHECK: 4,
+        options.RESTART: 4,
+    },
     "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3),
 }
 _TEMPLATES = ("spec.template", "spec.jobTemplate.spec.template")

@@ -163,6 +163,9 @@ def _readiness(
         )
     if worst := worst_pod(pods, snapshot, now):
         return _because("no endpoint is ready", *worst)
+    if all(map(podstate.is_completed, pods)):
+        remedy = "give the service `restart: always`, or remove its route"
+        return Settled(UNSETTLED, "no endpoint is ready: its pods have completed", remedy=remedy)
     since_s = seconds_since(service.metadata.creation_timestamp, now)
     return Settled(SETTLING, "no endpoints: its pods have no IP address yet", since_s)
 

@@ -76,6 +76,8 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
         return _rolling(d, detail, _rolling_s(d, snapshot, waited_s, now))
     many = counted(d.status.replicas, "pod")
     reason = f"{many} of the current template available"
+    if pods and all(map(podstate.is_completed, pods)):
+        reason = f"{many} completed"
     return if_placed(d, reason, all_ready_s(pods, now), snapshot, now)
 
 

@@ -25,7 +25,7 @@ from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import DONE, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.workloads import probation
-from edgek.explain import findings, remedies
+from edgek.explain import findings, remedies, services
 
 # Together they fit into an Event and into a line of a Notifier's message.
 FAULT_CHARS_MAX, LOG_CHARS_MAX, LOG_LINES_MAX = 300, 500, 10
@@ -65,6 +65,8 @@ def _fault(
         not stuck and (verdict.causes or verdict.topic or any(map(_is_held_up, statuses)))
     ):
         return math.inf, ""
+    if failed := services.failure(pod, snapshot, now):
+        return 0.0, failed.reason
     for finding in verdict.findings:
         if finding.type == "ReadinessFlapping" or _has_crashed_twice(pod, finding, snapshot):
             return 0.0, findings.evidence(finding)

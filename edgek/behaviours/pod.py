@@ -26,6 +26,7 @@ from edgek.api.pod import (
 )
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.devices import views_of_dev
+from edgek.api.podspec.options import HEALTHCHECK, RESTART
 from edgek.api.selectors import matches
 from edgek.api.workload import NEXT_IMAGES, Workload
 from edgek.behaviours.base import Behaviour, Host
@@ -215,6 +216,11 @@ def _out_of_reach(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
 
 
 def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
+    if not pod.metadata.annotations.keys().isdisjoint((RESTART, HEALTHCHECK)):
+        from edgek.explain import services
+
+        if found := services.verdict(pod, snapshot, now):
+            return found
     condition = podstate.ready_condition(pod)
     moved = condition.last_transition_time if condition is not None else None
     since_s = seconds_since(moved or pod.metadata.creation_timestamp, now)
@@ -338,6 +344,7 @@ def _is_done(container: ContainerStatus, pod: Pod) -> bool:
     """Return whether the container has succeeded and will not run again."""
     ended = container.state.terminated
     once = container.ready or pod.spec.restart_policy in ("OnFailure", "Never")
+    once = once or podstate.has_ended(pod, container)
     return ended is not None and not ended.exit_code and once
 
 

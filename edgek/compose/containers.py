@@ -11,6 +11,7 @@ from edgek.api.podspec.validation_security import capability
 from edgek.compose.draft import Draft, Node, Unit
 from edgek.compose.variables import SECRET_NAME
 from edgek.document import Doc
+from edgek.mounts.expansion import literal
 
 _SECRET_VALUE = re.compile(r"(?i)://[^/@:]{0,200}:[^/@]{1,200}@|(password|pwd|token|secret)=")
 _SIGNALS = {str(signal.value): signal.name for signal in Signals}
@@ -49,11 +50,6 @@ def describe(draft: Draft, unit: Unit) -> None:
     if hidden := unit.hidden:
         name, at = f"{unit.name}-env", service["environment"]
         unit.contents.append(draft.add("v1", "Secret", name, at, unit.name, stringData=hidden))
-
-
-def literal(text: str) -> str:
-    """Protect text from Kubernetes, which expands `$(NAME)` and turns `$$` into `$`."""
-    return re.sub(r"\$(?=[$(])", "$$", text)
 
 
 def _words(draft: Draft, unit: Unit, field: str, at: Node) -> list[str]:

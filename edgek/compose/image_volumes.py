@@ -18,7 +18,8 @@ def mount(draft: Draft, unit: Unit) -> None:
     host, at, answers = draft.site.host, unit.node["image"], extension.answers(unit)
     had = host.image_claims.get(unit.name, ())
     is_here = extension.setting(draft, unit, "nodeName").value in (None, draft.site.node)
-    found = host.volumes_of(at.value, is_here and unit.container["imagePullPolicy"] != "Never")
+    may_pull = is_here and not draft.errors and unit.container["imagePullPolicy"] != "Never"
+    found = host.volumes_of(at.value, may_pull)
     declared = {dns_name(v["name"].value or key) for key, v in draft.root["volumes"].items()}
     for path in sorted(
         {posixpath.normpath(f"/{p.lstrip('/')}") for p in (had if found is None else found)}

@@ -105,7 +105,9 @@ _DEPLOY = _keys({
     },
     "mode endpoint_mode update_config rollback_config": _SWARM,
     "placement": Unused("choose hosts in `x-edgek`"),
-    "restart_policy": Unused("use `restart`"),
+    "restart_policy": _keys({
+        "condition": text, "max_attempts": integer, "delay window": _SWARM,
+    }),
 })  # fmt: skip
 _SERVICE = _keys({
     "image container_name hostname user working_dir restart pull_policy stop_signal": text,

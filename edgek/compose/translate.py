@@ -12,7 +12,7 @@ from typing import Any
 
 from edgek.api.files.documents import Written, invalid
 from edgek.api.podspec import options
-from edgek.compose import containers, extension, folders, image_volumes, networks, storage
+from edgek.compose import containers, extension, folders, image_volumes, lifetime, networks, storage
 from edgek.compose.draft import SERVICE, Draft, Node, Site, Unit, dns_name
 from edgek.compose.project import Project
 from edgek.document import Doc
@@ -40,6 +40,7 @@ def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[
             image_volumes.mount,
             networks.connect,
             _gate,
+            lifetime.annotate,
         ):
             step(draft, unit)
     extension.extend(draft)
@@ -88,12 +89,14 @@ def _workload(draft: Draft, service: Node, name: str, *, is_job: bool) -> Doc:
     restart, replicas, spec = service["restart"], _replicas(service), Doc()
     pod: Doc = {"containers": []}
     if is_job:
-        retries = (restart.value or "no") != "no"
+        rule = lifetime.restart_of(draft, service) if draft.site.host.as_docker else ""
+        limit = int(rule.partition(":")[2] or 0)
+        retries = (rule or restart.value or "no") != "no" and not limit
         pod["restartPolicy"] = "OnFailure" if retries else "Never"
-        spec |= {} if retries else {"backoffLimit": 0}
+        spec |= {} if retries else {"backoffLimit": limit}
         spec |= {} if replicas == 1 else {"completions": replicas, "parallelism": replicas}
     else:
-        if restart.value == "no":
+        if restart.value == "no" and not draft.site.host.as_docker:
             hint = f"to run it once, let another service wait for it with {_COMPLETED}"
             draft.warn(restart, "a service that ends is started again", hint)
         spec |= {} if replicas == 1 else {"replicas": replicas}
@@ -115,10 +118,15 @@ def _gate(draft: Draft, unit: Unit) -> None:
         condition = _CONDITIONS[at["condition"].value]
         if peer.workload["kind"] == "Job":  # Its pod may be gone before this one is created.
             condition = "completed"
-        elif condition == "healthy" and not containers.check_of(peer.node):
+        elif condition == "healthy" and not _may_have_check(draft, peer.node):
             message = f"{key} counts as healthy once it runs: an image's own check is not used"
             draft.warn(at, message, f"give {key} a `healthcheck` with a `test`")
         unit.annotate(options.DEPENDS_ON, f"{unit.name}:{peer.name}={condition}")
+
+
+def _may_have_check(draft: Draft, service: Node) -> bool:
+    of_image = draft.site.host.as_docker and not lifetime.is_unchecked(service)
+    return of_image or bool(containers.check_of(service))
 
 
 def _place(draft: Draft) -> None:

@@ -45,3 +45,8 @@ def written(env: Iterable[EnvVar]) -> dict[str, str]:
     """Return the variables for expanding an exec probe's command. As in Kubernetes, only literal
     values are known, and variables from other sources are empty."""
     return {var.name: var.value or "" for var in env}
+
+
+def literal(text: str) -> str:
+    """Protect text from Kubernetes, which expands `$(NAME)` and turns `$$` into `$`."""
+    return re.sub(r"\$(?=[$(])", "$$", text)

@@ -271,6 +271,10 @@ class ActionRunner:
 
             image = await kept.ensure(state.pod, action, self._deps, event, known)
         image = image or await ensure(action.image, action.policy, event, known)
+        if image.health is None and options.HEALTHCHECK in state.pod.metadata.annotations:
+            from edgek.pods.options.health import with_check
+
+            image = await with_check(image, self._deps.runtime, partial(event, "Warning", "Failed"))
         state.images[action.image] = image
 
     def _pull_secrets(self) -> list[Secret]:
@@ -439,11 +443,13 @@ class ActionRunner:
                 image=action.image,
                 image_id=image.id,
                 stop_signal=inputs.stop_signal,
+                health=image.health or "",
                 unenforced=payload.unenforced(spec, inputs.controllers),
                 since=trio.current_time(),
             )
         )
-        if spec.image_pull_policy == "Always":  # the next attempt must pull again
+        pulls_once = options.RESTART in state.pod.metadata.annotations
+        if spec.image_pull_policy == "Always" and not pulls_once:  # the next attempt pulls again
             state.images.pop(action.image, None)
         self._context.event("Normal", "Created", f"Created container {action.name}")
         await self._give_volumes(id, mounts, user)

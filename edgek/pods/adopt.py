@@ -189,6 +189,7 @@ def _container(
         image=c.labels.get(payload.IMAGE, ""),
         image_id=c.image_id,
         stop_signal=_count(c.labels.get(payload.SIGNAL)) or 15,
+        health=c.labels.get(payload.HEALTH, ""),
         unenforced=tuple(c.labels.get(payload.UNENFORCED, "").split()),
         started_at=c.started_at,
         finished_at=c.finished_at,

@@ -149,8 +149,10 @@ class Probing(Protocol):
         address: Callable[[], str],
         report: Callable[[ProbeFacts], None],
         event: Callable[[str, str, str], None],
+        unhealthy_s: float,
     ) -> None:
-        """`address` is called for each probe, because a hostNetwork pod's address can change."""
+        """`address` is called for each probe, because a hostNetwork pod's address can change.
+        `unhealthy_s` is as in `probes.schedule.Probes`."""
         ...
 
 

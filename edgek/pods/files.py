@@ -97,6 +97,14 @@ class PodFiles:
     def forget_cut_off(self, c: ObservedContainer) -> None:
         self._cut_off(c).unlink(missing_ok=True)
 
+    def final_exit(self, c: ObservedContainer) -> int | None:
+        """Return the exit code of an attempt that is known to have ended by itself."""
+        text = _tail(self._final(c), 3)
+        return int(text) if text.isdecimal() else None
+
+    def note_final_exit(self, c: ObservedContainer) -> None:
+        self._final(c).write_text(str(c.exit_code))
+
     # --- paths - ------------------------------------------------------------------------------
 
     def _log(self, container: str, attempt: int) -> Path:
@@ -108,6 +116,9 @@ class PodFiles:
     def _cut_off(self, c: ObservedContainer) -> Path:
         """This marker is on disk, because it must be read after a reboot."""
         return pod_dir(self._config, self._uid) / "cut-off" / c.name / str(c.attempt)
+
+    def _final(self, c: ObservedContainer) -> Path:
+        return self._termination_file(c.name, c.attempt).with_suffix(".final")
 
     def values(self) -> Path:
         """The folder on tmpfs in which `mounts/staleness.py` notes what the containers got."""

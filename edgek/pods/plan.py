@@ -30,6 +30,7 @@ from attrs import evolve, frozen
 
 from edgek.api.container import Container
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import RESTART, restart_rule
 from edgek.api.podspec.state import AWAITS, is_evicted
 from edgek.controllers.partition.policy import CUT_OFF
 from edgek.pods.plan_builder import PlanBuilder
@@ -70,6 +71,7 @@ DRAIN_S, DRAIN_FAR_S = 1.0, 3.0
 LINGER_S, LINGER_FAR_S = 0.3, 1.5
 UNLEASED = "WaitingForLease"  # waiting reason: only the fencing lease is missing
 _STARTING = ("ContainerCreating", "PodInitializing")  # waiting reasons of a normal start
+_NOT_ITS_OWN = (CUT_OFF, "ContainerStatusUnknown", "StartError")  # reasons of an end
 _NOTHING = WaitingReason("", "")
 
 
@@ -101,6 +103,9 @@ def plan(
         _abandon_sandbox(draft, observed, "the host rebooted, so init containers run again")
     else:
         _run(draft, pod, observed, backoff)
+    for container in pod.spec.containers:
+        if _stays_ended(pod, container, observed):
+            draft.waiting.pop(container.name, None)
     return draft.done()
 
 
@@ -129,6 +134,24 @@ def finished(pod: Pod, observed: ObservedPod) -> bool:
     if policy == "Never" and any(_failed(observed.newest(c.name)) for c in once):
         return True
     return all(_ended_for_good(c, observed.newest(c.name), policy) for c in pod.spec.containers)
+
+
+def has_ended(pod: Pod, c: ObservedContainer) -> bool:
+    """Apply Docker's rule in the restart annotation. It is only for a program's own exit."""
+    if c.phase is not Phase.EXITED or c.kind is not ContainerKind.APP:
+        return False
+    rule, _, limit = restart_rule(pod.metadata.annotations, c.name).partition(":")
+    if rule == "always" or c.probe_failed or c.reason in _NOT_ITS_OWN:
+        return False
+    return rule == "no" or not c.exit_code or c.crashes >= float(limit or inf)
+
+
+def awaits_its_turn(pod: Pod, c: ObservedContainer | None) -> bool:
+    """Return whether dependencies may delay the container: at its first start, and at each one if
+    it would not be restarted after failing without them."""
+    if c is None or not (c.attempt or c.started_at):
+        return True
+    return c.phase is Phase.CREATED and restart_rule(pod.metadata.annotations, c.name) == "no"
 
 
 def should_restart(policy: str, kind: ContainerKind, c: ObservedContainer) -> bool:
@@ -222,6 +245,8 @@ def _container(
     name = container.name
     newest = observed.newest(name)
     sandbox = observed.sandbox
+    if _stays_ended(pod, container, observed):
+        return
     # An attempt in a removed sandbox counts as a restart, but cannot be started or stopped.
     here = newest is not None and sandbox is not None and newest.sandbox == sandbox.id
     if newest is None or not here:
@@ -235,7 +260,7 @@ def _container(
             and not should_restart(_policy(pod), kind, _ended(newest))
         ):
             return
-        attempt, crashes = (newest.attempt + 1, crashes_after(_ended(newest))) if newest else (0, 0)
+        attempt, crashes = (newest.attempt + 1, _counted(pod, _ended(newest))) if newest else (0, 0)
         _create(draft, container, kind, observed, attempt, crashes)
     elif newest.phase is Phase.CREATED:
         _start(draft, newest, observed)
@@ -257,7 +282,10 @@ def _create(
     image = container.image or ""
     action = CreateContainer(name, kind, attempt, crashes, image)
     initializing = kind is ContainerKind.APP and attempt == 0 and _has_init(observed)
-    check = CheckImage(image, container.image_pull_policy or "IfNotPresent")
+    policy = container.image_pull_policy or "IfNotPresent"
+    if policy == "Always" and attempt and RESTART in draft.pod.metadata.annotations:
+        policy = "IfNotPresent"  # As in Docker, a restart asks no registry.
+    check = CheckImage(image, policy)
     draft.waiting[name] = (
         inputs.blocked.get(action.target)
         or inputs.blocked.get(check.target)
@@ -291,7 +319,7 @@ def _start(draft: PlanBuilder, newest: ObservedContainer, observed: ObservedPod)
         draft.waiting[newest.name] = WaitingReason(UNLEASED, inputs.unleased)
     elif inputs.no_lan:
         draft.waiting[newest.name] = WaitingReason("WaitingForLanAddress", inputs.no_lan)
-    elif newest.name in inputs.unmet and not newest.attempt and not newest.started_at:
+    elif newest.name in inputs.unmet and awaits_its_turn(draft.pod, newest):
         draft.waiting[newest.name] = WaitingReason(AWAITS, inputs.unmet[newest.name])
     else:
         draft.do(action)
@@ -349,6 +377,7 @@ def _restart(
     crashes = 0 if _is_outdated(container, newest) else crashes_after(newest)
     due = newest.since + restart_delay_s(crashes, backoff)
     if due <= draft.inputs.now:
+        crashes = 0 if _is_outdated(container, newest) else _counted(draft.pod, newest)
         _create(draft, container, kind, observed, newest.attempt + 1, crashes)
     else:
         delay = restart_delay_s(crashes, backoff)
@@ -465,6 +494,17 @@ def _abandon_sandbox(draft: PlanBuilder, observed: ObservedPod, reason: str) -> 
 
 def _policy(pod: Pod) -> str:
     return pod.spec.restart_policy or "Always"
+
+
+def _stays_ended(pod: Pod, container: Container, observed: ObservedPod) -> bool:
+    c = observed.newest(container.name)
+    return c is not None and has_ended(pod, c) and not _is_outdated(container, c)
+
+
+def _counted(pod: Pod, c: ObservedContainer) -> int:
+    """As `crashes_after`, but a limit on restarts also counts the failures after long runs."""
+    is_limited = ":" in restart_rule(pod.metadata.annotations, c.name)
+    return crashes_after(evolve(c, ran_s=0.0) if is_limited else c)
 
 
 def _running(observed: ObservedPod, name: str) -> bool:

@@ -58,6 +58,7 @@ class PodState:
     failures: dict[str, int] = field(factory=dict)  # consecutive failures, by target
     probes: dict[str, ProbeFacts] = field(factory=dict)  # of running containers, by name
     stopping: dict[str, Stopping] = field(factory=dict)  # by container id, until it has exited
+    confirmed: set[str] = field(factory=set)  # the ids of those that ended by themselves
     # Why each container that this agent has created cannot open a device, or "".
     closed_devices: dict[str, str] = field(factory=dict)
     unkept: dict[str, str] = field(factory=dict)  # likewise, which VOLUMEs it loses at a restart

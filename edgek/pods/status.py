@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from attrs import field, frozen
 
 from edgek.api.container import Container
+from edgek.api.kinds.pod import HEALTHY
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, get_condition, set_condition
 from edgek.api.pod import (
@@ -25,7 +26,7 @@ from edgek.api.pod import (
     PodIP,
     PodStatus,
 )
-from edgek.api.podspec.state import IN_HOOK, LEASED
+from edgek.api.podspec.state import COMPLETED, IN_HOOK, LEASED, has_ended
 from edgek.api.quantity import Resources
 from edgek.runtime.image_names import with_digest
 from edgek.runtime.model import (
@@ -126,6 +127,15 @@ def limits_condition(
     return Condition(
         type=LIMITS_ENFORCED, status="False", reason="LimitsNotEnforced", message=message
     )
+
+
+def health_condition(probes: Mapping[str, ProbeFacts]) -> Condition | None:
+    message = "; ".join(
+        f"container {name} is unhealthy, and its last check said {facts.unhealthy[-300:]!r}"
+        for name, facts in probes.items()
+        if facts.unhealthy
+    )
+    return _condition(HEALTHY, False, "Unhealthy", message) if message else None
 
 
 def _counts(amounts: Resources) -> Resources:
@@ -272,11 +282,16 @@ def _conditions(
     inputs: StatusInputs,
 ) -> tuple[Condition, ...]:
     now = times.from_epoch(inputs.now)
-    done = {"Succeeded": "PodCompleted", "Failed": "PodFailed"}.get(phase)
+    done = {"Succeeded": COMPLETED, "Failed": "PodFailed"}.get(phase)
     incomplete = _incomplete(pod, init)
     initialized = not incomplete or any(_begun(c) for c in apps)
     sidecars = {c.name for c in pod.spec.init_containers if c.is_sidecar}
     unready = [c.name for c in (*init, *apps) if not c.ready and (c in apps or c.name in sidecars)]
+    ended = {c.name for c in apps if _succeeded(c) and has_ended(pod, c)}
+    if ended and len(ended) == len(apps):
+        done = done or COMPLETED
+    else:
+        unready = [name for name in unready if name not in ended]
     out = pod.status.conditions
     for new in (
         Condition(type="PodScheduled", status="True"),

@@ -13,7 +13,7 @@ import logging
 import trio
 
 from edgek.api.codec import unstructure_part
-from edgek.api.kinds.pod import PORTS_OPEN
+from edgek.api.kinds.pod import HEALTHY, PORTS_OPEN
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.pod import ContainerState, PodStatus
 from edgek.api.podspec.state import EVICTED, LEASED
@@ -92,7 +92,8 @@ def _matters(status: PodStatus) -> object:
     )
     leased = get_condition(status.conditions, LEASED) is not None
     ports = get_condition(status.conditions, PORTS_OPEN)
-    return status.phase, ready.status if ready is not None else "", leased, states, ports
+    sick = get_condition(status.conditions, HEALTHY) is not None
+    return status.phase, ready.status if ready is not None else "", leased, states, ports, sick
 
 
 def _is_past_starting(status: PodStatus) -> bool:

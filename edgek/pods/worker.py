@@ -30,6 +30,7 @@ from edgek.api.kinds.pod import (
     CONFIG_CURRENT,
     DEVICES_ATTACHED,
     DEVICES_CURRENT,
+    HEALTHY,
     PORTS_OPEN,
     VOLUMES_KEPT,
 )
@@ -38,7 +39,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_condition
 from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
 from edgek.api.podspec import references
-from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON
+from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART
 from edgek.api.workload import NEXT_IMAGES
 from edgek.controllers.partition.policy import (
     CUT_OFF,
@@ -61,11 +62,11 @@ from edgek.pods.exit_watch import ExitWatcher
 from edgek.pods.files import PodFiles
 from edgek.pods.host.devices import RECHECK_S, DeviceWatch
 from edgek.pods.lifecycle import ContainerLifecycle
-from edgek.pods.plan import finished, plan
+from edgek.pods.plan import awaits_its_turn, finished, plan
 from edgek.pods.probes.listening import PortWatch
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.state import Context, PodState
-from edgek.pods.status import StatusInputs, limits_condition, status
+from edgek.pods.status import StatusInputs, health_condition, limits_condition, status
 from edgek.pods.status_writer import StatusWriter
 from edgek.pods.termination import grace_s
 from edgek.runtime.interface import Listed
@@ -241,6 +242,7 @@ class PodWorker:
         if self.devices.look() and self.devices.message:
             self._event("Warning", "Failed", self.devices.message)
         now = trio.current_time()
+        confirm_at = self._confirm_ends(now)
         inputs = self._with_lan(self._plan_inputs(now))
         planned = plan(state.pod, state.observed, inputs, self._deps.backoff)
         wake_at = float("inf") if planned.wake_at is None else planned.wake_at
@@ -251,11 +253,18 @@ class PodWorker:
                 self._begin(action, now)
         if state.needs_listing:
             wake_at = min(wake_at, self._resync(now))
-        wake_at = min(wake_at, self.eviction.expire(now), self.ports.look(now))
+        wake_at = min(wake_at, confirm_at, self.eviction.expire(now), self.ports.look(now))
         if self.devices.blocked:
             wake_at = min(wake_at, now + RECHECK_S)
         self._publish(planned)
         return wake_at
+
+    def _confirm_ends(self, now: float) -> float:
+        if RESTART not in self.state.pod.metadata.annotations:
+            return float("inf")
+        from edgek.pods.options import ends
+
+        return ends.confirm(self.state, now)
 
     def _find_obstacle(self) -> None:
         state = self.state
@@ -388,11 +397,11 @@ class PodWorker:
 
     @property
     def awaits_others(self) -> bool:
-        """Whether the pod has dependencies, and a container that has never started."""
+        """Whether the pod has dependencies, and a container that they may delay."""
         state = self.state
         firsts = (state.observed.newest(c.name) for c in state.pod.spec.containers)
-        return DEPENDS_ON in state.pod.metadata.annotations and not all(
-            c and (c.attempt or c.started_at) for c in firsts
+        return DEPENDS_ON in state.pod.metadata.annotations and any(
+            awaits_its_turn(state.pod, c) for c in firsts
         )
 
     def _unmet(self) -> dict[str, str]:
@@ -564,6 +573,7 @@ class PodWorker:
         now = _with_condition(now, DEVICES_ATTACHED, self.devices.condition())
         now = _with_condition(now, DEVICES_CURRENT, self.devices.late)
         now = _with_condition(now, CONFIG_CURRENT, older)
+        now = _with_condition(now, HEALTHY, health_condition(state.probes))
         if lost := "; ".join(filter(None, state.unkept.values())):
             unkept = Condition(type=VOLUMES_KEPT, status="False", reason="NotMounted", message=lost)
             now = _with_condition(now, VOLUMES_KEPT, unkept)

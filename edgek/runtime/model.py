@@ -49,6 +49,7 @@ class ObservedContainer:
     image: str = ""  # as the pod's spec named it; "": not known
     image_id: str = ""
     stop_signal: int = 15
+    health: str = ""  # as in `Image`
     unenforced: tuple[str, ...] = ()  # limits that it was created without: "cpu", "memory"
     started_at: float = 0.0  # wall, 0.0: never
     finished_at: float = 0.0  # wall
@@ -102,6 +103,7 @@ class Image:
     architecture: str = ""  # "": not stated
     gpus: str = ""  # its variable NVIDIA_VISIBLE_DEVICES
     volumes: tuple[str, ...] = ()  # the paths of its VOLUMEs
+    health: str | None = ""  # its HEALTHCHECK as JSON; None: it may have one that Podman omits
 
 
 @frozen(kw_only=True)
@@ -135,6 +137,7 @@ class ProbeFacts:
     ready: bool = True  # the readiness probe succeeds, or there is none
     failed: str = ""  # why a liveness or startup probe failed, if one did
     grace_s: int | None = None  # the failed probe's own terminationGracePeriodSeconds
+    unhealthy: str = ""  # the last check's output, while Docker would call the container unhealthy
 
 
 @frozen

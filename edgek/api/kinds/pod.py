@@ -29,6 +29,7 @@ LIMITS_ENFORCED = "edgek.dev/LimitsEnforced"
 PORTS_OPEN = "edgek.dev/PortsOpen"
 # On a restored workload: a line for each host folder that its backup lacked.
 RESTORED_WITHOUT = "edgek.dev/restored-without"
+HEALTHY = "edgek.dev/Healthy"  # Only False: Docker would call a container unhealthy.
 VOLUMES_KEPT = "edgek.dev/ImageVolumesKept"  # Only False: nothing is mounted at an image's VOLUME.
 UNKEPT = re.compile(r"""writes to ['"](.*?)['"], a VOLUME""")  # finds the paths in its message
 

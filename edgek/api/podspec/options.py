@@ -15,8 +15,10 @@ from edgek.api.podspec.spec import PodSpec
 
 DEPENDS_ON = "edgek.dev/depends-on"
 FILL_VOLUMES = "edgek.dev/fill-volumes"
+HEALTHCHECK = "edgek.dev/healthcheck"
 HOST_NAMES = "edgek.dev/host-names"
 INIT = "edgek.dev/init"
+RESTART = "edgek.dev/restart"
 ULIMITS = "edgek.dev/ulimits"
 USERS = "edgek.dev/users"
 COMPOSE_PROJECT = "edgek.dev/compose-project"  # a label of all objects of a Compose project
@@ -24,6 +26,9 @@ COMPOSE_SERVICE = "edgek.dev/compose-service"  # a label; such a pod expects VOL
 # On a project's workload, one on each line: the folders whose grants it lacked when it was applied.
 COMPOSE_UNGRANTED = "edgek.dev/compose-ungranted"
 
+RESTART_RULE = r"no|always|on-failure(?::[1-9]\d{0,5})?"
+CHECK_SETTINGS = ("interval", "timeout", "retries", "start_period", "start_interval")
+_CHECK = ":".join([r"(\d{1,6})"] * len(CHECK_SETTINGS))
 DNS_NAME = r"[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*"
 _NAME, _AMOUNT = r"([a-z0-9-]+)", r"(-1|\d{1,18})"
 _ID = r"(?:0|[1-9]\d{0,9}|[A-Za-z_][\w.-]*)"
@@ -34,8 +39,10 @@ _LIMIT = (
 FORMS: Mapping[str, tuple[str, str, str]] = {
     DEPENDS_ON: (f"{_NAME}:{_NAME}=(started|healthy|completed)", "web:db=healthy", "container"),
     FILL_VOLUMES: (_NAME, "data", "volume"),
+    HEALTHCHECK: (f"{_NAME}={_CHECK}", "web=30:0:0:60:0", "container"),
     HOST_NAMES: (f"({DNS_NAME})", "host.docker.internal", ""),
     INIT: (_NAME, "web", "container"),
+    RESTART: (f"{_NAME}=({RESTART_RULE})", "web=on-failure:3", "container"),
     ULIMITS: (f"{_NAME}:{_LIMIT}={_AMOUNT}:{_AMOUNT}", "web:nofile=1024:4096", "container"),
     USERS: (f"{_NAME}=({_ID}(?::{_ID})?)", "web=www-data:www-data", "container"),
 }
@@ -53,6 +60,10 @@ def entries(annotations: StrMap, key: str) -> list[tuple[str, ...]]:
 
 def user_named(annotations: StrMap, container: str) -> str:
     return next((user for of, user in entries(annotations, USERS) if of == container), "")
+
+
+def restart_rule(annotations: StrMap, container: str) -> str:
+    return next((rule for of, rule in entries(annotations, RESTART) if of == container), "always")
 
 
 def validate(found: Findings, path: str, annotations: StrMap, spec: PodSpec) -> None:

@@ -8,11 +8,13 @@ from __future__ import annotations
 from edgek.api.kinds.pod import ContainerStatus, Pod
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, get_condition
+from edgek.api.podspec.options import restart_rule
 
 FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running"
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
 AWAITS = "WaitingForDependency"  # waiting reason: another container must come first
+COMPLETED = "PodCompleted"  # the reason why a pod whose containers have succeeded is not ready
 IN_HOOK = "its postStart hook has been running since "  # waiting message, followed by the time
 _STARTING = (None, "ContainerCreating", "PodInitializing", AWAITS)  # reasons that are no error
 
@@ -55,13 +57,25 @@ def is_ready(pod: Pod) -> bool:
     return condition is not None and condition.status == "True"
 
 
+def has_ended(pod: Pod, container: ContainerStatus) -> bool:
+    """True if the container has exited, and the pod's restart annotation leaves it so."""
+    exited = container.state.terminated is not None and is_active(pod)
+    return exited and restart_rule(pod.metadata.annotations, container.name) != "always"
+
+
+def is_completed(pod: Pod) -> bool:
+    """True if all its containers have ended well, while it still counts as a replica."""
+    condition = ready_condition(pod)
+    return condition is not None and condition.reason == COMPLETED and is_active(pod)
+
+
 def available_in_s(pod: Pod, min_ready_s: int, now: float) -> float | None:
     """Returns the seconds until the pod is available (0 if it is), or None if it is not ready.
 
     If its node's clock put the ready time in the future, the creation time counts instead."""
     condition = ready_condition(pod)
     if condition is None or condition.status != "True":
-        return None
+        return 0.0 if is_completed(pod) else None
     if not min_ready_s or condition.last_transition_time is None:
         return 0.0
     since = times.to_epoch(condition.last_transition_time)

@@ -223,7 +223,7 @@ def _passes_in_s(
         return podstate.is_active(pod) and away_since(pod, snapshot.presence) is None
 
     started = [pod for pod in new if counts(pod) and pod.status.phase == podstate.RUNNING]
-    if not started or not all(map(podstate.is_ready, started)):
+    if not started or not all(podstate.is_available(pod, 0, now) for pod in started):
         return math.inf
     if any(is_unsure(pod, snapshot.presence) for pod in started):
         return BACK_S

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from edgek.api.kinds.job import Job
 from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
-from edgek.api.pod import Pod
+from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.cache.snapshot import Snapshot
@@ -70,9 +70,16 @@ def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
         return bool(ends) and all(end and end.status == "True" for end in ends)
     is_own = any(c.name == other for c in pod.spec.containers)
     return any(
-        c.ready if goal == "healthy" else c.state.running or c.state.terminated or c.restart_count
+        c.ready if goal == "healthy" else _has_started(c)
         for peer in ((pod,) if is_own else snapshot.list(Pod, pod.key.namespace))
         if not podstate.is_deleting(peer) and peer.status.phase != podstate.FAILED
         for c in peer.status.container_statuses
         if c.name == other
     )
+
+
+def _has_started(c: ContainerStatus) -> bool:
+    """A container that crashes has started, but not one that waits to resume after a reboot."""
+    if c.state.waiting is not None:
+        return c.state.waiting.reason == "CrashLoopBackOff"
+    return bool(c.state.running or c.state.terminated)

@@ -66,6 +66,7 @@ class Prober:
         address: Callable[[], str],
         report: Callable[[ProbeFacts], None],
         emit: Callable[[str, str, str], None],
+        unhealthy_s: float = float("inf"),
     ) -> None:
         """Probe one run of a container until it fails or this is cancelled. `report` is called at
         once and on every change, and `emit` with the type, reason and message of each Event."""
@@ -78,6 +79,7 @@ class Prober:
             rng=self._rng,
             was_started=was.started,
             was_ready=was.ready,
+            unhealthy_s=unhealthy_s,
         )
         loop = _ProbeLoop(self, probes, container, pid, address)
         await loop.run(report, emit)
@@ -189,7 +191,13 @@ class _ProbeLoop:
 
     def _facts(self) -> ProbeFacts:
         p = self._probes
-        return ProbeFacts(started=p.started, ready=p.ready, failed=p.failed, grace_s=p.grace_s)
+        return ProbeFacts(
+            started=p.started,
+            ready=p.ready,
+            failed=p.failed,
+            grace_s=p.grace_s,
+            unhealthy=p.unhealthy,
+        )
 
 
 # --- http ----------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ Source: Kubernetes, pkg/kubelet/prober/worker.go; API reference, Probe.
 from __future__ import annotations
 
 from enum import Enum
+from math import inf
 from random import Random
 
 from attrs import define, frozen
@@ -91,10 +92,14 @@ class Probes:
         rng: Random,
         was_started: bool = False,
         was_ready: bool = False,
+        unhealthy_s: float = inf,
     ) -> None:
         """`started_at` is the container's start on the clock of `now`. `was_started` and
         `was_ready` are an adopted container's earlier state, which holds until a probe changes it.
-        Its first probes are spread over one period."""
+        Its first probes are spread over one period. With `unhealthy_s`, a container that is not
+        ready is unhealthy if it was ready before, or fails a probe at that age or later."""
+        self._unhealthy_s = unhealthy_s
+        self.unhealthy = ""  # the output of the probe that last found it so
         self._started_at = started_at
         self._rng = rng
         self._tracks: dict[Kind, _Track] = {}
@@ -150,6 +155,11 @@ class Probes:
         must_kill = False
         if result is Result.SUCCESS or (result is Result.FAILURE and regular):
             must_kill = self._count(track, result, message, now)
+        if self.ready:
+            self.unhealthy = ""
+        elif events and self._unhealthy_s < inf:
+            is_due = track.succeeded or now - self._started_at >= self._unhealthy_s
+            self.unhealthy = message if is_due else ""
         if not must_kill:
             self._schedule(track, now)
         return events

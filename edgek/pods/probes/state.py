@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from math import inf
+
 import trio
 from attrs import evolve
 
+from edgek.api.podspec.options import HEALTHCHECK
 from edgek.pods.dependencies import Probing
 from edgek.pods.state import Context, PodState
 from edgek.runtime.model import ObservedContainer, ProbeFacts
@@ -19,7 +22,11 @@ class ProbeTasks:
 
     def start(self, c: ObservedContainer) -> None:
         state, context, probing = self._state, self._context, self._probing
-        spec = state.spec(c.name)
+        spec, marks, unhealthy_s = state.spec(c.name), state.pod.metadata.annotations, inf
+        if spec is not None and HEALTHCHECK in marks:
+            from edgek.pods.options import health
+
+            spec, unhealthy_s = health.probed(marks, spec, c.health)
         if (
             spec is None
             or probing is None
@@ -38,7 +45,13 @@ class ProbeTasks:
         async def run() -> None:
             with scope:
                 await probing.run(
-                    state.pod, spec, c.pid, lambda: state.address, report, context.event
+                    state.pod,
+                    spec,
+                    c.pid,
+                    lambda: state.address,
+                    report,
+                    context.event,
+                    unhealthy_s,
                 )
 
         context.background(run)
@@ -47,7 +60,7 @@ class ProbeTasks:
         """Mark a stopping container as not ready. A failed probe's grace period is kept."""
         known = self._state.probes.get(name)
         if known is not None:
-            self._state.probes[name] = evolve(known, started=False, ready=False)
+            self._state.probes[name] = evolve(known, started=False, ready=False, unhealthy="")
         scope = self._scopes.pop(name, None)
         if scope is not None:
             scope.cancel()

@@ -39,6 +39,7 @@ SIGNAL = LABEL + "stop-signal"
 FENCED = LABEL + "fenced"  # its lease identity, in case the pod is not in the store
 DEVICES = LABEL + "devices"  # comma-separated paths of the devices that it holds
 IMAGE = LABEL + "image"  # the name in the manifest; Podman is given the image id
+HEALTH = LABEL + "healthcheck"  # its image's, as JSON
 UNENFORCED = LABEL + "unenforced"  # space-separated limits that it was created without
 
 CPU_PERIOD_US = 100_000  # the kernel's and Kubernetes' default CFS period
@@ -134,6 +135,7 @@ def container_payload(
             CRASHES: str(crashes),
             SIGNAL: str(inputs.stop_signal),
             IMAGE: container.image or "",
+            **({HEALTH: inputs.image.health} if inputs.image.health else {}),
             **({FENCED: inputs.fenced} if inputs.fenced else {}),
             **({DEVICES: ",".join(inputs.held)} if inputs.held else {}),
         },

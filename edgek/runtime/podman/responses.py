@@ -108,7 +108,17 @@ def image(found: Any) -> Image | None:
     env = dict(str(line).partition("=")[::2] for line in config.get("Env") or ())
     gpus = env.get("NVIDIA_VISIBLE_DEVICES", "")
     volumes = tuple(config.get("Volumes") or ())
-    return Image(str(found["Id"]), stop_signal(stop), size, user, architecture, gpus, volumes)
+    id, health = str(found["Id"]), _health(found)
+    return Image(id, stop_signal(stop), size, user, architecture, gpus, volumes, health)
+
+
+def _health(found: Any) -> str | None:
+    """Podman shows the check only in Docker's format. In OCI's, the history tells of it."""
+    if check := found.get("Healthcheck"):
+        return json.dumps(check)
+    steps = [str(step.get("created_by") or "") for step in found.get("History") or ()]
+    may_have = not any(steps) or any("HEALTHCHECK" in step for step in steps)
+    return None if may_have and ".oci." in str(found.get("ManifestType")) else ""
 
 
 def contents(found: Any) -> Contents | None:

@@ -5,6 +5,7 @@ from attrs import evolve
 
 from edgek.api.meta import ObjectKey
 from edgek.filedrop import upgrade
+from edgek.filedrop.commits import Committer
 from edgek.store.api import Create
 from tests.shell.filedrop.test_folder import busy, world  # noqa: F401
 from tests.shell.filedrop.test_task import directory, key, manifest, quick  # noqa: F401
@@ -174,3 +175,20 @@ async def test_a_compose_project_follows_its_files_and_is_named_after_its_link(w
         await world.state_is("blog/compose.yaml", "Applied")
         await world.rest()
         assert world.store.list("ConfigMap").revision == revision
+
+
+async def test_an_upgrade_changes_a_project_only_when_it_is_saved(world, monkeypatch):
+    def marks():
+        (doc,) = world.store.list("Deployment").docs
+        return doc["spec"]["template"]["metadata"].get("annotations", {})
+
+    world.write("blog.yaml", "services: {web: {image: nginx}}")
+    with monkeypatch.context() as older:
+        older.setattr(Committer, "has_level_4", lambda _: False)
+        async with world.agent(DEADLINE_S):
+            await world.state_is("blog.yaml", "Applied")
+    async with world.agent(DEADLINE_S):
+        await world.drop.level()
+        assert not marks()
+        (world.directory / "blog.yaml").touch()
+        await world.until(lambda: "edgek.dev/restart" in marks())

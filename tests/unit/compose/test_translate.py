@@ -128,6 +128,8 @@ def test_what_kubernetes_has_no_field_for_is_an_annotation():
         "edgek.dev/users": "web=www-data",
         "edgek.dev/ulimits": "web:nofile=9:9",
         "edgek.dev/host-names": "h",
+        "edgek.dev/healthcheck": "web=0:0:0:0:0",
+        "edgek.dev/restart": "web=no",
     }
 
 
@@ -355,7 +357,6 @@ def test_a_refusal_has_its_line_and_what_to_do(keys, rest, line, words):
 @pytest.mark.parametrize(
     ("keys", "words"),
     [
-        ("restart: 'no'", "started again"),
         ("networks: {default: {ipv4_address: 10.0.0.2}}", "no effect"),
         ("volumes: [/srv/x:/x]", "any host"),
         ("volumes: [./conf:/x]", "mounted read-only"),
@@ -368,5 +369,11 @@ def test_a_refusal_has_its_line_and_what_to_do(keys, rest, line, words):
     ],
 )
 def test_a_difference_from_docker_is_a_warning(keys, words):
-    result = web(keys, "  db: {image: a}", files={"conf/a": b""}, host_dir=None, node="")
+    result = web(
+        keys,
+        "  db: {image: a, healthcheck: {disable: true}}",
+        files={"conf/a": b""},
+        host_dir=None,
+        node="",
+    )
     assert [(w.line, words in w.message) for w in result.warnings] == [(3, True)]

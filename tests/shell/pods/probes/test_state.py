@@ -27,6 +27,7 @@ class GivesUp:
     async def run(
         self, pod: Pod, container: Container, pid: int, address: Callable[[], str],
         report: Callable[[ProbeFacts], None], tell: Callable[[str, str, str], None],
+        unhealthy_s: float,
     ) -> None:  # fmt: skip
         self.runs += 1
         if self.runs == 1:

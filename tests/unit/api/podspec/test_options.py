@@ -1,9 +1,13 @@
 """The annotations for Docker's options and names are checked, and need feature level 3."""
 
+from pathlib import Path
+
 import pytest
 
 from edgek.api import levels
 from edgek.api.machinery.decode import admit
+from edgek.api.manifest import load
+from edgek.api.podspec import options
 from edgek.api.podspec.options import FORMS
 from tests.support.apikit import container, deployment, one_refusal, pod, service
 
@@ -14,10 +18,10 @@ def marked(doc, key, value):
 
 
 @pytest.mark.parametrize("key", FORMS)
-def test_the_example_of_each_option_is_valid_and_needs_level_3(key):
+def test_the_example_of_each_option_is_valid_and_needs_its_level(key):
     doc = pod(container(name="web"), volumes=[{"name": "data", "emptyDir": {}}])
     admit(marked(doc, key, FORMS[key][1]), create=True)
-    assert levels.needed("Pod", doc) == 3
+    assert levels.needed("Pod", doc) == (4 if key.endswith(("/restart", "/healthcheck")) else 3)
 
 
 @pytest.mark.parametrize(
@@ -43,3 +47,13 @@ def test_the_names_of_a_service_are_checked(key):
     admit(good := marked(service(), key, "my_db, Db.local"), create=True)
     assert levels.needed("Service", good) == 3
     one_refusal(marked(service(), key, "a/b"), f"metadata.annotations[{key}]", "'a/b'")
+
+
+def test_the_options_that_level_4_stored_keep_their_meaning():
+    (stored,) = load((Path(__file__).parents[4] / "fixtures/compose/options-4.yaml").read_bytes())
+    marks = stored.doc["metadata"]["annotations"]
+    assert [options.restart_rule(marks, name) for name in ("web", "seed")] == ["on-failure:3", "no"]
+    ((_, *numbers),) = options.entries(marks, options.HEALTHCHECK)
+    assert dict(zip(options.CHECK_SETTINGS, map(int, numbers), strict=True)) == {
+        "interval": 10, "timeout": 0, "retries": 4, "start_period": 60, "start_interval": 0,
+    }  # fmt: skip

@@ -1,0 +1,48 @@
+"""Tells a container that ended by itself from one that ended with its host.
+
+At a shutdown that the agent does not see, a server ends with 0 like a finished task. So an end is
+final only if the pod's sandbox outlives it, which is then noted on disk to last a reboot.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from math import inf
+
+from attrs import evolve
+
+from edgek.controllers.partition.policy import CUT_OFF
+from edgek.pods.plan import has_ended
+from edgek.pods.state import PodState
+from edgek.pods.status import end_reason
+from edgek.runtime.model import Phase
+
+OUTLIVE_S = 3.0
+
+
+def confirm(state: PodState, now: float) -> float:
+    """Call this before each plan. Return when to call it again."""
+    sandbox, wake_at = state.observed.sandbox, inf
+    for spec in () if state.is_ending() else state.pod.spec.containers:
+        if (c := state.observed.newest(spec.name)) is None or c.id in state.confirmed:
+            continue
+        is_forgotten = c.removed or (c.phase is Phase.CREATED and c.started_at)  # as at a reboot
+        if not ((is_ended := has_ended(state.pod, c)) or is_forgotten):
+            continue
+        if (code := state.files.final_exit(c)) is not None:
+            state.confirmed.add(c.id)
+            c = evolve(c, phase=Phase.EXITED, exit_code=code, crashes=c.attempt)
+            state.replace(evolve(c, reason=end_reason(code, oom=c.reason == "OOMKilled")))
+        elif not is_ended:
+            continue
+        elif sandbox is None or (sandbox.id, sandbox.phase) != (c.sandbox, Phase.RUNNING):
+            state.replace(evolve(c, reason=CUT_OFF))
+            with suppress(OSError):
+                state.files.note_cut_off(c)
+        elif now < c.since + OUTLIVE_S:
+            wake_at = min(wake_at, c.since + OUTLIVE_S)
+        else:
+            state.confirmed.add(c.id)
+            with suppress(OSError):  # With a full disk, it runs again after a reboot.
+                state.files.note_final_exit(c)
+    return wake_at

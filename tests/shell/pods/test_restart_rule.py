@@ -1,0 +1,126 @@
+"""Docker's rules for restarts and pulls, over a fake runtime."""
+
+import pytest
+import trio
+from attrs import evolve
+
+from edgek.api.podspec import state as podstate
+from edgek.behaviours.registry import settled
+from edgek.runtime.model import Image, Phase
+from edgek.store.api import Create, PutStatus
+from tests.shell.pods.test_options import marked, waits
+from tests.support.podman_rig import IMAGE, Rig, key, pod_document
+
+
+class Service:
+    def __init__(self, rig, nursery):
+        self.rig, self.nursery = rig, nursery
+
+    @classmethod
+    async def start(cls, folder, nursery, rule, **spec):
+        rig = Rig(folder)
+        rig.runtime.remote[IMAGE] = rig.runtime.local[IMAGE]
+        await rig.start(nursery)
+        rig.create(marked(pod_document("web", **spec), restart=f"main={rule}"))
+        await (it := cls(rig, nursery)).runs(0)
+        return it
+
+    @property
+    def main(self):
+        return next(iter(self.rig.status("web").container_statuses), None)
+
+    async def runs(self, attempt):
+        await self.rig.until(
+            lambda: self.main and self.main.state.running and self.main.restart_count == attempt
+        )
+
+    def exit(self, code):
+        self.rig.runtime.finish(self.rig.runtime.find("main").id, code)
+
+    async def stays_ended(self, attempt):
+        await self.rig.until(lambda: self.main.state.terminated)
+        await trio.sleep(700)
+        assert self.main.state.terminated
+        assert self.main.restart_count == attempt
+        assert self.rig.runtime.calls.count("start " + self.main.container_id[9:]) == 1
+        return settled(self.rig.pod("web"), self.rig.cache.snapshot, 2e9)
+
+    async def next_agent(self, change=lambda c: c):
+        """`change` says what became of each container, or None if Podman has lost it."""
+        self.rig.stop()
+        await trio.sleep(1)
+        changed = {
+            id: change(evolve(c, started_at=1e9)) for id, c in self.rig.runtime.containers.items()
+        }
+        self.rig.runtime.containers = {id: c for id, c in changed.items() if c}
+        await self.rig.start(self.nursery)
+
+
+def shut_down(c):
+    return evolve(c, phase=Phase.EXITED, pid=0)
+
+
+REBOOTS = [shut_down, lambda c: evolve(c, phase=Phase.CREATED, pid=0), lambda c: None]
+
+
+@pytest.mark.parametrize(
+    ("rule", "codes"), [("no", [0]), ("no", [3]), ("on-failure", [1, 0]), ("on-failure:1", [1, 3])]
+)
+@pytest.mark.parametrize(
+    "change", [lambda c: c, *REBOOTS], ids=["agent", "exited", "reset", "lost"]
+)
+async def test_an_end_is_final(tmp_path, nursery, autojump_clock, rule, codes, change):
+    it = await Service.start(tmp_path, nursery, rule)
+    for attempt, code in enumerate(codes):
+        await it.runs(attempt)
+        await trio.sleep(700)  # A long run does not renew the limit.
+        it.exit(code)
+    await it.stays_ended(attempt)
+    await it.next_agent(change)
+    verdict = await it.stays_ended(attempt)
+    assert podstate.is_available(it.rig.pod("web"), 0, 0) == (not code)
+    assert not podstate.is_ready(it.rig.pod("web"))
+    if code:
+        assert (verdict.state, "exit code 3" in verdict.reason) == ("Unsettled", True)
+        assert "edgek logs web -c main" in verdict.remedy
+    else:
+        assert (verdict.state, verdict.reason) == ("Settled", "completed")
+
+
+@pytest.mark.parametrize("is_seen", [False, True])
+async def test_a_server_that_ends_with_its_host_comes_back(
+    tmp_path, nursery, autojump_clock, is_seen
+):
+    it = await Service.start(tmp_path, nursery, "no")
+    if is_seen:
+        it.exit(0)
+        await it.rig.until(lambda: it.main.state.terminated)
+    await it.next_agent(shut_down)
+    await it.runs(1)
+
+
+async def test_after_a_reboot_it_awaits_its_dependency_again(tmp_path, nursery, autojump_clock):
+    def db_is(state):
+        status = {"name": "db", "restartCount": 1, "state": state}
+        rig.store.commit_now([PutStatus(key("db"), {"containerStatuses": [status]})])
+
+    await (rig := Rig(tmp_path)).start(nursery)
+    rig.store.commit_now([Create(key("db"), pod_document("db", container={"name": "db"}))])
+    db_is({"running": {}})
+    rig.create(marked(pod_document("web"), restart="main=no", depends_on="main:db=started"))
+    await (it := Service(rig, nursery)).runs(0)
+    db_is({"waiting": {"reason": "ContainerCreating"}})
+    await it.next_agent(shut_down)
+    await rig.until(lambda: waits(rig))
+    db_is({"running": {}})
+    await it.runs(1)
+
+
+async def test_a_restart_asks_no_registry(tmp_path, nursery, autojump_clock):
+    it = await Service.start(tmp_path, nursery, "always", container={"imagePullPolicy": "Always"})
+    it.rig.runtime.remote[IMAGE] = Image("sha256:newer")
+    it.exit(0)
+    await it.runs(1)
+    await it.next_agent(shut_down)
+    await it.runs(2)
+    assert it.rig.runtime.calls.count(f"pull {IMAGE}") == 1
