@@ -17,7 +17,7 @@ GROUPS = {
     "Concepts": "concepts settledness failures security",
     "Guides": """
         workloads statefulsets daemonsets updates jobs containers images manifests compose
-        python-apps git autoscaling quotas grants folders devices shares monitoring
+        from-docker python-apps git autoscaling quotas grants folders devices shares monitoring
         volumes volume-files moving-volumes
         protecting-data snapshots replicas backup offsite host-state recovery
         networking ingress gateway annotations logins certificates firewalls lan

@@ -20,8 +20,11 @@ from edgek.cli.failure import INTERRUPTED, Failure, from_os_error, printable
 from edgek.cli.verbs import VERBS, overview
 
 NEAREST_MAX = 3
-# kubectl's verbs that have another name here
-ELSEWHERE = {"api-versions": "api-resources", "cluster-info": "status"}
+# The verbs of kubectl and Docker that have another name here
+ELSEWHERE = {
+    "api-versions": "api-resources", "cluster-info": "status", "compose": "help from-docker",
+    "up": "apply", "down": "delete", "ps": "get pods", "restart": "rollout restart", "stats": "top",
+}  # fmt: skip
 # These ignore -n, as in kubectl. Other verbs without it refuse it, lest it seem to confine them.
 _IGNORE_NAMESPACE = frozenset({
     "api-resources", "completion", "cordon", "drain", "explain", "help", "members", "status",

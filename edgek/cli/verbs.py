@@ -23,6 +23,8 @@ SECTIONS = {
         "label": ("objects.label:label", "Set, change or remove labels"),
         "annotate": ("objects.label:annotate", "Set, change or remove annotations"),
         "scale": ("objects.scale:scale", "Change the number of replicas"),
+        "stop": ("objects.stopping:stop", "Stop workloads or a Compose project, keeping the data"),
+        "start": ("objects.stopping:start", "Start what was stopped"),
         "autoscale": ("objects.autoscale:autoscale", "Scale a workload by its cpu or memory use"),
         "rollout": ("objects.rollout:rollout", "Follow, undo, restart or pause a rollout"),
         "sync": ("objects.sync:sync", "Fetch and apply a GitSource's repository now"),

@@ -8,12 +8,14 @@ from collections.abc import Iterator
 from attrs import evolve
 
 from edgek.api.advice import command, namespace_flag
+from edgek.api.apps import Deployment
 from edgek.api.container import Probe
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import DEPENDS_ON, entries
 from edgek.api.podspec.state import AWAITS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
@@ -178,6 +180,10 @@ def of_unready(pod: Pod, snapshot: Snapshot) -> str:
                     f"probe: {change(pod, snapshot)}"
                 )
     if any(c.state.waiting and c.state.waiting.reason == AWAITS for c in statuses):
+        awaited = {other for _, other, _ in entries(pod.metadata.annotations, DEPENDS_ON)}
+        for peer in snapshot.list(Deployment, pod.key.namespace):
+            if peer.metadata.name in awaited and not peer.desired():
+                return f"{peer.metadata.name} is stopped; start it: {command('start', peer.key)}"
         return f"find what keeps the other container: edgek get pods{namespace_flag(pod.key)}"
     return f"see what it waits for: {command('why', pod.key)}"
 

@@ -156,6 +156,9 @@ def _container(page: Page, container: Mapping[str, Any], indent: int) -> None:
         f"{p['containerPort']}/{p.get('protocol', 'TCP')}" for p in container.get("ports") or ()
     ]
     page.field("Ports", ", ".join(ports) or NONE, indent)
+    if any(p.get("hostPort") for p in container.get("ports") or ()):
+        outer = (f"{p.get('hostPort', 0)}/{p.get('protocol', 'TCP')}" for p in container["ports"])
+        page.field("Host Ports", ", ".join(outer), indent)
     for title in ("command", "args"):
         if container.get(title):
             page.field(title.capitalize(), " ".join(container[title]), indent)

@@ -89,12 +89,24 @@ spec:
               printf first; exit 1
           volumeMounts: [{name: data, mountPath: /data}]
 """
+PROJECT = """
+name: blog
+services:
+  db: {image: "localhost/edgek-hello:1", scale: 2}
+  web:
+    image: localhost/edgek-hello:1
+    ports: ["8099:8080"]
+    depends_on: [db]
+    x-edgek: {host: blog.example.org, tls: false}
+  sick: {image: "localhost/edgek-hello:1", healthcheck: {test: "false"}}
+"""
 # Each view's address, and a text that it shows once it has its data.
 VIEWS = {
     "": "3 of 3 ready",
     "workloads": "localhost/edgek-hello:1",
     "object/deployments/default/hello": "ScalingReplicaSet",
     "object/deployments/default/writer?tab=yaml": "kind: Deployment",
+    "projects": "Projects",
     "loops": "1 to 1 allowed",
     "services": "on node",
     "volumes": "Browse files",
@@ -623,6 +635,31 @@ def test_restart_and_undo(page: Page, three: Trio) -> None:
     expect(dialog).to_be_hidden()
     assert template() == original
     rolled_out(first, lambda new: len(new) == 2)
+
+
+def test_a_compose_project_is_shown_stopped_and_started(page: Page, three: Trio) -> None:
+    def row(name: str) -> Locator:
+        return page.get_by_role("row").filter(has=page.get_by_role("link", name=name, exact=True))
+
+    three[0].apply(PROJECT)
+    visit(page, "services")
+    expect(page.locator("article", has_text="sick")).to_contain_text("0 of 1 ready")
+    follow(page, "Projects")
+    follow(page, "blog")
+    for name in ("db", "web"):
+        expect(page.get_by_role("log")).to_contain_text(re.compile(f"{name}-..... listening"))
+    route, port = (row("web").locator("a[target]").nth(n) for n in range(2))
+    expect(route).to_have_attribute("href", "http://blog.example.org/")
+    expect(port).to_have_attribute("href", re.compile(r"^http://[\d.]+:8099/$"))
+    whole = page.get_by_role("group", name="Actions on blog")
+    expect(act(whole, page, "Stop", "edgek stop --all -n blog")).to_be_hidden()
+    expect(page.locator(".object-head .badge")).to_have_text("Stopped")
+    expect(act(row("web"), page, "Start", "edgek start deployment/web -n blog")).to_be_hidden()
+    expect(row("db")).to_contain_text("2 of 2 ready")
+    expect(row("web")).to_contain_text("1 of 1 ready")
+    expect(row("sick")).to_contain_text("Stopped")
+    assert three[0].edgek("start", "-n", "blog", "--all") == "deployment.apps/sick started\n"
+    three[0].edgek("delete", "namespace", "blog")
 
 
 def test_scale_by_keyboard_alone(page: Page, three: Trio) -> None:

@@ -7,18 +7,19 @@ from __future__ import annotations
 
 import queue
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
 T = TypeVar("T", str, bytes)
 PIECES_MAX = 100  # The readers block when this many pieces are waiting.
 
 
-def merged(streams: list[Iterator[T]]) -> Iterator[T]:
-    """Yield pieces until all streams have ended. The first error of any stream is raised."""
-    pieces: queue.Queue[T | BaseException | None] = queue.Queue(PIECES_MAX)
+def merged(streams: Sequence[Iterator[T | Iterator[T]]]) -> Iterator[T]:
+    """Yield pieces until all streams have ended. A piece that is a stream is merged too. The first
+    error of any stream is raised."""
+    pieces: queue.Queue[T | Iterator[T] | BaseException | None] = queue.Queue(PIECES_MAX)
 
-    def read(stream: Iterator[T]) -> None:
+    def read(stream: Iterator[T | Iterator[T]]) -> None:
         try:
             for piece in stream:
                 pieces.put(piece)
@@ -35,5 +36,8 @@ def merged(streams: list[Iterator[T]]) -> Iterator[T]:
             raise item
         if item is None:
             left -= 1
+        elif isinstance(item, Iterator):
+            left += 1
+            threading.Thread(target=read, args=(item,), daemon=True).start()
         else:
             yield item

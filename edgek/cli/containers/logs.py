@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Iterable, Iterator
 from itertools import chain
@@ -27,6 +28,7 @@ Source = tuple[str, str]  # pod, container
 edgek logs web-7d4b9-x2x1a
 edgek logs deploy/web -f            follow all pods of a Deployment
 edgek logs -l app=web --tail 20
+edgek logs -n blog --all -f         a whole Compose project, also its later containers
 edgek logs web -c sidecar -p        the log from before the last restart
 edgek logs web --since 10m --timestamps
 """)
@@ -34,6 +36,7 @@ edgek logs web --since 10m --timestamps
 @click.argument("args", metavar="[POD | KIND/NAME]", nargs=-1, shell_complete=complete.pods)
 @options.namespace_option
 @options.selector_option
+@click.option("--all", "everything", is_flag=True, help="Every container in the namespace.")
 @click.option("-c", "--container", metavar="NAME", default="", help="[default: the first]")
 @click.option("--all-containers", is_flag=True, help="Print the logs of every container.")
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new lines.")
@@ -55,6 +58,7 @@ def logs(
     args: tuple[str, ...],
     namespace: str,
     selector: str,
+    everything: bool,
     container: str,
     all_containers: bool,
     follow: bool,
@@ -68,6 +72,9 @@ def logs(
 ) -> None:
     """Print the logs of a pod, or of all pods of a workload, Service or label."""
     client = Client()
+    if bool(args) == bool(selector or everything):
+        raise Failure("specify which pods", "give a pod name, KIND/NAME, -l LABELS or --all")
+    all_containers |= everything and not container
     sources = _sources(client, args, namespace, selector, container, all_containers)
     query = {
         "follow": "true" if follow else "",
@@ -78,7 +85,10 @@ def logs(
         "timestamps": "true" if timestamps else "",
         "limitBytes": str(limit_bytes or ""),
     }
-    if len(sources) == 1:
+    if everything and follow and not (args or container or previous):
+        _check_number(sources)
+        _write(merged([_as_they_start(client, namespace, selector, query)]))
+    elif len(sources) == 1:
         _write(_texts(client, namespace, sources[0], query, named=prefix))
     else:
         _of_several(namespace, sources, query, follow)
@@ -89,8 +99,6 @@ def _sources(
     all_containers: bool,
 ) -> list[Source]:  # fmt: skip
     """The (pod, container) pairs to print. An empty container means the default one."""
-    if bool(args) == bool(selector):
-        raise Failure("specify which pods", "give a pod name, KIND/NAME or -l LABELS")
     if args:
         target = pods.target(client, namespace, *args)
         if target.kind.name == "Pod" and not all_containers:
@@ -143,21 +151,54 @@ def _write(texts: Iterable[bytes]) -> None:
         sys.stdout.buffer.flush()
 
 
-def _of_several(namespace: str, sources: list[Source], query: dict[str, str], follow: bool) -> None:
-    """A pod whose log is unavailable is reported, and does not stop the others."""
-    if follow and len(sources) > FOLLOWED_MAX:
-        raise Failure(f"{len(sources)} containers match, but -f follows at most {FOLLOWED_MAX}",
+def _check_number(followed: list[Source]) -> None:
+    if len(followed) > FOLLOWED_MAX:
+        raise Failure(f"{len(followed)} containers match, but -f follows at most {FOLLOWED_MAX}",
                       "select fewer with -l, or omit -f")  # fmt: skip
+
+
+def _tried(
+    namespace: str, source: Source, query: dict[str, str], failures: list[Failure]
+) -> Iterator[bytes]:
+    """A pod whose log is unavailable is reported, and does not stop the others."""
+    try:
+        yield from _texts(Client(), namespace, source, query, named=True)
+    except Failure as failure:
+        sys.stderr.write(f"edgek: {source[0]}: {failure.message}\n")
+        failures.append(failure)
+
+
+def _of_several(namespace: str, sources: list[Source], query: dict[str, str], follow: bool) -> None:
+    if follow:
+        _check_number(sources)
     failures: list[Failure] = []
-
-    def tried(source: Source) -> Iterator[bytes]:
-        try:
-            yield from _texts(Client(), namespace, source, query, named=True)
-        except Failure as failure:
-            sys.stderr.write(f"edgek: {source[0]}: {failure.message}\n")
-            failures.append(failure)
-
-    streams = [tried(source) for source in sources]
+    streams = [_tried(namespace, source, query, failures) for source in sources]
     _write(merged(streams) if follow else chain.from_iterable(streams))
     if len(failures) == len(sources):
         raise failures[0]
+
+
+def _as_they_start(
+    client: Client, namespace: str, selector: str, query: dict[str, str]
+) -> Iterator[Iterator[bytes]]:
+    """Yield the log of each run of a container, without end. Later runs are printed whole."""
+    path = f"{kinds.find('pods').path(namespace)}?{urlencode({'labelSelector': selector})}"
+    seen: set[tuple[str, str, int]] = set()
+
+    def new_in(pod: dict[str, Any], query: dict[str, str]) -> Iterator[Iterator[bytes]]:
+        meta, status = pod.get("metadata") or {}, pod.get("status") or {}
+        for c in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
+            run = meta["uid"], c["name"], c.get("restartCount", 0)
+            has_run = c.get("lastState") or c.get("state", {}).keys() - {"waiting"}
+            if has_run and run not in seen:
+                seen.add(run)
+                yield _tried(namespace, (meta["name"], c["name"]), query, [])
+
+    while True:
+        listed = client.get(path)
+        for pod in listed["items"]:
+            yield from new_in(pod, query)
+        query, since = query | {"tailLines": ""}, listed["metadata"]["resourceVersion"]
+        for line in client.stream(f"{path}&watch=true&resourceVersion={since}").lines():
+            if (event := json.loads(line))["type"] in ("ADDED", "MODIFIED"):
+                yield from new_in(event["object"], query)

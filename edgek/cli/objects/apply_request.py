@@ -44,6 +44,10 @@ def ask(
         previews, lacks = first["items"], first.get("lacks", [])
         docs, labels = pruning.labelled(loaded, previews)
         leftovers = pruning.leftovers(client, labels, previews) if prune and labels else []
+    if names:
+        from edgek.cli.objects import stopping
+
+        stopping.start_with(docs, previews, names)
     for project in names:
         projects.check_hosts(project, previews)
         known = {it.key for it in leftovers}

@@ -71,16 +71,20 @@ function Allowed({ needs: [first, ...rest], children }) {
 const Paused = ({ object }) => object.spec.paused && html`<p class="notice warn">
   It is paused. First run <code>edgek rollout resume ${targetOf(object).join(" ")}</code>.</p>`;
 
+/** Sends a merge patch, and returns the server's warnings, if it has any. */
+export async function merge(path, patch) {
+  const { headers } = await response(path, { method: "PATCH", headers: { "content-type": MERGE_PATCH }, body: JSON.stringify(patch) });
+  return headers.get("warning")?.match(/"(?:[^"\\]|\\.)*"/g)?.map((quoted) => JSON.parse(quoted)).join(" ");
+}
+
 function Scale({ object, onClose }) {
   const now = object.spec.replicas ?? 1;
   const [text, setText] = useState(String(now));
   const valid = /^\d+$/.test(text);
   const owner = object.metadata.ownerReferences?.find((reference) => reference.controller);
   async function act() {
-    const body = JSON.stringify({ spec: { replicas: Number(text) } });
-    const { headers } = await response(`${pathOf(object)}/scale`, { method: "PATCH", headers: { "content-type": MERGE_PATCH }, body });
-    const warnings = headers.get("warning")?.match(/"(?:[^"\\]|\\.)*"/g)?.map((quoted) => JSON.parse(quoted));
-    return warnings && `It was scaled. ${warnings.join(" ")}`;
+    const warnings = await merge(`${pathOf(object)}/scale`, { spec: { replicas: Number(text) } });
+    return warnings && `It was scaled. ${warnings}`;
   }
   return html`<${ActionDialog} title="Scale ${object.metadata.name}" verb="Scale" act=${act} tone="warn" disabled=${!valid}
     command=${["scale", ...targetOf(object), "--replicas", valid ? Number(text) : "N"]} onClose=${onClose}>
@@ -91,12 +95,13 @@ function Scale({ object, onClose }) {
   <//>`;
 }
 
+export function restart(object) {
+  const annotations = { "kubectl.kubernetes.io/restartedAt": new Date().toISOString().replace(/\.\d+/, "") };
+  return request("PATCH", pathOf(object), { spec: { template: { metadata: { annotations } } } }, MERGE_PATCH);
+}
+
 function Restart({ object, onClose }) {
-  function act() {
-    const annotations = { "kubectl.kubernetes.io/restartedAt": new Date().toISOString().replace(/\.\d+/, "") };
-    return request("PATCH", pathOf(object), { spec: { template: { metadata: { annotations } } } }, MERGE_PATCH);
-  }
-  return html`<${ActionDialog} title="Restart ${object.metadata.name}" verb="Restart" act=${act}
+  return html`<${ActionDialog} title="Restart ${object.metadata.name}" verb="Restart" act=${() => restart(object)}
     disabled=${object.spec.paused} command=${["rollout", "restart", ...targetOf(object)]} onClose=${onClose}>
     <p>All of its pods are replaced, as its update strategy says.</p>
     <${Paused} object=${object} />

@@ -2,7 +2,7 @@
 import { useConnection } from "./api.js";
 import { Badge, ErrorNote, Loading, html, render, useEffect, useErrorBoundary, useRef, useState } from "./lib.js";
 
-const TABS = { overview: "Overview", workloads: "Workloads", loops: "Loops", services: "Services",
+const TABS = { overview: "Overview", projects: "Projects", workloads: "Workloads", loops: "Loops", services: "Services",
   volumes: "Volumes", data: "Data", events: "Events", conflicts: "Conflicts" };
 
 /** "#/object/pods/default/web?tab=logs" gives the view "object", three `params` and a `query`. */

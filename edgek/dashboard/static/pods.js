@@ -36,7 +36,7 @@ export function progress(object) {
   }
   const wanted = (kind === "DaemonSet" ? status.desiredNumberScheduled : spec.replicas) ?? 0;
   const ready = status.numberReady ?? status.readyReplicas ?? 0;
-  return wanted + ready === 0 ? "No pods" : `${ready} of ${wanted} ready`;
+  return wanted + ready === 0 ? (kind === "DaemonSet" ? "No pods" : "Stopped") : `${ready} of ${wanted} ready`;
 }
 
 /** How much "cpu" or "memory" the scheduler reserves for a pod. Sidecars run beside the containers. */

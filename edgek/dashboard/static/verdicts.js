@@ -19,12 +19,12 @@ function lookupIn({ unsettled, unsettledCount, causes = [] }) {
   for (const entry of unsettled) known.set(keyOf(entry), entry);
   return (kind, metadata) => {
     const key = keyOf({ ...metadata, kind });
-    const { state, reason } = known.get(key) ?? rest;
-    return { state, reason, tone: toneOf(state), warning: warnings.get(key) };
+    const { state, reason, remedy } = known.get(key) ?? rest;
+    return { state, reason, remedy, tone: toneOf(state), warning: warnings.get(key) };
   };
 }
 
-/** Returns (kind, { namespace, name }) => { state, reason, tone, warning }. The state is "" until the server has answered. */
+/** Returns (kind, { namespace, name }) => { state, reason, remedy, tone, warning }. The state is "" until the server has answered. */
 export function useVerdicts() {
   const status = useStatus();
   if (!status) return () => ({ ...NO_ANSWER, tone: "muted" });

@@ -136,22 +136,23 @@ function stateOf(sources, previous) {
   return cut || (sources.length > 1 ? `Following ${count(running, "container")}.` : "Following.");
 }
 
-/** `object` is a pod or a workload, and `tree` has what it owns. */
-export function Logs({ object, tree, gone }) {
+/** `object` is a pod or a workload, and `tree` has what it owns. A Compose project gives its `workloads` and their `pods` instead. */
+export function Logs({ object, tree, gone, project }) {
   const { kind, metadata: { namespace, name } } = object, isPod = kind === "Pod";
-  const template = isPod ? object : podTemplate(object);
-  const names = namesIn(template.spec);
-  const preferred = template.metadata?.annotations?.["kubectl.kubernetes.io/default-container"];
-  const [container, setContainer] = useState(names.includes(preferred) ? preferred : names[0]);
+  const templates = isPod ? [object] : (project?.workloads ?? [object]).map(podTemplate);
+  const names = [...new Set(templates.flatMap(({ spec }) => namesIn(spec)))];
+  const preferred = templates[0].metadata?.annotations?.["kubectl.kubernetes.io/default-container"];
+  const [container, setContainer] = useState(project && names.length > 1 ? ALL : names.includes(preferred) ? preferred : names[0]);
   const [times, setTimes] = useState(false), [previous, setPrevious] = useState(false), [search, setSearch] = useState("");
   const allowed = useMay("get", "", "pods/log", namespace);
   const { items = [], error } = useList(!isPod && `/api/v1/namespaces/${namespace}/pods`);
   if (allowed === false) return html`<${Empty}>Your role does not allow you to read logs.<//>`;
-  const owned = new Set(tree ? podsIn(tree) : []);
+  const owned = new Set(project?.pods.map((pod) => pod.metadata.name) ?? (tree ? podsIn(tree) : []));
   const pods = gone ? [] : isPod ? [object] : items.filter(({ metadata, spec }) => spec.nodeName && owned.has(metadata.name))
     .sort((a, b) => b.metadata.creationTimestamp.localeCompare(a.metadata.creationTimestamp));
   const sources = pods.flatMap((pod) => namesIn(pod.spec).filter((each) => [ALL, each].includes(container)).map((each) => ({
-    pod, container: each, status: statusOf(pod, each), label: [!isPod && pod.metadata.name, container === ALL && each].filter(Boolean).join("/"),
+    pod, container: each, status: statusOf(pod, each),
+    label: project ? `${each}-${pod.metadata.name.slice(-5)}` : [!isPod && pod.metadata.name, container === ALL && each].filter(Boolean).join("/"),
   }))).filter(({ status }) => !previous || status?.restartCount || status?.lastState?.terminated);
   return html`<div class="toolbar filters">
       <label>Container <select value=${container} onChange=${(event) => setContainer(event.target.value)}>

@@ -5,7 +5,8 @@ import { NamespacePicker, collection, useNamespace } from "../namespaces.js";
 import { Verdict } from "../verdicts.js";
 
 const ENDPOINTS_SHOWN = 6;
-const isReady = (endpoint) => endpoint.conditions?.ready !== false;
+// With publishNotReadyAddresses, as in a Compose project, every endpoint is `ready`, and only `serving` tells.
+const isReady = ({ conditions }) => conditions?.ready !== false && conditions?.serving !== false && !conditions?.terminating;
 const keyOf = (namespace, name) => `${namespace}/${name}`;
 
 /** Each Service's endpoints, those that are not ready first. A dual-stack pod is in two slices. */

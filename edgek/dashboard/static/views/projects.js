@@ -1,0 +1,122 @@
+// Compose projects: a card for each, and for one its services, addresses and logs.
+import { useList } from "../api.js";
+import { Badge, Empty, ErrorNote, Loading, ObjectLink, Section, Table, html } from "../lib.js";
+import { collection } from "../namespaces.js";
+import { condition, isFinished, progress, restarts } from "../pods.js";
+import { Prose, Remedy, useVerdicts } from "../verdicts.js";
+import { Logs } from "./object-logs.js";
+import { ProjectActions, hasEnded, isStopped, servicesOf } from "./project-actions.js";
+
+const PROJECT = "edgek.dev/compose-project", SERVICE = "edgek.dev/compose-service";
+const WORST_FIRST = ["Unsettled", "Settling", "Not listed", "Stopping", "Settled", "Stopped", "Completed", ""];
+const serviceOf = ({ metadata }) => metadata.labels?.[SERVICE];
+const podsOf = (workload, { pods }) => pods.filter((pod) => serviceOf(pod) === serviceOf(workload));
+const bracketed = (host) => (host.includes(":") ? `[${host}]` : host);
+
+/** { projects, error }. A project is { name, workloads, pods, routes }. */
+function useProjects(namespace) {
+  const list = (base, plural, label) => useList(`${collection(base, plural, namespace)}?labelSelector=${label}`);
+  const lists = [list("/apis/apps/v1", "deployments", PROJECT), list("/apis/batch/v1", "jobs", PROJECT),
+    list("/api/v1", "pods", SERVICE), list("/apis/networking.k8s.io/v1", "ingresses", PROJECT)];
+  if (!lists[0].items || lists.some((each) => !each.items && !each.forbidden)) return { error: lists.find((each) => each.error)?.error };
+  const [deployments, jobs, pods, routes] = lists.map(({ items = [] }) => items);
+  const workloads = [...deployments, ...jobs].filter(({ metadata }) => !metadata.deletionTimestamp);
+  return { projects: [...new Set(workloads.map(({ metadata }) => metadata.namespace))].sort().map((name) => {
+    const own = (objects) => objects.filter(({ metadata }) => metadata.namespace === name);
+    return { name, workloads: own(workloads), pods: own(pods), routes: own(routes) };
+  }) };
+}
+
+/** The server's verdict on a workload. One that has settled without a pod is told from one that runs. */
+function stateOf(workload, project, verdictOf) {
+  const verdict = verdictOf(workload.kind, workload.metadata), pods = podsOf(workload, project);
+  if (isStopped(workload) && verdict.state !== "Unsettled") {
+    return pods.every(isFinished) ? { state: "Stopped" } : { state: "Stopping", tone: "warn" };
+  }
+  const ended = hasEnded(workload) || (pods.length > 0 && pods.every((pod) => condition(pod, "Ready")?.reason === "PodCompleted"));
+  return ended && verdict.state === "Settled" ? { state: "Completed" } : verdict;
+}
+
+/** The worst state among a project's workloads and routes. */
+function ProjectState({ project }) {
+  const verdictOf = useVerdicts();
+  const states = [...project.workloads.map((each) => stateOf(each, project, verdictOf)),
+    ...project.routes.map(({ metadata }) => verdictOf("Ingress", metadata)).filter(({ state }) => state === "Unsettled")];
+  const { state, tone } = states.toSorted((a, b) => WORST_FIRST.indexOf(a.state) - WORST_FIRST.indexOf(b.state))[0];
+  const stopped = states.filter((each) => each.state === "Stopped").length;
+  return html`${state && html`<${Badge} tone=${tone}>${state}<//>`}${state !== "Stopped" && stopped > 0 && html`<${Badge}>${stopped} stopped<//>`}`;
+}
+
+/** [text, URL] of each published port. There is no URL if a browser elsewhere cannot use the port. */
+const published = (pods) => pods.filter((pod) => pod.status?.hostIP && !isFinished(pod)).flatMap(({ spec, status }) =>
+  spec.containers.flatMap(({ ports = [] }) => ports).filter((port) => port.hostPort).map(({ hostIP, hostPort, containerPort, protocol = "TCP" }) => {
+    const address = `${bracketed(hostIP || status.hostIP)}:${hostPort}`;
+    if (protocol !== "TCP") return [`${address}/${protocol.toLowerCase()}`];
+    if (/^(127\.|::1$)/.test(hostIP)) return [`${address} on ${spec.nodeName}`];
+    return [address, `${containerPort % 1000 === 443 ? "https" : "http"}://${address}/`];
+  }));
+
+/** [text, URL] of each host and path of Ingresses. A path that is a pattern leads to its fixed start. */
+const routed = (routes) => routes.flatMap(({ metadata, spec, status }) => (spec.rules ?? []).flatMap(({ host, http }) => {
+  const { ip = "", ports = [] } = status?.loadBalancer?.ingress?.[0] ?? {};
+  const notes = metadata.annotations ?? {};
+  const secure = spec.tls?.length > 0 || notes["nginx.ingress.kubernetes.io/force-ssl-redirect"] === "true";
+  const usual = secure ? 443 : 80, port = ports[Number(secure)]?.port ?? usual;
+  const name = host ?? bracketed(ip);
+  return (name ? http?.paths ?? [] : []).map(({ path = "/" }) => {
+    const start = path.replaceAll("\\.", ".").replace(/\.?[*(?[$].*/, "").replace(/^\/?/, "/");
+    const address = `${name}${port === usual ? "" : `:${port}`}${start}`;
+    return [address.replace(/\/$/, ""), !name.startsWith("*") && `${secure ? "https" : "http"}://${address}`];
+  });
+}));
+
+function Addresses({ pods, routes }) {
+  return [...new Map([...routed(routes), ...published(pods)])].map(([text, url]) => html`
+    <div key=${text}>${url ? html`<a href=${url} target="_blank" rel="noreferrer">${text}</a>` : text}</div>`);
+}
+
+function Card({ project }) {
+  const verdictOf = useVerdicts();
+  return html`<article class="card service" aria-label="Project ${project.name}">
+    <div class="row"><h2><a href="#/projects/${project.name}">${project.name}</a></h2><span class="push" /><${ProjectState} project=${project} /></div>
+    <dl class="pairs">${project.workloads.map((workload) => {
+      const { state, tone = "muted" } = stateOf(workload, project, verdictOf);
+      return html`<dt><span class="mark ${tone}" role="img" aria-label=${state} />${servicesOf(workload).join(", ")}</dt>
+        <dd>${state === "Completed" ? state : progress(workload)}</dd>`;
+    })}</dl>
+    <div class="addresses"><${Addresses} ...${project} /></div>
+    <${ProjectActions} project=${project} />
+  </article>`;
+}
+
+function Project({ project }) {
+  const verdictOf = useVerdicts();
+  const states = new Map(project.workloads.map((each) => [each, stateOf(each, project, verdictOf)]));
+  const pods = (workload) => podsOf(workload, project);
+  const columns = [
+    ["Service", (w) => html`<${ObjectLink} object=${w}>${servicesOf(w).join(", ")}<//>`],
+    ["State", (w) => states.get(w).state && html`<${Badge} tone=${states.get(w).tone}>${states.get(w).state}<//>`],
+    ["Pods", (w) => (["Stopped", "Completed"].includes(states.get(w).state) ? "" : progress(w))],
+    ["Host", (w) => [...new Set(pods(w).map(({ spec }) => spec.nodeName))].join(", ")],
+    ["Restarts", (w) => pods(w).reduce((sum, pod) => sum + restarts(pod), 0)],
+    ["Image", (w) => w.spec.template.spec.containers.map(({ image }) => image).join(", ")],
+    ["Addresses", (w) => html`<${Addresses} pods=${pods(w)} routes=${project.routes.filter((r) => servicesOf(w).includes(serviceOf(r)))} />`],
+    ["", (w) => html`<${ProjectActions} project=${project} one=${w} />`],
+  ];
+  const faults = [...project.workloads, ...project.routes].map((object) => [object, verdictOf(object.kind, object.metadata)])
+    .filter(([, { state }]) => state === "Unsettled");
+  return html`<p class="muted object-kind">Compose project</p>
+    <div class="row object-head"><h1>${project.name}</h1><${ProjectState} project=${project} /><${ProjectActions} project=${project} /></div>
+    ${faults.map(([object, { reason, remedy }]) => html`<div class="notice bad fault">
+      <p><${ObjectLink} object=${object} />: <${Prose} text=${reason} /></p><${Remedy} text=${remedy} /></div>`)}
+    <${Section} title="Services"><${Table} label="Services" rows=${project.workloads} columns=${columns} /><//>
+    <${Section} title="Logs"><${Logs} object=${{ metadata: { name: project.name, namespace: project.name } }} project=${project} /><//>`;
+}
+
+export default function Projects({ params: [name] }) {
+  const { projects, error } = useProjects(name);
+  if (name && projects?.length) return html`<${Project} project=${projects[0]} />`;
+  return html`<h1>${name || "Projects"}</h1>${!projects ? (error ? html`<${ErrorNote} error=${error} />` : html`<${Loading} />`)
+    : projects.length ? html`<div class="grid">${projects.map((project) => html`<${Card} key=${project.name} project=${project} />`)}</div>`
+    : html`<${Empty}>${name ? "There is no such project." : "There are no Compose projects."} To run one: <code>edgek apply -f compose.yaml</code><//>`}`;
+}

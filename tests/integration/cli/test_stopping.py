@@ -1,0 +1,88 @@
+"""`edgek stop`, `start` and `logs --all` on a Compose project, against a real API server."""
+
+import pytest
+import trio
+
+from edgek.api.meta import ObjectKey
+from edgek.store.api import Delete, PutStatus
+from tests.integration.cli.test_sources import folder as folder
+from tests.integration.cli.test_verbs import Edgek
+from tests.support.serverkit import FakePodIO, serving
+
+BLOG = """
+services:
+  web: {image: web, depends_on: [app]}
+  app: {image: app, depends_on: {db: {condition: service_started}, init: {condition: service_completed_successfully}}}
+  init: {image: init}
+  db: {image: db}
+  spare: {image: spare, scale: 0}
+"""  # noqa: E501
+RUNNING = {"web": 1, "app": 3, "db": 1, "spare": 0, "init": False}
+STOPPED = {"web": 0, "app": 0, "db": 0, "spare": 0, "init": True}
+
+
+@pytest.fixture
+async def edgek(tmp_path):
+    async with serving(pod_io=FakePodIO({"c": [b"one\n", b"two\n"]})) as world:
+        yield Edgek(world, tmp_path)
+
+
+def state(edgek):
+    docs = (doc for kind in ("Deployment", "Job") for doc in edgek.world.store.list(kind).docs)
+    return {
+        doc["metadata"]["name"].partition("-")[0]: spec.get("replicas", bool(spec.get("suspend")))
+        for doc in docs
+        if (spec := doc["spec"])
+    }
+
+
+async def test_a_project_gets_back_what_it_had(edgek, folder):
+    (folder / "compose.yaml").write_text(BLOG)
+    await edgek("apply", "-f", ".")
+    await edgek("scale", "-n", "blog", "deploy/app", "--replicas", "3")
+    assert "no workloads found in default" in await edgek("stop", "--all", code=1)
+    for chosen in (("-f", "."), ("-n", "blog", "--all")):  # The second must not note zero.
+        await edgek("stop", *chosen)
+        assert state(edgek) == STOPPED
+    said = await edgek("start", "-n", "blog", "deploy/app")
+    assert said.endswith("deployment.apps/app started\n")
+    assert state(edgek) == RUNNING | {"web": 0}
+    await edgek("start", "-n", "blog", "--all")
+    assert state(edgek) == RUNNING
+    await edgek("stop", "-n", "blog", "--all")
+    await edgek("apply", "-f", ".")
+    assert state(edgek) == RUNNING
+    await edgek("start", "-n", "blog", "deploy/spare")
+    assert state(edgek) == RUNNING | {"spare": 1}
+
+
+async def test_stop_waits_for_the_pods(edgek):
+    await edgek("apply", "-f", str(edgek.file))
+    await edgek.world.put_pod("pod", status={"phase": "Running"}, labels={"app": "web"})
+    said = await edgek("stop", "deploy/web", "--timeout", "1ms", code=1)
+    assert "timed out waiting for pod/pod to end" in said
+    await edgek.world.store.commit([Delete(ObjectKey("Pod", "default", "pod"))])
+    assert await edgek("stop", "deploy/web") == "deployment.apps/web stopped\n"
+
+
+async def test_all_logs_are_followed_through_new_pods_and_restarts(edgek):
+    def status(restarts):
+        running = {"name": "c", "restartCount": restarts, "state": {"running": {}}}
+        return {"phase": "Running", "containerStatuses": [running]}
+
+    async def expect(text):
+        got = b""
+        with trio.fail_after(60):
+            while len(got) < len(text):
+                got += await process.stdout.receive_some()
+        assert got == text
+
+    await edgek.world.put_pod("old", status=status(0))
+    async with trio.open_nursery() as nursery:
+        process = await nursery.start(edgek.run, "logs", "--all", "-f", "--tail", "1")
+        await expect(b"[old/c] two\n")
+        await edgek.world.put_pod("new", status=status(0))
+        await expect(b"[new/c] one\n[new/c] two\n")
+        await edgek.world.store.commit([PutStatus(ObjectKey("Pod", "default", "old"), status(1))])
+        await expect(b"[old/c] one\n[old/c] two\n")
+        process.terminate()
