@@ -29,7 +29,11 @@ from edgek.api.kinds.workloadpolicy import RESTORE, WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
 from edgek.api.podspec import references, sysctls
-from edgek.api.podspec.validation_security import BASELINE_CAPABILITIES, capability
+from edgek.api.podspec.validation_security import (
+    BASELINE_CAPABILITIES,
+    DOCKER_CAPABILITIES,
+    capability,
+)
 from edgek.api.registry import KINDS
 from edgek.api.selectors import matches
 from edgek.api.updates import update_of
@@ -224,7 +228,7 @@ def _of_container(container: Container) -> Powers:
         if context.privileged:
             yield "securityContext.privileged", "it gives access to the host"
         added = map(capability, context.capabilities.add if context.capabilities else ())
-        if extra := ", ".join(sorted(set(added) - BASELINE_CAPABILITIES)):
+        if extra := ", ".join(sorted(set(added) - BASELINE_CAPABILITIES - DOCKER_CAPABILITIES)):
             yield "securityContext.capabilities.add", f"{extra} weakens the container's isolation"
         yield from _of_seccomp(context.seccomp_profile)
     for index, mount in enumerate(container.volume_mounts):

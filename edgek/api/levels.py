@@ -81,6 +81,8 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
         hostports.AS_DOCKER: 4,
         options.HEALTHCHECK: 4,
         options.RESTART: 4,
+        options.DOCKER_DEFAULTS: 4,
+        options.HOSTNAME: 4,
     },
     "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3),
 }

@@ -88,6 +88,7 @@ class Draft:
     root: Node
     warnings: list[FieldError]
     passwords: dict[tuple[str, int, int], list[str]]
+    name: str = ""  # The project's name in Docker.
     errors: list[FieldError] = Factory(list)
     units: dict[str, Unit] = Factory(dict)
     claims: dict[str, Doc] = Factory(dict)

@@ -131,6 +131,10 @@ def port(value: Any) -> int:
     return _ports(integer(value))[0]
 
 
+def protocol(value: Any) -> str:
+    return choice("tcp", "udp", "sctp")(text(value).lower())
+
+
 def published(value: Any) -> str | None:
     if text(value) in ("", "0"):
         return None

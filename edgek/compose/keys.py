@@ -69,7 +69,7 @@ _NAMED = {"name": text, "external": forms.external, "labels": _LABELS}
 
 _PORT = _keys({
     "target": Always(forms.port), "published": forms.published, "host_ip": forms.address,
-    "protocol": Always(choice("tcp", "udp", "sctp"), "tcp"), "mode": _SWARM,
+    "protocol": Always(forms.protocol, "tcp"), "mode": _SWARM,
     "name app_protocol": Unused("it only describes the port"),
 })  # fmt: skip
 _MOUNT = {
@@ -111,9 +111,9 @@ _DEPLOY = _keys({
 })  # fmt: skip
 _SERVICE = _keys({
     "image container_name hostname user working_dir restart pull_policy stop_signal": text,
-    "network_mode pid runtime": text,
+    "network_mode pid runtime domainname": text,
     "init privileged read_only stdin_open tty": boolean,
-    "cap_add cap_drop security_opt group_add links profiles": [text],
+    "cap_add cap_drop security_opt group_add links profiles dns_opt": [text],
     "dns dns_search tmpfs": _TEXTS,
     "command entrypoint": forms.words,
     "scale pids_limit": integer, "cpus": number, "mem_limit mem_reservation shm_size": size,
@@ -137,7 +137,7 @@ _SERVICE = _keys({
     "build": BUILD,
     "logging": Unused("`edgek logs` shows the output, and the agent rotates it"),
     "platform": Unused("each host pulls the image for its own processor"),
-    "domainname mac_address": Unused("pods get their domain and address from the cluster"),
+    "mac_address": _ADDRESSES,
     "ipc uts cgroup cgroup_parent userns_mode isolation":
         Unused("a pod has its own namespaces; for more shared memory, set `shm_size`"),
     "cpu_count cpu_percent cpu_shares cpu_quota cpu_period cpu_rt_period cpu_rt_runtime cpuset "
@@ -146,7 +146,6 @@ _SERVICE = _keys({
     "device_cgroup_rules": Unused("list each device in `devices`"),
     "annotations attach develop pull_refresh_after": Unused("it is for Docker's own tools"),
     "extends": _FLATTEN, "models": _MODELS,
-    "dns_opt": Unused("run `edgek convert`, and set the pod's `dnsConfig`"),
     "volumes_from": _refused("mount the volumes by name"),
     "label_file": _refused("write the labels in `labels`"),
     "external_links": _refused("give both projects the same external network"),

@@ -234,7 +234,9 @@ class _Loader:
         if len(given) != 1:
             self.report.refuse(at, "expected exactly one of file, environment and content")
         elif given == ["file"]:
-            data = self.read(self.path(self._host_path(at.data, at)), at)
+            data = self.read(file := self.path(self._host_path(at.data, at)), at)
+            if data and self.tree.executable(file):
+                found.data["executable"] = at.made(True)
         elif (text := at.data if given == ["content"] else self.known.get(at.data)) is None:
             self.report.refuse(at, f"the variable {at.data[:80]} is not set", "set it in .env")
         else:

@@ -10,6 +10,7 @@ import re
 
 from edgek.api.kinds.service import ALIASES, NETWORKS
 from edgek.api.podspec import hostports, options
+from edgek.compose import defaults
 from edgek.compose.draft import Draft, Node, Unit, dns_name
 from edgek.document import Doc
 
@@ -36,7 +37,7 @@ def connect(draft: Draft, unit: Unit) -> None:
             "podSelector": {"matchLabels": {"k8s-app": "kube-dns"}},
         }
         spec["egress"] = [{"to": peers}, {"to": [resolver], "ports": dns}]
-    for step in (_names, _ports, _resolver):
+    for step in (_names, _ports, _resolver, defaults.apply):
         step(draft, unit)
 
 
@@ -89,8 +90,8 @@ def _names(draft: Draft, unit: Unit) -> None:
     draft.put(metadata, "annotations", service, annotations)
     if (hostname := service["hostname"]) and not unit.pod.get("hostNetwork"):
         unit.pod["hostname"] = dns_name(hostname.value.partition(".")[0])
-        if unit.pod["hostname"] != hostname.value.lower():
-            draft.warn(hostname, f"inside the container, it is {unit.pod['hostname']}")
+        if (inside := defaults.hostname(draft, unit)).lower() != hostname.value.lower():
+            draft.warn(hostname, f"inside the container, it is {inside}")
 
 
 def _ports(draft: Draft, unit: Unit) -> None:

@@ -45,6 +45,8 @@ def mount(draft: Draft, unit: Unit) -> None:
     for at in service["tmpfs"].each():
         target, _, flags = at.value.partition(":")
         add_mount(draft, unit, at, dns_name(f"{unit.name}{target}"), _memory(flags), target)
+        if "ro" in flags.split(",") and draft.site.host.as_docker:
+            unit.container["volumeMounts"][-1]["readOnly"] = True
     if size := service["shm_size"]:
         add_mount(draft, unit, size, f"{unit.name}-shm", _memory(f"size={size.value}"), "/dev/shm")
     for at in service["devices"].each():
@@ -227,8 +229,12 @@ def _content(draft: Draft, unit: Unit, at: Node, section: str) -> None:
     item: Doc = {"key": _key(name), "path": _key(name)}
     if at["uid"] or at["gid"]:
         draft.warn(at, "uid and gid have no effect: every user of the container can read the file")
+    elif at["mode"] and ~at["mode"].value & 0o444:
+        draft.warn(at["mode"], "every user of the container can read the file")
     if at["mode"]:  # The file is root's, and its reader may be any user.
         item["mode"] = at["mode"].value & 0o777 | 0o444
+    elif entry["executable"] and draft.site.host.as_docker:
+        item["mode"] = 0o755
     data = {} if entry["external"] else {item["key"]: entry["data"].value}
     name, source = _holder(draft, unit, entry, kind, name, data, [item])
     add_mount(draft, unit, at, name, source, at["target"].value, item["path"])

@@ -28,6 +28,7 @@ def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[
     """Raises Invalid with everything that cannot be translated."""
     root = Node(project.doc, project.place)
     draft = Draft(dns_name(project.name), project.folder, site, root, warnings, project.passwords)
+    draft.name = project.name
     del draft.add("v1", "Namespace", draft.namespace, root)["metadata"]["namespace"]
     extension.prepare(draft)
     for key, _ in root["services"].items():

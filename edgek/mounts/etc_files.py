@@ -14,6 +14,7 @@ import ipaddress
 from attrs import frozen
 
 from edgek.api.pod import Pod, PodDNSConfig
+from edgek.api.podspec.options import HOSTNAME, entries
 from edgek.api.podspec.validation_names import is_word
 from edgek.errors import ConfigError
 
@@ -56,6 +57,8 @@ def full_name(pod: Pod, domain: str) -> str:
 def kernel_name(pod: Pod, domain: str) -> str:
     """Return the hostname to set in the pod. Raises ConfigError if it must be the FQDN and that is
     too long for the kernel."""
+    for name, _ in entries(pod.metadata.annotations, HOSTNAME):
+        return name
     name = full_name(pod, domain) if pod.spec.set_hostname_as_fqdn else ""
     if len(name) > KERNEL_NAME_CHARACTERS_MAX:
         raise ConfigError(
@@ -155,7 +158,10 @@ def render_hosts(pod: Pod, pod_ips: tuple[str, ...], domain: str, node: str) -> 
         return "\n".join(
             ["# The node's own file, by edgek.", node.rstrip("\n"), *_aliases(pod), ""]
         )
-    names = "\t".join(_valid((full_name(pod, domain), hostname(pod))))
+    own: tuple[str, ...] = (full_name(pod, domain), hostname(pod))
+    for name, suffix in entries(pod.metadata.annotations, HOSTNAME)[:1]:
+        own = (f"{name}.{suffix}" if suffix else "", name, *own)
+    names = "\t".join(dict.fromkeys(_valid(own)))
     lines = [
         "# Written by edgek.",
         "127.0.0.1\tlocalhost",

@@ -15,6 +15,7 @@ import shutil
 import stat
 import sys
 from collections.abc import Collection
+from contextlib import suppress
 
 PARTIAL, COMPLETE = ".edgek-filling", ".edgek-filled"
 
@@ -24,8 +25,9 @@ def is_due(names: Collection[str]) -> bool:
     return COMPLETE in names or set(names) <= {PARTIAL}
 
 
-def fill(root: str, path: str, volume: str) -> None:
-    """`root` is the file system of a container that has not run yet."""
+def fill(root: str, path: str, volume: str, owned: bool = False) -> None:
+    """`root` is the file system of a container that has not run yet. With `owned`, a new volume
+    also gets the mode of the image's directory, and its owner unless it has been given one."""
     syncfs = ctypes.CDLL(None, use_errno=True).syncfs
     target = os.open(volume, os.O_DIRECTORY | os.O_NOFOLLOW)
     fcntl.flock(target, fcntl.LOCK_EX)  # Pods that share the volume may start together.
@@ -36,6 +38,12 @@ def fill(root: str, path: str, volume: str) -> None:
     os.chroot(".")
     if os.path.lexists(PARTIAL):
         shutil.rmtree(PARTIAL)
+    old = os.fstat(target)
+    if owned and source is not None and old.st_mode & 0o777 == 0o777 and not os.listdir("/"):
+        new = os.fstat(source)
+        with suppress(PermissionError):  # FAT and some others have no owners.
+            os.fchown(target, old.st_uid or new.st_uid, old.st_gid or new.st_gid)
+            os.fchmod(target, stat.S_IMODE(new.st_mode))
     if source is not None and os.listdir(source) and not os.listdir("/"):
         os.fchdir(source)  # Relative paths are now the image's, and absolute ones the volume's.
         os.mkdir(f"/{PARTIAL}", 0o700)

@@ -30,6 +30,7 @@ from attrs import evolve, frozen
 from edgek.api.container import Container, VolumeMount
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import DOCKER_DEFAULTS
 from edgek.api.volume import EmptyDirVolumeSource, HostPathVolumeSource, Volume
 from edgek.config import Config
 from edgek.errors import ConfigError
@@ -338,6 +339,9 @@ def _etc_files(
     for name, text in (("resolv.conf", etc_files.render_resolv(resolv)), ("hosts", hosts)):
         _write_whole(place / name, text.encode())
         written[f"/etc/{name}"] = place / name
+    if DOCKER_DEFAULTS in pod.metadata.annotations:  # By this file, programs detect a container.
+        _write_whole(place / "dockerenv", b"")
+        written["/.dockerenv"] = place / "dockerenv"
     return written
 
 

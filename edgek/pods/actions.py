@@ -490,6 +490,7 @@ class ActionRunner:
             allowed=Allowed(bool(deps.grants.of(PRIVILEGED)), deps.config.state_dir / "seccomp"),
             fenced=state.identity if state.fenced else "",
             ids=ids,
+            shm=deps.runtime_info.shm_of(sandbox.infra_id),
         )
 
     async def _check_access(

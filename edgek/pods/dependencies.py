@@ -11,6 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from math import inf
+from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 import trio
@@ -230,6 +231,11 @@ class RuntimeInfo:
     @property
     def controllers(self) -> frozenset[str]:
         return self.info.controllers if self.info is not None else frozenset()
+
+    def shm_of(self, infra_id: str) -> Path | None:
+        """Return where Podman has mounted a pod's /dev/shm, if that is the usual place."""
+        place = Path(self.info.bundles, infra_id, "userdata/shm") if self.info else None
+        return place if place and place.is_absolute() and place.is_dir() else None
 
 
 def addresses_of(pod: Pod) -> tuple[str, ...]:

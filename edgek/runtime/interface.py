@@ -34,6 +34,7 @@ class Info:
     makes_cgroups: bool = True  # each container gets a cgroup of its own unasked
     oci_runtime: str = ""  # such as "crun"
     storage: tuple[str, ...] = ()  # the directories of its images and containers
+    bundles: str = ""  # the directory that has one for each container, named by its id
 
 
 @frozen(kw_only=True)

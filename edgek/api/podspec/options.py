@@ -14,9 +14,11 @@ from edgek.api.meta import StrMap
 from edgek.api.podspec.spec import PodSpec
 
 DEPENDS_ON = "edgek.dev/depends-on"
+DOCKER_DEFAULTS = "edgek.dev/docker-defaults"
 FILL_VOLUMES = "edgek.dev/fill-volumes"
 HEALTHCHECK = "edgek.dev/healthcheck"
 HOST_NAMES = "edgek.dev/host-names"
+HOSTNAME = "edgek.dev/hostname"
 INIT = "edgek.dev/init"
 RESTART = "edgek.dev/restart"
 ULIMITS = "edgek.dev/ulimits"
@@ -38,9 +40,11 @@ _LIMIT = (
 # The pattern of an entry, an example, and what its first group names in the pod.
 FORMS: Mapping[str, tuple[str, str, str]] = {
     DEPENDS_ON: (f"{_NAME}:{_NAME}=(started|healthy|completed)", "web:db=healthy", "container"),
+    DOCKER_DEFAULTS: (_NAME, "web", "container"),
     FILL_VOLUMES: (_NAME, "data", "volume"),
     HEALTHCHECK: (f"{_NAME}={_CHECK}", "web=30:0:0:60:0", "container"),
     HOST_NAMES: (f"({DNS_NAME})", "host.docker.internal", ""),
+    HOSTNAME: (r"(\w[\w.-]{0,63})(?:/(\w[\w.-]{0,187}))?", "mail/example.org", ""),
     INIT: (_NAME, "web", "container"),
     RESTART: (f"{_NAME}=({RESTART_RULE})", "web=on-failure:3", "container"),
     ULIMITS: (f"{_NAME}:{_LIMIT}={_AMOUNT}:{_AMOUNT}", "web:nofile=1024:4096", "container"),

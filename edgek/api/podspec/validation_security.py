@@ -25,6 +25,9 @@ BASELINE_CAPABILITIES = frozenset((
     "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD",
     "NET_BIND_SERVICE", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
 ))  # fmt: skip
+# What Docker and containerd give a container, and Podman does not. NET_RAW is safe here: a pod has
+# a link of its own, on which the host drops forged sources and ignores router advertisements.
+DOCKER_CAPABILITIES = frozenset(("AUDIT_WRITE", "MKNOD", "NET_RAW"))
 
 
 def capability(name: str) -> str:

@@ -14,7 +14,14 @@ import trio
 
 from edgek.api.container import Container
 from edgek.api.pod import Pod
-from edgek.api.podspec.options import FILL_VOLUMES, INIT, ULIMITS, entries, user_named
+from edgek.api.podspec.options import (
+    DOCKER_DEFAULTS,
+    FILL_VOLUMES,
+    INIT,
+    ULIMITS,
+    entries,
+    user_named,
+)
 from edgek.errors import Unavailable
 from edgek.mounts import fill
 from edgek.mounts.cleanup import pause_pid
@@ -76,11 +83,12 @@ async def fill_volumes(
     empty = await trio.to_thread.run_sync(list, _unfilled(wanted))
     if not empty or deps.root is None:
         return
+    owned = {"owned": (spec.name,) in entries(pod.metadata.annotations, DOCKER_DEFAULTS)}
     root = await deps.runtime.mount(id)
     try:
         for mount in empty:
             request = {"root": str(root), "path": mount.destination, "volume": str(mount.source)}
-            (answer,) = await deps.root.ask([request], fill, FILL_TIMEOUT_S)
+            (answer,) = await deps.root.ask([request | owned], fill, FILL_TIMEOUT_S)
             if "error" in answer:
                 what = f"copy the image's {mount.destination} into its volume"
                 raise Unavailable(f"{what}: {answer['error']}")

@@ -109,6 +109,7 @@ class ContainerInputs:
     allowed: Allowed = field(factory=Allowed)
     fenced: str = ""  # its lease identity, if it is fenced
     ids: Ids | None = None  # of the pod's user namespace; None: not known
+    shm: Path | None = None  # where Podman has mounted the pod's /dev/shm
 
 
 def container_payload(
@@ -153,6 +154,11 @@ def container_payload(
             "size": inputs.log_bytes_max,
         },
     }
+    taken = {mount.destination.rstrip("/") for mount in inputs.mounts} & {"/dev", "/dev/shm"}
+    if inputs.shm and "read_only_filesystem" in payload and not taken:
+        # Podman 5 makes its own mount read-only too, or else /tmp and /run writable.
+        place = {"type": "bind", "source": str(inputs.shm), "destination": "/dev/shm"}
+        payload["mounts"].append(place | {"options": ["bind", "rw", "nosuid", "nodev", "noexec"]})
     if container.command:
         payload["entrypoint"] = [expand(arg, inputs.env) for arg in container.command]
     if container.args:

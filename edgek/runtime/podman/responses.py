@@ -49,6 +49,7 @@ def info(found: Any) -> tuple[Info, StoragePaths]:
         rootless=bool(host["security"]["rootless"]),
         oci_runtime=Path((host.get("ociRuntime") or {}).get("name", "")).name,
         storage=(str(store["graphRoot"]), str(store["runRoot"])),
+        bundles=f"{store['graphRoot']}/{store['graphDriverName']}-containers",
     )
     driver = str(store["graphDriverName"])
     return info, StoragePaths(Path(store["runRoot"]), Path(store["graphRoot"]), driver)

@@ -18,8 +18,9 @@ from attrs import frozen
 from edgek.api.container import Container, PodSecurityContext, SeccompProfile, SecurityContext
 from edgek.api.grant import PRIVILEGED, host_command
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import DOCKER_DEFAULTS, entries
 from edgek.api.podspec.sysctls import FIRST_OPEN_PORT, PING_GROUPS, dotted
-from edgek.api.podspec.validation_security import ID_MAX
+from edgek.api.podspec.validation_security import DOCKER_CAPABILITIES, ID_MAX, capability
 from edgek.errors import ConfigError
 from edgek.runtime.ids import Ids
 from edgek.runtime.model import Image
@@ -58,6 +59,8 @@ def confine(pod: Pod, container: Container, image: Image, allowed: Allowed) -> d
     if own.capabilities is not None:
         out["cap_add"] = list(own.capabilities.add)
         out["cap_drop"] = list(own.capabilities.drop)
+    if (container.name,) in entries(pod.metadata.annotations, DOCKER_DEFAULTS):
+        out |= _as_docker(out, image)
     if own.privileged:
         if not allowed.privileged:
             raise ConfigError(
@@ -69,6 +72,18 @@ def confine(pod: Pod, container: Container, image: Image, allowed: Allowed) -> d
     if profile is not None:
         out |= _seccomp(profile, allowed.seccomp_dir)
     return out
+
+
+def _as_docker(out: dict[str, Any], image: Image) -> dict[str, Any]:
+    """Without a user, Podman gives root no groups. It adds an unknown user to /etc/passwd, by
+    default with the working directory as its home."""
+    dropped = {*map(capability, out.get("cap_drop", ()))}
+    more = () if "ALL" in dropped else sorted(DOCKER_CAPABILITIES - dropped)
+    return {
+        "cap_add": list(dict.fromkeys((*out.get("cap_add", ()), *more))),
+        "user": out.get("user") or image.user or "0",
+        "passwd_entry": "$USERNAME:*:$UID:$GID::/:/bin/sh",
+    }
 
 
 @frozen

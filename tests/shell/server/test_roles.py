@@ -467,6 +467,15 @@ async def test_only_an_administrator_gives_a_pod_power_over_the_host(word):
         assert (await it.create("root", pod(**POD_POWERS[word]))).status == 201
 
 
+async def test_an_editor_may_ask_for_dockers_capabilities_and_no_more():
+    def adding(*names):
+        return pod(container={"securityContext": {"capabilities": {"add": list(names)}}})
+
+    async with cluster() as it:
+        await it.refuses("ed", adding("NET_RAW", "NET_ADMIN"), "NET_ADMIN weakens")
+        assert (await it.create("ed", adding("NET_RAW"))).status == 201
+
+
 @pytest.mark.parametrize("kind", [kind.name for kind in KINDS.kinds if kind.template])
 async def test_the_template_of_every_workload_is_checked(kind):
     async with cluster() as it:

@@ -24,6 +24,9 @@ class Files(dict):
         inside = [n for n in self if posixpath.dirname(f"shop/{n}") == path]
         return [posixpath.basename(name) for name in inside] or None
 
+    def executable(self, path):
+        return False
+
 
 def project(text, files=(), variables=(), **options):
     tree = Files({"compose.yaml": text, **dict(files)})

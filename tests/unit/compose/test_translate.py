@@ -124,6 +124,7 @@ def test_what_kubernetes_has_no_field_for_is_an_annotation():
         "init: true, user: www-data, ulimits: {nofile: 9}, extra_hosts: ['h:host-gateway']"
     )
     assert result.notes() == {
+        "edgek.dev/docker-defaults": "web",
         "edgek.dev/init": "web",
         "edgek.dev/users": "web=www-data",
         "edgek.dev/ulimits": "web:nofile=9:9",
@@ -239,7 +240,7 @@ def test_every_name_of_a_service_resolves():
         networks: {proxy: {external: true}}
     """)
     assert result.docs["Service/my-db"]["metadata"]["annotations"] == {
-        "edgek.dev/aliases": "db.local,my_db,pg,sql",
+        "edgek.dev/aliases": "db.local,my_db,my_db.proxy,pg,pg.proxy,sql",
         "edgek.dev/networks": "proxy",
     }
     assert result.spec("Service/my-db")["publishNotReadyAddresses"]

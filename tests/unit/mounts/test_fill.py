@@ -22,8 +22,9 @@ def volume(tmp_path):
     return tmp_path / "volume"
 
 
-def filled(volume, path="/data"):
+def filled(volume, path="/data", **more):
     request = {"root": str(volume.parent / "image"), "path": path, "volume": str(volume)}
+    request |= more
     argv = [sys.executable, "-I", "-S", fill.__file__]
     done = subprocess.run(argv, input=json.dumps([request]).encode(), stdout=-1, check=True)
     assert json.loads(done.stdout) == [{"ok": None}]
@@ -50,3 +51,20 @@ def test_only_an_empty_or_half_filled_volume_is_filled(volume, left, after):
 def test_a_link_in_the_image_stays_in_the_image(volume):
     (volume.parent / "image/out").symlink_to(volume.parent / "image/real")
     assert filled(volume, "/out") == {}
+
+
+@pytest.mark.parametrize(
+    ("before", "owned", "after"),
+    [
+        ((0, 0o777), True, (70, 0o750)),
+        ((5, 0o777), True, (5, 0o750)),  # It was given to the container's user.
+        ((0, 0o755), True, (0, 0o755)),
+        ((0, 0o777), False, (0, 0o777)),
+    ],
+)
+def test_a_new_volume_can_get_the_owner_and_mode_in_the_image(volume, before, owned, after):
+    for place, (uid, mode) in ((volume.parent / "image/real", (70, 0o750)), (volume, before)):
+        os.chown(place, uid, 0)
+        place.chmod(mode)
+    filled(volume, owned=owned)
+    assert (volume.stat().st_uid, volume.stat().st_mode & 0o777) == after

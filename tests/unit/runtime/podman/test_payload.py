@@ -164,3 +164,16 @@ def test_a_limit_of_nothing_is_none():
 def test_a_working_directory_is_made_where_the_image_has_none():
     payload = made(make_pod(container={"workingDir": "/srv/new"}))
     assert (payload["work_dir"], payload["create_working_dir"]) == ("/srv/new", True)
+
+
+def test_a_read_only_container_can_write_to_the_pods_shared_memory():
+    def shm(pod, *mounts):
+        found = made(pod, shm=Path("/infra/shm"), mounts=mounts)["mounts"]
+        return [
+            (m["source"], "rw" in m["options"]) for m in found if m["destination"] == "/dev/shm"
+        ]
+
+    pod = make_pod(container={"securityContext": {"readOnlyRootFilesystem": True}})
+    assert shm(pod) == [("/infra/shm", True)]
+    assert shm(pod, Mount("/dev/shm", Path("/own"), False)) == [("/own", True)]
+    assert shm(make_pod()) == []

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from attrs import evolve
 
 from edgek.errors import ConfigError
 from edgek.runtime.ids import IdMap, Ids
@@ -45,6 +46,24 @@ def test_rights():
         "cap_add": ["NET_BIND_SERVICE"], "cap_drop": ["ALL"],
     }  # fmt: skip
     assert told({"readOnlyRootFilesystem": False, "allowPrivilegeEscalation": True}) == {}
+
+
+@pytest.mark.parametrize(
+    ("drop", "added"),
+    [
+        ([], ["CHOWN", "AUDIT_WRITE", "MKNOD", "NET_RAW"]),
+        (["cap_net_raw"], ["CHOWN", "AUDIT_WRITE", "MKNOD"]),
+        (["all"], ["CHOWN"]),
+    ],
+)
+def test_dockers_capabilities_are_added_unless_they_are_dropped(drop, added):
+    pod = make_pod(
+        container={"securityContext": {"capabilities": {"add": ["CHOWN"], "drop": drop}}}
+    )
+    marks = {"edgek.dev/docker-defaults": "main"}
+    pod = evolve(pod, metadata=evolve(pod.metadata, annotations=marks))
+    found = confine(pod, pod.spec.containers[0], Image("id", user="web"), Allowed())
+    assert (found["cap_add"], found["user"]) == (added, "web")
 
 
 def test_seccomp():
