@@ -346,7 +346,7 @@ class _Agent:
         )  # fmt: skip
         prefix = self.report.dataplane.ipv6_prefix
         self.report.dns = await workers.start(
-            dns.run, config, cache, self.fdstore, membership, prefix
+            dns.run, config, cache, self.fdstore, membership, prefix, self.health
         )
         await workers.start(http.run, config, cache, self.health, host_ports, prefix)
 

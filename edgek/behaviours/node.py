@@ -14,6 +14,7 @@ from edgek.api.kinds.node import (
     IMAGES_IMPORTED,
     MANIFEST_PENDING,
     MANIFESTS_APPLIED,
+    NAMES_RESOLVE,
     STORES_EQUAL,
 )
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -156,6 +157,9 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
             yield Caution(f"short of {what}, so it takes no new pods: {condition.message}", remedy)
         elif condition.reason == HIDES_LAN:
             yield Caution(f"part of its LAN is hidden: {condition.message}", _DOCTOR)
+        elif condition.type == NAMES_RESOLVE:
+            remedy = "start that host's name server, or name a working one in its /etc/resolv.conf"
+            yield Caution(f"its pods cannot resolve outside names: {condition.message}", remedy)
         elif condition.reason == NEARLY_FULL:
             yield Caution(f"its disk is nearly full: {condition.message}", _FREE_SPACE)
     for storage in {s.file_system: s for s in node.status.storage if not s.problem}.values():

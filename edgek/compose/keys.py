@@ -103,7 +103,11 @@ _DEPLOY = _keys({
         "limits": {**_LIMITS, "pids": integer},
         "reservations": {**_LIMITS, "devices": as_written, "generic_resources": _SWARM},
     },
-    "mode endpoint_mode update_config rollback_config": _SWARM,
+    "mode endpoint_mode rollback_config": _SWARM,
+    "update_config": _keys({
+        "order": choice("stop-first", "start-first"),
+        "parallelism delay failure_action monitor max_failure_ratio": _SWARM,
+    }),
     "placement": Unused("choose hosts in `x-edgek`"),
     "restart_policy": _keys({
         "condition": text, "max_attempts": integer, "delay window": _SWARM,

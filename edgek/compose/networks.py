@@ -47,6 +47,14 @@ def _shared_name(draft: Draft, key: str) -> str:
     return network["name"].value or (key if network["external"] else "")
 
 
+def has_peers(draft: Draft, unit: Unit) -> bool:
+    """Return whether another service, of any project, may know it by its address."""
+    keys = {*(unit.node["networks"].value or ())}
+    others = (other for other in draft.units.values() if other.owner != unit.owner)
+    shares = any(keys.intersection(other.node["networks"].value or ()) for other in others)
+    return shares or any(_shared_name(draft, key) for key in keys)
+
+
 def _is_internal(draft: Draft, unit: Unit) -> bool:
     keys = unit.node["networks"].value or ()
     return bool(keys) and all(draft.root["networks"][key]["internal"] for key in keys)
@@ -116,7 +124,7 @@ def _ports(draft: Draft, unit: Unit) -> None:
 
 
 def _resolver(draft: Draft, unit: Unit) -> None:
-    service, config = unit.node, Doc()
+    service, config, mode = unit.node, Doc(), unit.node["network_mode"].value
     for host, addresses in service["extra_hosts"].items():
         for at in addresses.each():
             if at.value == "host-gateway":
@@ -129,6 +137,8 @@ def _resolver(draft: Draft, unit: Unit) -> None:
                 )
     draft.put(config, "nameservers", service["dns"], (service["dns"].value or [])[:3])
     draft.put(config, "searches", service["dns_search"])
+    if draft.site.host.as_docker and mode not in ("host", "none") and unit.owner == unit.key:
+        config["options"] = [{"name": "ndots", "value": "1"}]  # See `podstate.has_docker_names`.
     draft.put(unit.pod, "dnsConfig", service, config)
     keys = service["networks"].value or ()
     alone = all(other.owner == unit.owner for other in draft.units.values())

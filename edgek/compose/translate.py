@@ -51,7 +51,7 @@ def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[
             _finish(draft, unit)
     if draft.errors:
         raise invalid(draft.errors, project.file)
-    order = {kind: n for n, kind in enumerate(_FIRST)}
+    order = {kind: n for n, kind in enumerate((*_FIRST, *["Service"] * site.host.as_docker))}
     found = sorted(draft.objects.values(), key=lambda it: order.get(it[0]["kind"], len(order)))
     return [Written(doc, draft.place(doc, at.place.spot)) for doc, at in found]
 
@@ -158,6 +158,7 @@ def _finish(draft: Draft, unit: Unit) -> None:
     spec, pod = unit.workload["spec"], unit.pod
     if contents := [doc for member in members for doc in member.contents]:
         unit.annotate(CONFIG_HASH, _digest(contents))
+    order = unit.node["deploy"]["update_config"]["order"].value
     lasting = {"persistentVolumeClaim", "hostPath", "nfs"}
     if unit.workload["kind"] == "Job":  # A Job cannot be changed, so another one takes its place.
         unit.workload["metadata"]["name"] = f"{unit.name}-{_digest(spec)}"
@@ -167,6 +168,11 @@ def _finish(draft: Draft, unit: Unit) -> None:
         or any(lasting & volume.keys() for volume in pod.get("volumes", ()))
     ):
         unit.workload["spec"] = {"strategy": {"type": "Recreate"}, **spec}
+    elif draft.site.host.as_docker and networks.has_peers(draft, unit) and order != "start-first":
+        # The old pod stops first, as in Docker, so that the new one can have its address.
+        rolling = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}
+        strategy = rolling if spec.get("replicas", 1) > 1 else {"type": "Recreate"}
+        unit.workload["spec"] = {"strategy": strategy, **spec}
 
 
 def _digest(value: Any) -> str:

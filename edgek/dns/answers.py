@@ -73,10 +73,10 @@ class Answers:
         self._asked: dict[ObjectKey, list[bytes]] = {}  # Service -> what is kept because of it
         self._bytes = 0
 
-    def respond(self, data: bytes, *, udp: bool) -> bytes | Ask | None:
+    def respond(self, data: bytes, *, udp: bool, client: str = "") -> bytes | Ask | None:
         """The answer to one message; None when none is due (responses, noise)."""
         kept = self.ready.get(data[2:]) if udp else None
-        return self._respond(data, udp) if kept is None else data[:2] + kept
+        return self._respond(data, udp, client) if kept is None else data[:2] + kept
 
     def renew(self, service: ObjectKey) -> None:
         """This Service or an endpoint of it changed, came or went."""
@@ -95,7 +95,7 @@ class Answers:
         self._asked.clear()
         self._bytes = 0
 
-    def _respond(self, data: bytes, udp: bool) -> bytes | Ask | None:
+    def _respond(self, data: bytes, udp: bool, client: str = "") -> bytes | Ask | None:
         if len(data) < m.HEADER_BYTES or data[2] & 0x80:
             return None  # noise, and responses: answering those would build loops
         if data[2] & 0x78:
@@ -112,6 +112,8 @@ class Answers:
             return failure(query, m.FORMERR)
         try:
             found = self._zone.find(query.lname, query.qtype)
+            if found is None and client:
+                found = self._zone.find_peer(query.lname, query.qtype, client)
             if found is not None and found.alias:
                 return self._follow(query, found.alias, udp)
         except m.Malformed:  # an object's own name does not fit into a DNS name

@@ -13,6 +13,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 from random import SystemRandom
@@ -28,6 +29,7 @@ log = logging.getLogger(__name__)
 
 TRIES = 2  # that time out; those that fail at once cost nothing
 _UNABLE = frozenset({m.SERVFAIL, m.NOTIMP, m.REFUSED})  # says nothing of the name
+_ERRORS = (trio.TooSlowError, OSError, m.Malformed, trio.BrokenResourceError)
 TRY_TIMEOUT_S = 1.5  # two tries end before the 5 s after which glibc asks again
 # Distinct questions in flight. Each costs a socket and about 8 kB; beyond it clients get SERVFAIL
 # and ask again.
@@ -69,6 +71,7 @@ class Forwarder:
         self._waiting: dict[bytes, _Flight] = {}
         self._preferred = 0  # an upstream that timed out is asked last for a while
         self._asked = self._failed = self._refused = 0
+        self.failed = trio.Event()  # set when no upstream answers a query
 
     def statistics(self) -> ForwardStatistics:
         return ForwardStatistics(
@@ -86,6 +89,7 @@ class Forwarder:
         if data is not None:
             return _fit(query, data, udp)
         if not self._upstreams():
+            self.failed.set()
             return failure(query, m.SERVFAIL)
         if len(self._waiting) >= QUESTIONS_MAX and question_key(query) not in self._waiting:
             self._refused += 1
@@ -121,7 +125,7 @@ class Forwarder:
             try:
                 with trio.fail_after(TRY_TIMEOUT_S):
                     data, records = await _exchange(query, upstream)
-            except (trio.TooSlowError, OSError, m.Malformed, trio.BrokenResourceError) as error:
+            except _ERRORS as error:
                 log.debug("dns.try_failed upstream=%s cause=%r", upstream.host, error)
                 slow += isinstance(error, trio.TooSlowError)
                 dead += refusal is None
@@ -138,7 +142,17 @@ class Forwarder:
         if refusal is not None:
             return self._keep(key, *refusal)
         self._failed += 1
+        self.failed.set()
         return None
+
+    async def probe(self) -> bool:
+        """Return whether any upstream responds to a query for the root's name servers."""
+        query = m.parse_query(m.query(0, b"\0", m.NS, m.IN, m.RD, None))
+        for upstream in self._upstreams():
+            with trio.move_on_after(TRY_TIMEOUT_S), suppress(*_ERRORS):
+                await _exchange(query, upstream)
+                return True
+        return False
 
     def _keep(self, key: bytes, data: bytes, records: list[m.Record]) -> bytes:
         self._cache.put(key, data, records, self._clock())

@@ -26,6 +26,7 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.cache.cache import Cache
 from edgek.config import Config
 from edgek.dns import message as m
+from edgek.dns import outage
 from edgek.dns.answers import Answers, Ask, failure
 from edgek.dns.forward import Forwarder, ForwardStatistics, ResolvConf, Upstream, parse_upstreams
 from edgek.dns.responder import QUERY_BYTES_MAX, Address, Responder
@@ -33,6 +34,7 @@ from edgek.dns.zone import SERVICE_NAME_LABEL, Zone
 from edgek.errors import Unavailable
 from edgek.membership import Membership, View
 from edgek.network import ipam
+from edgek.node.health import HealthRegistry
 from edgek.util.systemd import FdStore
 
 log = logging.getLogger(__name__)
@@ -111,7 +113,7 @@ class DnsServer:
     def _answer_one(
         self, sock: socket.socket, data: bytes, peer: Address, nursery: trio.Nursery
     ) -> None:
-        reply = self._answers.respond(data, udp=True)
+        reply = self._answers.respond(data, udp=True, client=peer[0])
         if isinstance(reply, Ask):
             ask, query = reply, reply.query
             reply = self._forwarder.cached(query, udp=True)
@@ -145,14 +147,17 @@ class DnsServer:
         listener = _Bounded(trio.SocketListener(trio.socket.from_stdlib_socket(sock)), slots)
 
         async def handle(stream: trio.SocketStream) -> None:
+            client = ""
+            with contextlib.suppress(OSError):  # It may have gone already.
+                client = stream.socket.getpeername()[0]
             try:
-                await self.serve_stream(stream)
+                await self.serve_stream(stream, client)
             finally:
                 slots.release()
 
         await trio.serve_listeners(handle, [listener])
 
-    async def serve_stream(self, stream: trio.abc.Stream) -> None:
+    async def serve_stream(self, stream: trio.abc.Stream, client: str = "") -> None:
         """One connection: questions with a two-byte length each, answers as they come."""
         send_lock = trio.Lock()
         pipeline = trio.Semaphore(TCP_PIPELINE_MAX)
@@ -184,7 +189,7 @@ class DnsServer:
                         break
                     data, buffer = buffer[2 : size + 2], buffer[size + 2 :]
                     self._queries += 1
-                    reply = self._answers.respond(data, udp=False)
+                    reply = self._answers.respond(data, udp=False, client=client)
                     if isinstance(reply, Ask):
                         await pipeline.acquire()
                         nursery.start_soon(forward, reply)
@@ -272,6 +277,7 @@ async def run(
     fdstore: FdStore,
     membership: Membership | None = None,
     ipv6_prefix: str = "",
+    health: HealthRegistry | None = None,
     *,
     task_status: trio.TaskStatus[DnsServer] = trio.TASK_STATUS_IGNORED,
 ) -> None:
@@ -297,12 +303,15 @@ async def run(
     if membership is not None:
         membership.listen(_LivenessWatcher(membership.view, answers).see)
     own = frozenset((*pair(ipv6_prefix, gateway), *pair(ipv6_prefix, dns_ip)))
-    server = DnsServer(answers, Forwarder(_upstreams(config, own)))
+    forwarder = Forwarder(_upstreams(config, own))
+    server = DnsServer(answers, forwarder)
     started = False
     while True:
         addresses = pair(ipv6_prefix, gateway)
         sockets = [open_sockets(address, port, fdstore) for address in addresses]
         async with trio.open_nursery() as nursery:
+            if health is not None:
+                nursery.start_soon(outage.watch, forwarder, health)
             for udp, tcp in sockets:
                 nursery.start_soon(server.serve, udp, tcp)
             server.address = ", ".join(

@@ -29,7 +29,8 @@ from edgek.api.machinery.dualstack import IPV4, IPV6, ipv4_of, ipv6_of, pair
 from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec.options import listed
+from edgek.api.podspec.options import COMPOSE_SERVICE, listed
+from edgek.api.podspec.state import has_docker_names, is_deleting
 from edgek.dns import message as m
 from edgek.errors import Invalid
 
@@ -127,6 +128,17 @@ class Zone:
             return self._below_prefix(m.split(lname), qtype)
         return None
 
+    def find_peer(self, lname: bytes, qtype: int, client: str) -> Found | None:
+        """Look a whole name up among the peers of a Compose pod, as Docker does. Such a pod asks
+        for a name with a dot as it is, and musl then tries no search domain."""
+        for pod in self._view.indexed(Pod, "address", ipv4_of(client)):
+            if has_docker_names(pod) and not pod.spec.host_network and not _finished(pod):
+                parts = [label.decode("latin-1") for label in m.split(lname)]
+                below = [] if parts[-1:] == ["svc"] else [pod.key.namespace, "svc"]
+                if parts and (found := self._inside(parts + below, qtype)).exists:
+                    return evolve(found, apex=b"\0", source=None)
+        return None
+
     # --- below the cluster domain ------------------------------------------------------------
 
     def _inside(self, parts: list[str], qtype: int) -> Found:
@@ -199,6 +211,8 @@ class Zone:
         family = _FAMILIES.get(qtype)
         if family is None or family not in ip_families(service.spec):
             return self._have(source=source)
+        if headless and (pods := self._compose_pods(service)):
+            return self._have(_of_type(qtype, (raw for p in pods for raw in _addresses(_ips(p)))))
         if headless:
             return self._have(tuple(raw for _, raw in self._endpoints(service, family)))
         return self._have(_of_type(qtype, _vips(service)), source)
@@ -299,6 +313,17 @@ class Zone:
             yield bytes((len(dashed),)) + dashed + tail
 
     # --- helpers -----------------------------------------------------------------------------
+
+    def _compose_pods(self, service: Service) -> list[Pod]:
+        """A Compose service's endpoints may lag behind the pods for which `depends_on` waits, and
+        they include those on failed nodes."""
+        spec = service.spec
+        if COMPOSE_SERVICE not in spec.selector or not spec.publish_not_ready_addresses:
+            return []
+        selector = LabelSelector(match_labels=spec.selector)
+        pods = self._view.list(Pod, service.key.namespace, selector)
+        staying = (p for p in pods if p.status.pod_ip and not (_finished(p) or is_deleting(p)))
+        return [pod for pod in staying if self._live(pod.spec.node_name or "")]
 
     def _slices(self, service: Service) -> tuple[EndpointSlice, ...]:
         selector = LabelSelector(match_labels={SERVICE_NAME_LABEL: service.metadata.name})

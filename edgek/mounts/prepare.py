@@ -354,7 +354,8 @@ def _node_resolv(path: Path) -> etc_files.Resolv:
     node = etc_files.parse_resolv(_read_text(path))
     if node.local_only and path == NODE_RESOLV:
         behind = etc_files.parse_resolv(_read_text(NODE_RESOLV_BEHIND_STUB))
-        return behind if behind.nameservers else node
+        searches = node.searches or behind.searches
+        return evolve(behind, searches=searches) if behind.nameservers else node
     return node
 
 

@@ -21,6 +21,7 @@ from edgek.api.container import Container, LifecycleHandler
 from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.podspec.state import is_deleting
 from edgek.api.quantity import Quantity
 from edgek.cache.cache import Cache
 from edgek.cache.snapshot import Snapshot
@@ -32,11 +33,13 @@ from edgek.images.manager import Images
 from edgek.mounts.model import Mount
 from edgek.mounts.prepare import Source
 from edgek.mounts.rootwork import RootWork
-from edgek.network.ipam import allocate
+from edgek.network.ipam import allocate, contains
 from edgek.node.devices import Devices
 from edgek.node.grants import Grants
+from edgek.pods.kept_addresses import KeptAddresses
 from edgek.pods.logs.rotation import LogKeeper
 from edgek.pods.plan import RestartBackoff
+from edgek.pods.termination import grace_s
 from edgek.runtime.interface import Info, Runtime
 from edgek.runtime.model import ProbeFacts
 from edgek.storage.obstacles import Obstacle
@@ -53,6 +56,7 @@ EVENTS_WAITING_MAX = 256  # further Events are dropped, so that they never delay
 # Threads that write pods' files at once. More would compete with the event loop for the interpreter
 # lock. With fewer, one blocked write would delay more pods.
 WRITERS_MAX = 4
+HANDOVER_S = 15.0  # how long a pod waits for the address of its predecessor, after the grace period
 
 
 class Network(Protocol):
@@ -247,7 +251,7 @@ class Addresses:
     """Allocates a unique address to each pod of this node.
 
     An address is reserved in memory before the commit, committed before it is used, and released
-    only when nothing of the pod is left."""
+    only when nothing of the pod is left. The next pod of a Compose service gets it again."""
 
     def __init__(
         self,
@@ -264,6 +268,7 @@ class Addresses:
         self._cache = cache
         self._held: dict[str, str] = {}  # uid -> address
         self._next = 0
+        self.kept = KeptAddresses(config.run_dir)
 
     def hold(self, uid: str, address: str) -> None:
         """Reserve the address that an adopted pod's containers already use."""
@@ -291,8 +296,10 @@ class Addresses:
             if not held:
                 raise Unavailable("allocate address: this host has no IP address yet")
         if not held:
-            held = self._pick()
+            await self._await_predecessor(pod)
+            held = self._pick(pod)
         self._held[uid] = held
+        self.kept.note(pod, held)
         every = self.every(pod, held)
         if addresses_of(pod) == every:
             return every
@@ -305,15 +312,38 @@ class Addresses:
             raise
         return every
 
-    def _pick(self) -> str:
+    async def _await_predecessor(self, pod: Pod) -> None:
+        """Wait until one of the service's pods that are being deleted has let go of its address."""
+
+        def leaving() -> set[str]:
+            pods = self._cache.snapshot.on_node(self._config.node_name)
+            staying = [p for p in pods if not is_deleting(p)]
+            if all(p.key != pod.key for p in staying):
+                return set()
+            return (self._used() & {*self.kept.of(pod)}) - {p.status.pod_ip for p in staying}
+
+        awaited = leaving() if self.kept.of(pod) else set()
+        with trio.move_on_after(grace_s(pod) + HANDOVER_S):
+            while awaited and awaited <= leaving():  # noqa: ASYNC110
+                await trio.sleep(0.05)
+
+    def _used(self) -> set[str]:
+        pods = self._cache.snapshot.on_node(self._config.node_name)
+        return {*self._held.values(), *(pod.status.pod_ip or "" for pod in pods)}
+
+    def _pick(self, pod: Pod) -> str:
         snapshot = self._cache.snapshot
         node = snapshot.get(Node, "", self._config.node_name)
         if node is None or not node.spec.pod_cidr:
             raise Unavailable("allocate address: this node has no block of pod addresses yet")
-        used = set(self._held.values())
-        for pod in snapshot.on_node(self._config.node_name):
-            used.add(pod.status.pod_ip or "")
-        address = allocate(node.spec.pod_cidr, used, start=self._next)
+        block, used = node.spec.pod_cidr, self._used()
+        for address in self.kept.of(pod):
+            if address not in used and contains(block, address):
+                return address
+        try:
+            address = allocate(block, used | self.kept.owners.keys(), start=self._next)
+        except Unavailable:
+            address = allocate(block, used, start=self._next)
         self._next += 1
         return address
 

@@ -351,7 +351,7 @@ class _PodManager:
                 self._ensure(pod)
             for worker in self._pods.workers.values():
                 # This includes an earlier pod of the same name. Any pod may free a LAN address.
-                awaits = worker.state.key.namespace == key.namespace and worker.awaits_others
+                awaits = worker.state.key.namespace == key.namespace and worker.watches_others
                 if worker.state.key == key or worker.lan is not None or awaits:
                     worker.wake()
         elif key.kind == Node.KIND:
@@ -449,6 +449,8 @@ class _PodManager:
     def _begin(self, uid: str, pod: Pod, listed: Iterable[Listed], *, left: bool = False) -> None:
         worker = self._pods.workers[uid] = PodWorker(uid, self._deps, pod)
         worker.left = left
+        if not is_terminal(pod):
+            self._deps.addresses.kept.note(pod, pod.status.pod_ip or "")
         for other in self._pods.workers.values():
             if other is not worker and are_rivals(pod, other.state.pod):
                 worker.rivals.add(other)

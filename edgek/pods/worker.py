@@ -39,7 +39,8 @@ from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_condition
 from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
 from edgek.api.podspec import references
-from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART
+from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, restart_rule
+from edgek.api.podspec.state import has_docker_names
 from edgek.api.workload import NEXT_IMAGES
 from edgek.controllers.partition.policy import (
     CUT_OFF,
@@ -122,6 +123,8 @@ class PodWorker:
         self._obstacle = Obstacle()  # why it may not start because of a claim or a rival
         self._fetching: str | None = None  # the request for its successor's images
         self._fetch_scope = trio.CancelScope()
+        self._peers: dict[tuple[str, str], frozenset[str]] = {}  # as `peers.Known`
+        self._moved: dict[str, str] = {}  # running container -> which dependency has moved
         self._was_active = False
         self._was_wanted = False  # this agent saw the pod before its deletion began
         self._deleting_since: float | None = None
@@ -239,6 +242,7 @@ class PodWorker:
             return float("inf")
         self._find_obstacle()
         self._fetch_next_images()
+        self._find_moved_peers()
         if self.devices.look() and self.devices.message:
             self._event("Warning", "Failed", self.devices.message)
         now = trio.current_time()
@@ -292,7 +296,7 @@ class PodWorker:
                 )
 
     def _why_stopped(self) -> str:
-        return self._obstacle.stop or "; ".join(self.devices.stale.values())
+        return self._obstacle.stop or "; ".join({**self._moved, **self.devices.stale}.values())
 
     def _tell_rivals(self) -> None:
         active = self.state.is_active()
@@ -385,7 +389,7 @@ class PodWorker:
             shared=self._deleting_since is not None and self._shared(),
             out_since=self._drained_since(now),
             held=self._closing or held or obstacle.stop,
-            stale=self.devices.stale,
+            stale={**self._moved, **self.devices.stale},
             held_reason="VolumeSwitch" if obstacle.stop and not (self._closing or held) else "",
             unheard=unheard_message(state.pod, self._deps.snapshot) or obstacle.unheard,
             unleased=lease.why_waiting(state, self._deps.leases),
@@ -403,6 +407,27 @@ class PodWorker:
         return DEPENDS_ON in state.pod.metadata.annotations and any(
             awaits_its_turn(state.pod, c) for c in firsts
         )
+
+    @property
+    def watches_others(self) -> bool:
+        return self.awaits_others or self._follows_peers()
+
+    def _follows_peers(self) -> bool:
+        pod = self.state.pod
+        restarts = (pod.spec.restart_policy or "Always") == "Always"
+        return DEPENDS_ON in pod.metadata.annotations and restarts and has_docker_names(pod)
+
+    def _find_moved_peers(self) -> None:
+        if self._follows_peers():
+            from edgek.pods.options import peers
+
+            state = self.state
+            running = {c.name: c.id for c in state.observed.containers if c.phase is Phase.RUNNING}
+            self._moved = peers.moved(state.pod, running, self._peers, self._deps.snapshot)
+            for name in tuple(self._moved):
+                if restart_rule(state.pod.metadata.annotations, name) != "always":
+                    message = f"Container {name} may need a restart: {self._moved.pop(name)}"
+                    self._event("Warning", "DependencyMoved", message)
 
     def _unmet(self) -> dict[str, str]:
         pod, snapshot = self.state.pod, self._deps.snapshot
@@ -513,6 +538,7 @@ class PodWorker:
         if self._deps.network is not None:
             await self._deps.network.detach(state.uid)
         await self._deps.clear(state.uid)
+        self._deps.addresses.kept.note(state.pod, state.address, ends=True)
         found = self._deps.snapshot.find(state.key)
         mine = isinstance(found, Pod) and not self._is_elsewhere(found)
         if found is not None and found.metadata.uid == state.uid and mine:

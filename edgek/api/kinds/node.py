@@ -24,6 +24,7 @@ IMAGES_IMPORTED = "ImagesImported"  # only while an archive in images-import is 
 ROUTES_SERVED = "RoutesServed"  # only while the host's proxy does not have the routes
 ROUTE_REFUSED = "RouteRefused"  # its reason, if the proxy lacks only those that the message names
 STORES_EQUAL = "StoresEqual"  # only while this store differs from another member's
+NAMES_RESOLVE = "NamesResolve"  # only while no name server answers the pods' outside queries
 MANIFESTS_APPLIED = "ManifestsApplied"
 MANIFEST_PENDING = "ManifestPending"  # its reason while the file is only waiting
 RESTORED_PREFIX = "restored.edgek.dev/"  # of the annotations of `controllers/nodes/restored.py`

@@ -8,7 +8,7 @@ from __future__ import annotations
 from edgek.api.kinds.pod import ContainerStatus, Pod
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, get_condition
-from edgek.api.podspec.options import restart_rule
+from edgek.api.podspec.options import COMPOSE_SERVICE, restart_rule
 
 FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running"
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
@@ -122,3 +122,10 @@ def ended_at(pod: Pod) -> float:
 def created_at(pod: Pod) -> float:
     at = pod.metadata.creation_timestamp
     return times.to_epoch(at) if at is not None else 0.0
+
+
+def has_docker_names(pod: Pod) -> bool:
+    """Return whether it is a Compose pod that resolves names as under Docker. The translation
+    says so by stating `ndots`, which that of 2026.12.2 never did."""
+    stated = pod.spec.dns_config.options if pod.spec.dns_config else ()
+    return COMPOSE_SERVICE in pod.metadata.labels and any(o.name == "ndots" for o in stated)

@@ -28,6 +28,7 @@ from edgek.api.kinds.node import (
     BACKED_UP,
     IMAGES_IMPORTED,
     MANIFESTS_APPLIED,
+    NAMES_RESOLVE,
     ROUTES_SERVED,
     STORES_EQUAL,
     NodeDevice,
@@ -56,6 +57,7 @@ from edgek.node.facts import NodeFacts
 from edgek.node.health import (
     COMPARISON,
     DISK,
+    DNS,
     INGRESS,
     MEMORY,
     NETWORK,
@@ -204,6 +206,7 @@ def reconcile_node(
         API_PORT_OPEN: api_port,
         BACKED_UP: backup,
         IMAGES_IMPORTED: archives,
+        NAMES_RESOLVE: parts.get(DNS, PartHealth(ok=True)),
         ROUTES_SERVED: parts.get(INGRESS),
         STORES_EQUAL: parts.get(COMPARISON, PartHealth(ok=True)),
     }

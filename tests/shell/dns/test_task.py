@@ -19,13 +19,14 @@ from edgek.api.meta import Object, ObjectMeta
 from edgek.cache.cache import Cache
 from edgek.cache.index import Index
 from edgek.config import Config
-from edgek.dns import forward, task
+from edgek.dns import forward, outage, task
 from edgek.dns import message as m
 from edgek.dns.answers import Answers
 from edgek.dns.forward import Forwarder, ResolvConf, Upstream
 from edgek.dns.task import DnsServer
 from edgek.dns.zone import Zone
 from edgek.errors import Unavailable
+from edgek.node.health import DNS, HealthRegistry
 from edgek.store.api import Event, EventType, Revision
 from edgek.util.systemd import FdStore
 
@@ -168,6 +169,32 @@ async def test_our_names_over_udp():
         assert first(await ask(udp, WEB)) == "10.43.0.7"
         assert (await ask(udp, "nope.cluster.local")).rcode() == dns.rcode.NXDOMAIN
         assert server.statistics().queries == 2
+
+
+@pytest.mark.parametrize("silent", [True, False])
+async def test_the_node_says_so_while_no_upstream_answers(monkeypatch, silent):
+    monkeypatch.setattr(forward, "TRY_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(outage, "PROBE_S_MIN", 0.01)
+    fake, health, changed = FakeUpstream(lambda _: None), HealthRegistry(), trio.Semaphore(0)
+    health.listen(changed.release)
+    with trio.fail_after(DEADLINE_S):
+        async with trio.open_nursery() as nursery:
+            upstream = await nursery.start(fake.serve)
+            listed = [upstream] * silent
+            forwarder = Forwarder(lambda: tuple(listed))
+            nursery.start_soon(outage.watch, forwarder, health)
+            await trio.sleep(0.05)
+            assert not fake.asked
+            assert not health.parts
+            query = m.parse_query(dns.message.make_query("example.com", "A").to_wire())
+            await forwarder.resolve(query, udp=True)
+            await changed.acquire()
+            said = f"nothing answers at 127.0.0.1:{upstream.port}" if silent else "no name server"
+            assert said in health.parts[DNS].message
+            fake.answer, listed[:] = answer_with(), [upstream]
+            while not health.parts[DNS].ok:
+                await changed.acquire()
+            nursery.cancel_scope.cancel()
 
 
 async def test_a_burst_is_answered_whole():
