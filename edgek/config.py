@@ -92,14 +92,14 @@ class Config:
     )
     http_port: int = setting(
         5542,
-        "The ingress proxy listens for HTTP on this port. Once an Ingress exists, the host's port "
-        "80 is redirected here.",
+        "The ingress proxy listens for HTTP on this port, to which `ingress_http_port` leads.",
     )
     https_port: int = setting(
         5543,
-        "The ingress proxy listens for HTTPS on this port. Once an Ingress exists, the host's "
-        "port 443 is redirected here.",
+        "The ingress proxy listens for HTTPS on this port, to which `ingress_https_port` leads.",
     )
+    ingress_http_port: int = setting(80, "Routes answer HTTP on this port of the host.")
+    ingress_https_port: int = setting(443, "Routes answer HTTPS on this port of the host.")
     ingress_trusted_proxies: tuple[str, ...] = setting(
         (),
         "The ingress proxy believes the X-Forwarded-For and X-Forwarded-Proto headers of clients "

@@ -326,6 +326,8 @@ def _check(values: Mapping[str, Any]) -> list[FieldError]:
     except ValueError as error:
         errors.append(FieldError("transfer_bandwidth", str(error)))
     gossip_port = values.get("gossip_port", _DEFAULTS.gossip_port)
+    if values.get("ingress_http_port", 80) == values.get("ingress_https_port", 443):
+        errors.append(FieldError("ingress_https_port", "it must differ from ingress_http_port"))
     if values.get("discovery") and not 1 <= gossip_port < 65535:
         errors.append(FieldError("gossip_port", "discovery needs the port above it"))
     low, high = (values.get(f, getattr(_DEFAULTS, f)) for f in ("node_port_min", "node_port_max"))
@@ -437,6 +439,7 @@ _RANGES: dict[tuple[float, float], tuple[str, ...]] = {
     (0.001, 10**8): ("podman_timeout_s",),
     (0, 10**8): ("shutdown_grace_s",),
     (0, 65535): ("dns_port", "http_port", "https_port", "gossip_port", "peer_port", "api_port"),
+    (1, 65535): ("ingress_http_port", "ingress_https_port"),
     (15_360, 131_072): ("ingress_header_bytes_max",),
     (0, 30): ("node_pod_prefix",),
 }  # fmt: skip

@@ -282,6 +282,7 @@ class _Agent:
             config, store, cache, self.pod_io, self.report.document, self.report.level,
             cluster=admin, remote=peers.open_api,
             replicas=lambda: self.report.pods.storage.replicas.built if self.report.pods else None,
+            port_obstacle=lambda pod: it.foresee(pod) if (it := self.report.dataplane) else "",
             port=Port(trust, health, self._api_addresses),
         )  # fmt: skip
         if not config.witness:

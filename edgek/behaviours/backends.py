@@ -15,7 +15,7 @@ from edgek.api.apps import EndpointSlice
 from edgek.api.core import Node, Service, ServicePort
 from edgek.api.kinds.endpoints import Endpoints
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
-from edgek.api.kinds.node import ROUTE_REFUSED, ROUTES_SERVED
+from edgek.api.kinds.node import PORT_IN_USE, ROUTE_REFUSED, ROUTES_SERVED
 from edgek.api.kinds.service import HEADLESS, ip_families
 from edgek.api.meta import LabelSelector, ObjectKey, get_condition
 from edgek.api.pod import Pod
@@ -32,6 +32,7 @@ from edgek.controllers.networking.endpoints import (
     target_port,
 )
 from edgek.controllers.partition.policy import is_lost
+from edgek.explain.remedies import hinted
 from edgek.explain.settled import (
     PATIENCE_S,
     SETTLED,
@@ -67,6 +68,8 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
             if problem.reason == "ProxyMissing":
                 remedy = f"on {name}, run: apt-get install haproxy"
             reason = f"host {name} does not serve it: {problem.message}"
+            if problem.reason == PORT_IN_USE:
+                reason, remedy = hinted(reason)
             if problem.reason == ROUTE_REFUSED:  # The message can name other namespaces' objects.
                 if f" {key}," not in str(problem.message).partition(":")[0] + ",":
                     continue

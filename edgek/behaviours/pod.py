@@ -12,7 +12,14 @@ from edgek.api.container import Container
 from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, host_command
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.pod import CONFIG_CURRENT, DEVICES_ATTACHED, DEVICES_CURRENT, VOLUMES_KEPT
+from edgek.api.kinds.pod import (
+    CONFIG_CURRENT,
+    DEVICES_ATTACHED,
+    DEVICES_CURRENT,
+    PORTS_FREE,
+    PORTS_OPEN,
+    VOLUMES_KEPT,
+)
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS, SETTINGS
 from edgek.api.meta import Condition, ObjectKey, get_condition
 from edgek.api.networkpolicy import NetworkPolicy
@@ -181,6 +188,10 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         why = ": ".join(t for t in (pod.status.reason, pod.status.message) if t)
         reason = f"failed: {why or _last_exits(pod)}"
         return Settled(UNSETTLED, reason, ended_s, remedy=remedies.of_failure(pod, snapshot))
+    if taken := get_condition(pod.status.conditions, PORTS_FREE):
+        reason, hint = remedies.hinted(taken.message or "")
+        since_s = seconds_since(taken.last_transition_time, now)
+        return Settled(UNSETTLED, reason, since_s, remedy=hint, topic=reason)
     if (on_lan := get_condition(pod.status.conditions, LAN_ADDRESS)) and on_lan.status == "False":
         from edgek.behaviours import lan
 
@@ -245,7 +256,12 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
 
             if breach := broken_affinity((pod,), snapshot):
                 return Settled(UNSETTLED, breach.reason, remedy=breach.remedy)
-        return Settled(SETTLED, "running and ready", since_s, warnings=_warnings(pod, snapshot))
+        ready = Settled(SETTLED, "running and ready", since_s, warnings=_warnings(pod, snapshot))
+        if get_condition(pod.status.conditions, PORTS_OPEN):
+            from edgek.behaviours import published
+
+            return published.judged(pod, ready)
+        return ready
     reason = _not_ready(pod, condition)
     if failing := _no_longer_ready(pod, since_s, now):
         reason = f"{named('container', failing)} stopped passing the readiness probe"
@@ -285,9 +301,10 @@ def _warnings(pod: Pod, snapshot: Snapshot) -> tuple[Caution, ...]:
 def _unbound(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     condition = get_condition(pod.status.conditions, SCHEDULED)
     if condition is not None and condition.status == "False":
+        message = condition.message or ""
         return evolve(
-            remedies.unschedulable(pod, condition.message or "", snapshot),
-            reason=f"{condition.reason}: {condition.message}",
+            remedies.unschedulable(pod, message, snapshot),
+            reason=f"{condition.reason}: {message}{remedies.port_holder(pod, message, snapshot)}",
             since_s=seconds_since(condition.last_transition_time, now),
         )
     return Settled(

@@ -46,6 +46,7 @@ class Listener(NamedTuple):
     port: int
     uid: int
     on_every_address: bool
+    on_loopback: bool = False
 
 
 class PeerPort(NamedTuple):
@@ -86,6 +87,7 @@ class Facts:
     peer_ports: tuple[PeerPort, ...]
     # For each granted folder that keeps owners, its files that are setuid or setgid.
     armed: tuple[tuple[Path, tuple[str, ...]], ...] = ()
+    has_routes: bool = False
     lacks_docker_grant: bool = False
     unchecked: tuple[tuple[str, str], ...]  # A check's name, and why it was not done.
 
@@ -313,6 +315,15 @@ def _ports(facts: Facts) -> Iterator[Finding]:
             )
             fix = (_edit_settings(facts), "sudo systemctl restart edgek")
             yield Finding("ports", ERROR if needed else WARNING, message, fix)
+    outside = {it.port for it in facts.listeners if it.protocol == "tcp" and not it.on_loopback}
+    for setting in ("ingress_http_port", "ingress_https_port") if facts.has_routes else ():
+        if (port := getattr(config, setting)) in outside:
+            message = (
+                f"Another program listens on TCP port {port}, which the routes need too; `sudo ss "
+                f"-lnptu sport = {port}` names it. Stop it, or set {setting} to a free port."
+            )
+            fix = (_edit_settings(facts), "sudo systemctl restart edgek")
+            yield Finding("ports", WARNING, message, fix)
 
 
 def _docker(facts: Facts) -> Iterator[Finding]:

@@ -20,6 +20,7 @@ from typing import Any
 from attrs import evolve
 
 from edgek.api.grant import KEEPS
+from edgek.api.podspec.hostports import ANY, is_loopback
 from edgek.config import Config
 from edgek.configload import FILE_DEFAULT, load
 from edgek.doctor import rootless, start
@@ -34,6 +35,7 @@ from edgek.install.system import USER, InstallError, has_systemd
 from edgek.network import firewall, lan
 from edgek.network.foreign import filter_chains
 from edgek.network.links.host import Links
+from edgek.network.listeners import sockets
 from edgek.network.nftables.nfnl import Netfilter
 from edgek.node import grant_file
 from edgek.node.ipv6 import ipv6_missing
@@ -43,7 +45,6 @@ from edgek.security.joining import Seed, read_seed
 CONNECT_TIMEOUT_S = 2.0
 SURVEY_S = 5.0  # for the search of all granted folders
 _CONNECTIONS_MAX = 32
-_LISTENING = {"tcp": "0A", "udp": "07"}
 _NEEDS_ROOT = "Run `sudo edgek doctor` to check it."
 
 
@@ -92,6 +93,7 @@ def gather(file: Path | None) -> Facts:
         kernel=os.uname().release,
         kernel_modules=_kernel_modules(unchecked),
         listeners=tuple(_listeners()),
+        has_routes=os.path.exists(config.run_dir / "ingress"),
         devices=frozenset(name for _, name in socket.if_nameindex()),
         lans=lans,
         blocks=_blocks(config, peers, unchecked),
@@ -205,13 +207,8 @@ def _kernel_modules(unchecked: list[tuple[str, str]]) -> frozenset[str] | None:
 
 
 def _listeners() -> Iterator[Listener]:
-    for table in ("tcp", "tcp6", "udp", "udp6"):
-        protocol = table[:3]
-        for line in (text(Path("/proc/thread-self/net") / table) or "").splitlines()[1:]:
-            words = line.split()
-            if words[3] == _LISTENING[protocol]:
-                address, port = words[1].split(":")
-                yield Listener(protocol, int(port, 16), int(words[7]), not int(address, 16))
+    for protocol, address, port, uid, _ in sockets():
+        yield Listener(protocol.lower(), port, uid, address in (ANY, "::"), is_loopback(address))
 
 
 def _lans(config: Config, unchecked: list[tuple[str, str]]) -> tuple[lan.Lan, ...]:

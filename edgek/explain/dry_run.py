@@ -49,6 +49,7 @@ class SchedulingDryRun:
     waiting: Counter[str]
     evicted: tuple[ObjectKey, ...] = ()
     stalls: str = ""
+    sample: Pod | None = field(default=None, eq=False)  # one of its new pods
 
 
 def place_all(
@@ -147,8 +148,8 @@ class PodSet:
         return Pod(metadata=meta, spec=pinned(self.template.spec))
 
     def result(self) -> SchedulingDryRun:
-        counts = len(self.stays), len(self.removed), self.placed, self.waiting
-        return SchedulingDryRun(self.obj.key, *counts, tuple(self.evicted), self.stalls)
+        counts = len(self.stays), len(self.removed), self.placed, self.waiting, tuple(self.evicted)
+        return SchedulingDryRun(self.obj.key, *counts, self.stalls, self.pod(0))
 
 
 def pod_set(

@@ -15,7 +15,8 @@ from edgek.api.kinds.image import Image
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.podspec.options import DEPENDS_ON, entries
+from edgek.api.podspec.hostports import taken
+from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.podspec.state import AWAITS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
@@ -45,12 +46,35 @@ _UNSCHEDULABLE = (
     ("Insufficient cpu", "lower its requests with `{edit}`, stop other pods, or add a host"),
     ("Insufficient memory", "lower its requests with `{edit}`, stop other pods, or add a host"),
     ("Insufficient", "attach the device, or stop the pod that has it; see `edgek get devices`"),
+    ("free ports", "publish another port, stop the pod that has it, or add a host"),
     ("anti-affinity", "add a host, run fewer replicas, or relax the rule: {edit}"),
     ("topology spread", "add a host, run fewer replicas, or relax the rule: {edit}"),
     ("unschedulable", "let a node take pods again: edgek uncordon NODE"),
     ("node affinity/selector", "run `edgek label node NODE KEY=VALUE`, or change it: {edit}"),
     ("", "see why each node rejects it: {why}"),
 )
+
+
+def hinted(message: str) -> tuple[str, str]:
+    """Split a node's message into the reason and the remedy."""
+    reason, _, hint = message.partition(HINT)
+    return reason, hint.removesuffix(")")
+
+
+def port_holder(pod: Pod, message: str, snapshot: Snapshot) -> str:
+    """Return what the scheduler's message leaves out: the port, and the pod that has it."""
+    every = snapshot.list(Pod) if "free ports" in message else ()
+    bound = (p for p in every if p.spec.node_name and not podstate.is_terminal(p))
+    # The pods of its own service come last, since they may be the ones that it replaces.
+    found = taken(pod, sorted(bound, key=lambda p: _service(p) == _service(pod)))
+    if found is None:
+        return ""
+    port, (_, namespace, name) = found[0], found[1].key
+    return f" Port {port} of {found[1].spec.node_name} is in use by pod {namespace}/{name}."
+
+
+def _service(pod: Pod) -> object:
+    return pod.key.namespace, pod.metadata.labels.get(COMPOSE_SERVICE)
 
 
 def change(pod: Pod, snapshot: Snapshot) -> str:

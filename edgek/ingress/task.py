@@ -23,7 +23,7 @@ from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute
 from edgek.api.kinds.issuer import ClusterIssuer, Issuer
 from edgek.api.kinds.middleware import Middleware
-from edgek.api.kinds.node import ROUTE_REFUSED
+from edgek.api.kinds.node import PORT_IN_USE, ROUTE_REFUSED
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.api.meta import ObjectKey
 from edgek.cache.cache import Cache, Changes
@@ -105,7 +105,7 @@ class _Reconciler:
         self._refusals: Refusals | None = None
         self._prefix = ipv6_prefix
         self._measured = _measured(self._snapshot)
-        host_ports.listen_sleepers(lambda: self._changed.set())
+        host_ports.listen_as_proxy(lambda: self._changed.set())
 
     async def follow_objects(self, changes: Changes) -> None:
         while True:
@@ -143,7 +143,9 @@ class _Reconciler:
             log.exception("ingress.failed")
             return
         self._retry_s, self._missing = 0.0, False
-        if refused:
+        if serving and (taken := self._host_ports.refusal):
+            self._health.report(PART, ok=False, reason=PORT_IN_USE, message=taken, blocking=False)
+        elif refused:
             self._health.report(
                 PART, ok=False, reason=ROUTE_REFUSED, message=refused, blocking=False
             )

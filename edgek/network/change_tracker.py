@@ -20,6 +20,15 @@ from edgek.api.machinery.dualstack import ipv6_of
 from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
+from edgek.api.podspec.hostports import (
+    ANY,
+    HostPort,
+    host_ports,
+    is_polite,
+    published,
+    with_localhost,
+)
+from edgek.api.podspec.state import is_terminal
 from edgek.config import Config
 from edgek.membership import View
 from edgek.network.ipam import gateway, nth
@@ -27,6 +36,7 @@ from edgek.network.links.route_reconciler import Objects, RouteReconciler
 from edgek.network.nftables.balancing import Hold
 from edgek.network.nftables.desired_state import DesiredState
 from edgek.network.nftables.render import (
+    PROTOCOLS,
     SERVICE_LABEL,
     Place,
     api_ports,
@@ -36,7 +46,6 @@ from edgek.network.nftables.render import (
     ingress_ports,
     is_local,
     node_ports,
-    number_of,
     pod_ports,
     ports_of,
     ready_nodes,
@@ -46,6 +55,7 @@ from edgek.network.policy.ranges import RELAY_LEVEL
 from edgek.util.timeslice import TimeSlice
 
 if TYPE_CHECKING:
+    from edgek.network.port_keeper import PortKeeper
     from edgek.network.wakeup import Wakeup
 
 KINDS: tuple[type[Object], ...] = (
@@ -56,6 +66,7 @@ DNS_OWNER = ObjectKey("", "", "dns")  # sorts before every Service: nobody takes
 INGRESS_OWNER = ObjectKey(Service.KIND, "", "ingress-proxy")  # sorts before every real Service
 DNS_INDEX = 10  # 10.43.0.10, when the configuration does not say
 ZONE = "topology.kubernetes.io/zone"  # a node's label
+_USUAL = (80, 443)  # the proxy's ports of the host, unless the settings name others
 
 
 class ChangeTracker:
@@ -82,8 +93,11 @@ class ChangeTracker:
         self.open: dict[ObjectKey, frozenset[tuple[int, int]]] = {}  # owner -> ports of this host
         self.pods: frozenset[tuple[str, str]] = frozenset()  # uid and address, of this node
         self.wakeup: Wakeup | None = None  # set once an Autoscaler may scale to zero
-        self._ingress_gateway = ""
-        self._with_host_ports: frozenset[ObjectKey] = frozenset()  # pods of this node
+        self.keeper: PortKeeper | None = None  # set once a port may have to wait for its holder
+        self._publishing: list[Pod] = []  # this node's pods that have host ports
+        self._with_host_ports: Set[ObjectKey] = frozenset()
+        self._read_for: tuple[str, list[Pod]] | None = None  # None: the agent has just started
+        self._refused: dict[ObjectKey, str] = {}
         self._topology_aware: set[ObjectKey] = set()  # Services that prefer endpoints near by
         self._service_of: dict[ObjectKey, ObjectKey] = {}  # slice -> Service, as last seen
 
@@ -124,14 +138,46 @@ class ChangeTracker:
                 self._guard.put(key, self._cache.snapshot.get(Pod, key.namespace, key.name))
             self._guard.write(self._desired)
 
-    def read_ingress(self, gateway: str) -> None:
-        """Forward ports 80 and 443 to the proxy at `gateway`, or release them if it is ""."""
-        if gateway == self._ingress_gateway:
-            return
-        self._ingress_gateway = gateway
-        ports = ingress_ports(gateway, self._config.http_port, self._config.https_port)
-        self._desired.put(INGRESS_OWNER, ports)
-        self._note_open(INGRESS_OWNER, map(number_of, ports))
+    def read_host_ports(self, gateway: str) -> dict[ObjectKey, str]:
+        """Forward the host's ports to its pods, and to the proxy at `gateway` unless that is "".
+        Return why an owner does not get one of them."""
+        if (gateway, self._publishing) != self._read_for or (self.keeper and self.keeper.waits):
+            self._read_for, self._refused = (gateway, self._publishing), self._give_ports(gateway)
+        return self._refused
+
+    def _give_ports(self, gateway: str) -> dict[ObjectKey, str]:
+        config, pods = self._config, {pod.key: pod for pod in self._publishing}
+        polite = {key: published(pod) for key, pod in pods.items() if is_polite(pod)}
+        forced = {key: published(pod) for key, pod in pods.items() if key not in polite}
+        if gateway:
+            polite[INGRESS_OWNER] = _proxy_ports(config)
+        if polite:
+            self._keeper(_proxy_ports(config) if gateway and self._read_for is None else ())
+        refused = self.keeper.look(polite, forced) if self.keeper else {}
+        wanted = polite | forced
+        for key in wanted.keys() | self._with_host_ports:
+            denied = refused.get(key, {})
+            given = [p for p in wanted.get(key, ()) if (p.port, p.protocol) not in denied]
+            if key == INGRESS_OWNER:
+                ports = ingress_ports(gateway, config.http_port, config.https_port, given)
+            else:
+                ports = pod_ports(pods[key], given) if key in pods else ()
+            self._desired.put(key, ports)
+            self._note_open(key, ((PROTOCOLS[p.protocol], p.port) for p in given if ports))
+        self._with_host_ports = wanted.keys()
+        return {key: min(whys.items())[1] for key, whys in refused.items()}
+
+    def foresee(self, pod: Pod) -> str:
+        """Return why a new pod would wait for a port of this host, or ""."""
+        waits = is_polite(pod) and not pod.spec.host_network
+        return self._keeper().foresee({pod.key: published(pod)}) if waits else ""
+
+    def _keeper(self, inherited: Iterable[HostPort] = ()) -> PortKeeper:
+        from edgek.network.port_keeper import PortKeeper  # Many hosts never need it.
+
+        usual = [port for port in inherited if port.port in _USUAL]
+        self.keeper = self.keeper or PortKeeper(self._config, {INGRESS_OWNER: usual})
+        return self.keeper
 
     def block(self) -> str:
         """The addresses of this node's pods; "": it has none yet."""
@@ -218,15 +264,7 @@ class ChangeTracker:
         pods = [pod for pod in every if not pod.spec.host_network]
         self.pods = frozenset((p.metadata.uid or "", p.status.pod_ip or "") for p in pods)
         self._desired.set_hairpins(hairpins((a for _, a in self.pods), address))
-        self._read_host_ports(pods)
-
-    def _read_host_ports(self, pods: Iterable[Pod]) -> None:
-        wanted = {pod.key: ports for pod in pods if (ports := pod_ports(pod))}
-        for key in self._with_host_ports | wanted.keys():
-            ports = wanted.get(key, ())
-            self._desired.put(key, ports)
-            self._note_open(key, map(number_of, ports))
-        self._with_host_ports = frozenset(wanted)
+        self._publishing = [pod for pod in pods if host_ports(pod) and not is_terminal(pod)]
 
     def _read_hosts(self) -> None:
         snapshot = self._cache.snapshot
@@ -243,3 +281,12 @@ class ChangeTracker:
             snapshot.list(NetworkPolicy), snapshot.list(Namespace), snapshot.list(Pod)
         )
         self._guard.write(self._desired)
+
+
+def _proxy_ports(config: Config) -> tuple[HostPort, ...]:
+    """Other ports than the usual ones also answer at localhost, for a proxy of the host's own."""
+    ports = (
+        HostPort(config.ingress_http_port, "TCP", ANY, config.http_port),
+        HostPort(config.ingress_https_port, "TCP", ANY, config.https_port),
+    )
+    return tuple(p for p in with_localhost(ports) if p.address == ANY or p.port not in _USUAL)

@@ -2,7 +2,8 @@
 
 Every host runs its own proxy, so this state is local and is not stored. The Ingress task sets it,
 and the dataplane programs the ports like NodePorts, so the proxy needs no right to bind a low port.
-In the other direction, the dataplane says for which Services the proxy must be ready to wait.
+In the other direction, the dataplane says for which Services the proxy must be ready to wait, and
+whether a port is in use.
 """
 
 from __future__ import annotations
@@ -18,8 +19,9 @@ class HostPorts:
     def __init__(self, gateway: str = "") -> None:
         self.gateway = gateway
         self.sleepers: frozenset[ObjectKey] = frozenset()  # Services that may have to wake first
+        self.refusal = ""  # why the proxy does not get a port
         self._listeners: list[Callable[[], None]] = []
-        self._sleeper_listeners: list[Callable[[], None]] = []
+        self._proxy_listeners: list[Callable[[], None]] = []
 
     def listen(self, listener: Callable[[], None]) -> None:
         self._listeners.append(listener)
@@ -30,11 +32,17 @@ class HostPorts:
             for listener in self._listeners:
                 listener()
 
-    def listen_sleepers(self, listener: Callable[[], None]) -> None:
-        self._sleeper_listeners.append(listener)
+    def listen_as_proxy(self, listener: Callable[[], None]) -> None:
+        self._proxy_listeners.append(listener)
+
+    def refuse(self, why: str) -> None:
+        if why != self.refusal:
+            self.refusal = why
+            for listener in self._proxy_listeners:
+                listener()
 
     def set_sleepers(self, sleepers: frozenset[ObjectKey]) -> None:
         if sleepers != self.sleepers:
             self.sleepers = sleepers
-            for listener in self._sleeper_listeners:
+            for listener in self._proxy_listeners:
                 listener()

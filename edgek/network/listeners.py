@@ -7,27 +7,41 @@ on loopback addresses are not affected.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import struct
+from collections.abc import Container, Iterator
+from ipaddress import ip_address
 from pathlib import Path
+from typing import NamedTuple
+
+from edgek.api.podspec.hostports import is_loopback
 
 PROC = Path("/proc/thread-self/net")  # /proc/net is the main thread's, in tests another host's
 TCP, UDP = 6, 17
-_TABLES = (("tcp", TCP), ("tcp6", TCP), ("udp", UDP), ("udp6", UDP))
 _STATES = {TCP: "0A", UDP: "07"}  # TCP_LISTEN; an unconnected UDP socket is TCP_CLOSE
-_LOOPBACK_4 = "7F"  # of 127.0.0.0/8, the last byte of the little-endian word
-_LOOPBACK_6 = "00000000000000000000000001000000"
 
 
-def listening() -> frozenset[tuple[int, int]]:
-    """(protocol, port) on which somebody listens for others, in this network namespace."""
-    found: set[tuple[int, int]] = set()
-    for name, protocol in _TABLES:
+class Listener(NamedTuple):
+    protocol: str  # TCP, UDP
+    address: str
+    port: int
+    uid: int
+    inode: int
+
+
+def sockets(but: Container[int] = ()) -> Iterator[Listener]:
+    """Yield the listeners of this network namespace, without those that have these inodes."""
+    for name, protocol in (("tcp", TCP), ("tcp6", TCP), ("udp", UDP), ("udp6", UDP)):
         try:
             text = (PROC / name).read_text()
         except OSError:  # no IPv6 here, for example
             continue
-        found.update((protocol, port) for port in ports(text, protocol))
-    return frozenset(found)
+        yield from (it for it in _read(text, protocol) if it.inode not in but)
+
+
+def listening(but: Container[int] = ()) -> frozenset[tuple[int, int]]:
+    """(protocol, port) on which somebody listens for others, in this network namespace."""
+    outside = (it for it in sockets(but) if not is_loopback(it.address))
+    return frozenset((TCP if it.protocol == "TCP" else UDP, it.port) for it in outside)
 
 
 def tcp_listeners(net: Path) -> tuple[set[int], set[int]]:
@@ -42,15 +56,17 @@ def tcp_listeners(net: Path) -> tuple[set[int], set[int]]:
 
 
 def ports(table: str, protocol: int, *, loopback: bool = False) -> Iterator[int]:
+    return (it.port for it in _read(table, protocol) if is_loopback(it.address) == loopback)
+
+
+def _read(table: str, protocol: int) -> Iterator[Listener]:
     """Of one table of /proc/net, whose columns are: sl, local address:port, remote, state, ..."""
-    for line in table.splitlines()[1:]:
-        columns = line.split(maxsplit=4)
-        if len(columns) < 4 or columns[3] != _STATES[protocol]:
+    for columns in map(str.split, table.splitlines()[1:]):
+        if len(columns) < 10 or columns[3] != _STATES[protocol]:
             continue
-        address, _, port = columns[1].partition(":")
-        if _is_loopback(address) == loopback:
-            yield int(port, 16)
-
-
-def _is_loopback(address: str) -> bool:
-    return address == _LOOPBACK_6 or (len(address) == 8 and address.endswith(_LOOPBACK_4))
+        text, _, port = columns[1].partition(":")  # The address is in host-endian words.
+        words = (struct.pack("=I", int(text[at : at + 8], 16)) for at in range(0, len(text), 8))
+        found = ip_address(b"".join(words))
+        address = str(getattr(found, "ipv4_mapped", None) or found)
+        name = "TCP" if protocol == TCP else "UDP"
+        yield Listener(name, address, int(port, 16), int(columns[7]), int(columns[9]))

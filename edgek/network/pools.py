@@ -64,14 +64,14 @@ def named_pool(service: Service, snapshot: Snapshot) -> str:
 def pools_for(service: Service, snapshot: Snapshot, setting: Spans = ()) -> list[Pool]:
     """Return the pools that may give this Service an address, in the order in which to try them."""
     name, objects = named_pool(service, snapshot), snapshot.list(IPAddressPool)
-    nodes = snapshot.list(Node) if objects else ()
+    nodes = snapshot.list(Node) if objects or setting else ()
     hosts = frozenset(a.address for node in nodes for a in node.status.addresses)
     found = [
         Pool(spans_of(p), bool(name or p.spec.auto_assign), bool(p.spec.avoid_buggy_ips), hosts)
         for p in sorted(objects, key=_rank)
         if name in ("", p.key.name) and _serves(p, service, snapshot)
     ]
-    return [*found, Pool(setting)] if setting and not name else found
+    return [*found, Pool(setting, hosts=hosts)] if setting and not name else found
 
 
 def covered(advertisement: L2Advertisement, snapshot: Snapshot) -> list[IPAddressPool]:

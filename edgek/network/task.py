@@ -1,7 +1,8 @@
 """Keeps this node's links and nftables table in line with the objects.
 
 The task wakes when objects or membership change, when another program changes edgek's table, links
-or routes, and when a retry is due. It never polls. All pending changes become one transaction.
+or routes, and when a retry is due. It polls only for a port that another program holds, or has
+just left. All pending changes become one transaction.
 Small changes run inline (0.1 ms); full comparisons and conntrack work run in a thread.
 
 If the kernel refuses a change, the installed rules keep working, the error appears in the node's
@@ -57,6 +58,7 @@ from edgek.util.backoff import next_backoff_s
 log = logging.getLogger(__name__)
 
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 60.0  # after a refusal; doubles
+PORTS_AGAIN_S = 1.0
 PROBLEMS_MAX = 5  # of peers, named in the Node's condition; status has all
 SHADOWED_MAX = 5  # overlaps named in the Node's condition; status has all
 PART = "network"  # this component's name in the health registry
@@ -171,6 +173,8 @@ class _Reconciler:
         self._routes = RouteReconciler(config, cache, self._links, self.dataplane, wg, prefix)
         stack.callback(self._routes.close)
         self.tracker = ChangeTracker(config, cache, self.dataplane.desired, self._routes, prefix)
+        stack.callback(lambda: self.tracker.keeper.close() if self.tracker.keeper else None)
+        self.dataplane.foresee = self.tracker.foresee
         if membership is not None:
             self.tracker.view = membership.view
             membership.listen(self._on_membership)
@@ -234,7 +238,6 @@ class _Reconciler:
     def follow_host_ports(self, host_ports: HostPorts) -> None:
         """Read them before the first transaction, so that an agent restart does not close them."""
         self._host_ports = host_ports
-        self.tracker.read_ingress(host_ports.gateway)
         host_ports.listen(self._wake_up)
 
     async def follow_table(self) -> None:
@@ -294,12 +297,12 @@ class _Reconciler:
 
     async def run(self) -> None:
         while True:
-            with trio.move_on_after(self._retry_s or float("inf")):
+            waits = self.tracker.keeper is not None and self.tracker.keeper.waits
+            with trio.move_on_after(self._retry_s or (PORTS_AGAIN_S if waits else float("inf"))):
                 await self._wake.wait()
             self._wake = trio.Event()
             keys, self._dirty = self._dirty, set()
             self.tracker.read(keys)
-            self.tracker.read_ingress(self._host_ports.gateway)
             await self.keep()
             self.dataplane.health.pending = bool(self._retry_s) or self._wake.is_set()
 
@@ -385,6 +388,8 @@ class _Reconciler:
 
     async def _keep_table(self) -> None:
         plane, pods = self.dataplane, self.tracker.pods
+        plane.refused = self.tracker.read_host_ports(self._host_ports.gateway)
+        self._host_ports.refuse(plane.refused.get(INGRESS_OWNER, ""))
         if plane.known:
             self._stale |= plane.apply()
         else:
@@ -452,7 +457,8 @@ class _Reconciler:
         such ports change, and as long as there is one."""
         if not self.tracker.open:
             return ()
-        heard = listening()  # a millisecond for a hundred sockets
+        keeper = self.tracker.keeper
+        heard = listening(keeper.inodes() if keeper else ())  # a millisecond for a hundred sockets
         return tuple(
             f"{key} takes port {number}/{'TCP' if protocol == TCP else 'UDP'} from a program of "
             f"this host that listens there too: from outside only the {key.kind} is reached"

@@ -113,7 +113,7 @@ class Pods:
         """Wake the pods that wait to be added to or removed from the dataplane."""
         self._deps.routing_changed.unpark_all()
         for worker in self.workers.values():
-            if worker.draining:
+            if worker.draining or worker.no_port != worker.port_refusal():
                 worker.wake()
 
     def leases_changed(self) -> None:

@@ -317,6 +317,8 @@ def _start(draft: PlanBuilder, newest: ObservedContainer, observed: ObservedPod)
         draft.waiting[newest.name] = WaitingReason(CUT_OFF, inputs.unheard)
     elif inputs.unleased:
         draft.waiting[newest.name] = WaitingReason(UNLEASED, inputs.unleased)
+    elif inputs.no_port:
+        draft.waiting[newest.name] = WaitingReason("WaitingForPort", inputs.no_port)
     elif inputs.no_lan:
         draft.waiting[newest.name] = WaitingReason("WaitingForLanAddress", inputs.no_lan)
     elif newest.name in inputs.unmet and awaits_its_turn(draft.pod, newest):

@@ -13,7 +13,7 @@ import logging
 import trio
 
 from edgek.api.codec import unstructure_part
-from edgek.api.kinds.pod import HEALTHY, PORTS_OPEN
+from edgek.api.kinds.pod import HEALTHY, PORTS_FREE, PORTS_OPEN
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.pod import ContainerState, PodStatus
 from edgek.api.podspec.state import EVICTED, LEASED
@@ -91,7 +91,7 @@ def _matters(status: PodStatus) -> object:
         (c.name, _kind(c.state), c.restart_count, c.ready) for c in status.every_container
     )
     leased = get_condition(status.conditions, LEASED) is not None
-    ports = get_condition(status.conditions, PORTS_OPEN)
+    ports = [get_condition(status.conditions, type_) for type_ in (PORTS_OPEN, PORTS_FREE)]
     sick = get_condition(status.conditions, HEALTHY) is not None
     return status.phase, ready.status if ready is not None else "", leased, states, ports, sick
 

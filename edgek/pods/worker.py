@@ -31,6 +31,7 @@ from edgek.api.kinds.pod import (
     DEVICES_ATTACHED,
     DEVICES_CURRENT,
     HEALTHY,
+    PORTS_FREE,
     PORTS_OPEN,
     VOLUMES_KEPT,
 )
@@ -118,6 +119,7 @@ class PodWorker:
         self.eviction = Eviction(state, context)
         self.ports = PortWatch(state, deps.snapshot)
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
+        self.no_port = ""  # `port_refusal` at the last pass
         self.left = False  # it belongs to a cluster that this host left: treat it as deleted
         self.rivals: set[PodWorker] = set()  # pods with its name or some of its data
         self._obstacle = Obstacle()  # why it may not start because of a claim or a rival
@@ -241,6 +243,7 @@ class PodWorker:
         if state.quarantined:
             return float("inf")
         self._find_obstacle()
+        self.no_port = self.port_refusal()
         self._fetch_next_images()
         self._find_moved_peers()
         if self.devices.look() and self.devices.message:
@@ -269,6 +272,10 @@ class PodWorker:
         from edgek.pods.options import ends
 
         return ends.confirm(self.state, now)
+
+    def port_refusal(self) -> str:
+        routing = self._deps.routing
+        return routing.refused.get(self.state.key, "") if routing is not None else ""
 
     def _find_obstacle(self) -> None:
         state = self.state
@@ -393,6 +400,7 @@ class PodWorker:
             held_reason="VolumeSwitch" if obstacle.stop and not (self._closing or held) else "",
             unheard=unheard_message(state.pod, self._deps.snapshot) or obstacle.unheard,
             unleased=lease.why_waiting(state, self._deps.leases),
+            no_port=self.no_port,
             unmet=self._unmet(),
             hold_at=now + hold_s if hold_s else None,
             gone=state.gone,
@@ -572,6 +580,7 @@ class PodWorker:
             evicted,
             leased,
             self.ports.found,
+            self.no_port,
             self.devices.message,
             self.devices.late,
             older := self._older_values(),
@@ -596,6 +605,8 @@ class PodWorker:
         now = status(evolve(state.pod, status=known), state.observed, status_inputs)
         ports = self.ports.found.condition() if self.ports.found is not None else None
         now = _with_condition(self._with_limits(now), PORTS_OPEN, ports)
+        taken = Condition(type=PORTS_FREE, status="False", reason="InUse", message=self.no_port)
+        now = _with_condition(now, PORTS_FREE, taken if self.no_port else None)
         now = _with_condition(now, DEVICES_ATTACHED, self.devices.condition())
         now = _with_condition(now, DEVICES_CURRENT, self.devices.late)
         now = _with_condition(now, CONFIG_CURRENT, older)

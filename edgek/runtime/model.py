@@ -174,6 +174,7 @@ class PlanInputs:
     unheard: str = ""  # why nothing may start yet: another node may be running it
     unleased: str = ""  # why nothing may start yet: its lease is not held
     no_lan: str = ""  # why nothing may start yet: it lacks its LAN address
+    no_port: str = ""  # why nothing may start yet: one of its host ports is in use
     unmet: Mapping[str, str] = field(factory=dict)  # what a container's first start waits for
     hold_at: float | None = None  # monotonic moment from which it will be held
     gone: bool = False  # remove everything without a grace period

@@ -83,6 +83,7 @@ class Context:
     volumes: Callable[[], Awaitable[NodeVolumes]] | None = None
     autoscaling: Callable[[], Awaitable[Autoscaling]] | None = None
     replicas: Callable[[], Replicas | None] = lambda: None  # None until there is a VolumeReplica
+    port_obstacle: Callable[[Pod], str] = lambda _: ""  # why a new pod would wait on this node
     port: Port | None = None  # None if this agent has no TLS port
     rights: Rights | None = None  # of this request's client; None for the socket and for members
 

@@ -66,6 +66,7 @@ class FakeReach:
 
     def __init__(self) -> None:
         self.sends_to: set[str] = set()
+        self.refused: dict[ObjectKey, str] = {}
         self.unguarded: set[str] = set()  # uids whose policies are not in the kernel
         self._listeners: list[Callable[[], None]] = []
 

@@ -22,6 +22,7 @@ BACKED_UP = "BackedUp"  # A Node has this condition, as False, after a scheduled
 API_PORT_OPEN = "APIPortOpen"  # A Node has this condition only while it is False.
 IMAGES_IMPORTED = "ImagesImported"  # only while an archive in images-import is not imported
 ROUTES_SERVED = "RoutesServed"  # only while the host's proxy does not have the routes
+PORT_IN_USE = "PortInUse"  # its reason, if the proxy does not get a port of the host
 ROUTE_REFUSED = "RouteRefused"  # its reason, if the proxy lacks only those that the message names
 STORES_EQUAL = "StoresEqual"  # only while this store differs from another member's
 NAMES_RESOLVE = "NamesResolve"  # only while no name server answers the pods' outside queries

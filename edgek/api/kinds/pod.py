@@ -25,7 +25,8 @@ DEVICES_ATTACHED = "edgek.dev/DevicesAttached"  # Likewise: a container lacks a 
 DEVICES_CURRENT = "edgek.dev/DevicesCurrent"  # Likewise: its /dev lacks a granted device.
 # A pod has this condition only while it is False: its host cannot enforce the pod's limits.
 LIMITS_ENFORCED = "edgek.dev/LimitsEnforced"
-# A condition that a ready pod has only while a port that its Services need is closed.
+PORTS_FREE = "edgek.dev/PortsFree"  # Only False: one of its host ports is in use.
+# A ready pod has it only while a port that it publishes, or that its Services need, is closed.
 PORTS_OPEN = "edgek.dev/PortsOpen"
 # On a restored workload: a line for each host folder that its backup lacked.
 RESTORED_WITHOUT = "edgek.dev/restored-without"

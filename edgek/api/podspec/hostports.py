@@ -59,6 +59,11 @@ def as_docker(pod: Pod) -> bool:
     return pod.metadata.annotations.get(AS_DOCKER) == "true"
 
 
+def is_polite(pod: Pod) -> bool:
+    """Whether it waits for a port that is in use. A plain hostPort takes it, as in Kubernetes."""
+    return as_docker(pod) or any(is_loopback(port.address) for port in host_ports(pod))
+
+
 def with_localhost(ports: tuple[HostPort, ...]) -> tuple[HostPort, ...]:
     return (*ports, *(evolve(p, address=a) for p in ports if p.address == ANY for a in LOCALHOST))
 

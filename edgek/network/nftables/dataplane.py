@@ -13,6 +13,7 @@ from ipaddress import IPv6Network
 from attrs import define
 
 from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
 from edgek.errors import NetworkUnavailable
 from edgek.network.nftables.desired_state import DesiredState
 from edgek.network.nftables.expressions import AFFINE, COUNTS, ENDPOINTS, MAPS, UDP, Program
@@ -64,6 +65,8 @@ class Dataplane:
         self.desired = DesiredState(program.pods)
         self.health = Health()
         self.pods: frozenset[tuple[str, str]] = frozenset()  # see `guards`
+        self.refused: Mapping[ObjectKey, str] = {}  # why a pod does not get a port of the host
+        self.foresee: Callable[[Pod], str] = lambda _: ""  # the same for one that is yet to come
         self._table = table
         self._program = program
         self._clock = clock

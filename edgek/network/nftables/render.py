@@ -23,7 +23,7 @@ from edgek.api.core import Service, ServicePort, ServiceSpec
 from edgek.api.kinds.service import AFFINITY_S, ip_families, source_ranges, source_ranges_problem
 from edgek.api.machinery.dualstack import IPV6, origin
 from edgek.api.pod import Pod
-from edgek.api.podspec.hostports import published
+from edgek.api.podspec.hostports import HostPort
 from edgek.network.nftables.balancing import Hold, chain_id, chain_of, hold_chain_id
 from edgek.network.nftables.expressions import (
     AFFINE,
@@ -232,14 +232,16 @@ def node_ports(service: Service) -> Iterator[tuple[int, int]]:
             yield protocol, port.node_port
 
 
-def pod_ports(pod: Pod) -> tuple[Port, ...]:
+def pod_ports(pod: Pod, given: Iterable[HostPort]) -> tuple[Port, ...]:
     """Ports of this host that one of its pods has taken: each is a Service with one endpoint."""
     address = packed(pod.status.pod_ip or "")
-    if address is None or pod.status.phase in ("Succeeded", "Failed"):
-        return ()
+    return _host_ports(address, given) if address is not None else ()
+
+
+def _host_ports(address: bytes, given: Iterable[HostPort]) -> tuple[Port, ...]:
     return tuple(
         _outside(at, PROTOCOLS[p.protocol], p.port, target(address, p.container_port))
-        for p in published(pod)
+        for p in given
         if (at := raw(p.address)) is not None
     )
 
@@ -261,16 +263,13 @@ def api_ports(address: str, number: int, gateway: str, api_port: int) -> tuple[P
     return (Port(port_key(vip, TCP, number), target(server, api_port)),)
 
 
-def ingress_ports(gateway: str, http_port: int, https_port: int) -> tuple[Port, ...]:
-    """Return ports 80 and 443 of this host, forwarded to the Ingress proxy at `gateway`."""
+def ingress_ports(
+    gateway: str, http_port: int, https_port: int, given: Iterable[HostPort]
+) -> tuple[Port, ...]:
+    """Return the ports that lead to the Ingress proxy: the host's, and 80 and 443 of `gateway`."""
     proxy = packed(gateway)
-    if proxy is None:
-        return ()
-    return tuple(
-        Port(port_key(address, TCP, outside), target(proxy, inside))
-        for address in (proxy, NODE_PORT_ADDRESS)
-        for outside, inside in ((80, http_port), (443, https_port))
-    )
+    own = HostPort(80, "TCP", gateway, http_port), HostPort(443, "TCP", gateway, https_port)
+    return _host_ports(proxy, (*own, *given)) if proxy is not None else ()
 
 
 def hairpins(addresses: Iterable[str], gateway: str) -> dict[bytes, bytes]:
@@ -349,11 +348,6 @@ def _endpoints(
 
 def port_key(address: bytes, protocol: int, port: int) -> bytes:
     return address + bytes((protocol, 0, 0, 0, port >> 8, port & 0xFF, 0, 0))
-
-
-def number_of(port: Port) -> tuple[int, int]:
-    """(protocol, number) at which clients call it."""
-    return port.key[4], int.from_bytes(port.key[8:10], "big")
 
 
 def target(address: bytes, port: int) -> bytes:

@@ -1,7 +1,8 @@
-"""Finds out whether a ready pod listens on the ports that its Services send to.
+"""Finds out whether a ready pod listens on the ports that it publishes or its Services send to.
 
 It reads the pod's table of sockets, and makes no connection. It looks when the pod becomes ready
-and when the needed ports change, and again only for as long as one of them is closed.
+and when the needed ports change, and again only for as long as one of them is closed. A published
+port may be optional, so while another one is open, it stops looking after `OPTIONAL_S`.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from math import inf
 from pathlib import Path
 
 from edgek.api.core import Service
+from edgek.api.podspec.hostports import as_docker, host_ports
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.networking.backends import Sockets, needs
 from edgek.controllers.networking.endpoints import target_port
@@ -20,8 +22,10 @@ from edgek.util.backoff import next_backoff_s
 
 PROC = Path("/proc")
 AGAIN_S_MIN, AGAIN_S_MAX = 0.25, 10.0
+OPTIONAL_S = 600.0
 
-_Question = tuple[tuple[int, ...], set[frozenset[int]]]  # the containers' pids; groups of ports
+# the containers' pids; the groups of ports that Services need; the published ports
+_Question = tuple[tuple[int, ...], set[frozenset[int]], frozenset[int]]
 
 
 class PortWatch:
@@ -30,7 +34,7 @@ class PortWatch:
         self._state = state
         self._snapshot = snapshot
         self._asked: _Question | None = None
-        self._pause_s, self._due = 0.0, inf
+        self._pause_s, self._due, self._since = 0.0, inf, 0.0
 
     def is_outdated(self) -> bool:
         return self._question() != self._asked
@@ -39,11 +43,14 @@ class PortWatch:
         """Update `found` if that is due, and return when it is next due."""
         question = self._question()
         if question != self._asked:
-            self._asked, self._pause_s, self._due = question, 0.0, now
+            self._asked, self._pause_s, self._due, self._since = question, 0.0, now, now
         if now >= self._due:
             self.found = _closed(*question) if question is not None else None
             self._pause_s = next_backoff_s(self._pause_s, AGAIN_S_MIN, AGAIN_S_MAX)
             self._due = now + self._pause_s if self.found is not None else inf
+            if self.found and question and now > self._since + OPTIONAL_S:
+                closed, groups = {*self.found.closed}, (*question[1], question[2])
+                self._due = self._due if any(g and g <= closed for g in groups) else inf
         return self._due
 
     def _question(self) -> _Question | None:
@@ -62,14 +69,20 @@ class PortWatch:
             for service in self._snapshot.selecting(Service, pod.key.namespace, pod.metadata.labels)
             for ports in needs(service, routed_ports(service, self._snapshot))
         }
-        return (tuple(pids), groups) if pids and groups else None
+        ports = host_ports(pod) if as_docker(pod) else ()
+        published = frozenset(p.container_port for p in ports if p.protocol == "TCP")
+        return (tuple(pids), groups, published) if pids and (groups or published) else None
 
 
-def _closed(pids: tuple[int, ...], groups: set[frozenset[int]]) -> Sockets | None:
+def _closed(
+    pids: tuple[int, ...], groups: set[frozenset[int]], published: frozenset[int]
+) -> Sockets | None:
     try:
         open_, loopback = tcp_listeners(PROC / str(pids[0]) / "net")
     except OSError:  # The container has just exited.
         return None
-    closed = sorted({port for group in groups if not group & open_ for port in group})
+    closed = sorted(
+        {port for group in groups if not group & open_ for port in group} | (published - open_)
+    )
     local = tuple(port for port in closed if port in loopback)
     return Sockets(tuple(closed), tuple(sorted(open_)), local) if closed else None

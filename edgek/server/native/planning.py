@@ -9,10 +9,11 @@ from typing import Any
 
 from edgek.api.codec import structure_lenient
 from edgek.api.machinery.decode import admit
-from edgek.api.meta import Object
+from edgek.api.meta import Object, ObjectKey
 from edgek.behaviours.registry import simulate_scheduling
 from edgek.errors import EdgekError
 from edgek.explain.dry_run import SchedulingDryRun
+from edgek.explain.remedies import port_holder
 from edgek.server.context import Context
 from edgek.server.native.insight import caught_up
 from edgek.store.preview import applied
@@ -57,15 +58,21 @@ async def _lacks(context: Context, objects: Sequence[Object]) -> list[dict[str, 
 
 
 def _entry(context: Context, result: SchedulingDryRun) -> dict[str, Any]:
-    key = result.key
+    key, pod, me = result.key, result.sample, context.config.node_name
+    placed, waiting = dict(sorted(result.placed.items())), dict(result.waiting)
+    if pod is not None and context.may("list", ObjectKey("Node", "", "")):
+        snapshot = context.cache.snapshot
+        waiting = {why + port_holder(pod, why, snapshot): n for why, n in waiting.items()}
+        if me in placed and (why := context.port_obstacle(pod)):
+            waiting[why] = placed.pop(me)
     return {
         "kind": key.kind,
         "namespace": key.namespace,
         "name": key.name,
         "stay": result.stay,
         "go": result.go,
-        "placed": dict(sorted(result.placed.items())),
-        "waiting": dict(result.waiting),
+        "placed": placed,
+        "waiting": waiting,
         "evicted": [
             f"{pod.namespace}/{pod.name}" for pod in result.evicted if context.may("get", pod)
         ],

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import attrs
 import pytest
@@ -160,6 +161,7 @@ class Stage:
     world: World
     network: PodNetwork
     plane: object = None
+    config: Config = CONFIG
     board: Board = attrs.field(factory=Board)
     pods: dict[str, PodSpace] = attrs.field(factory=dict)
     echoes: list[Echo] = attrs.field(factory=list)
@@ -213,14 +215,15 @@ async def staged(*, run=True, members=None):
 
 @asynccontextmanager
 async def stage_with(zygote, run, members):
-    with topology() as (host, outside), host.entered():
+    with topology() as (host, outside), host.entered(), TemporaryDirectory() as state_dir:
         stage = Stage(host, outside, World(), PodNetwork(detect_ipv6(CONFIG).prefix, zygote))
+        stage.config = attrs.evolve(CONFIG, state_dir=Path(state_dir))
         stage.world.put(Node(metadata=ObjectMeta(name="n1"), spec=NodeSpec(pod_cidr=BLOCK)))
         try:
             async with trio.open_nursery() as nursery:
                 if run:
                     stage.plane = await nursery.start(
-                        run_dataplane, CONFIG, stage.world, stage.board, members
+                        run_dataplane, stage.config, stage.world, stage.board, members
                     )
                 for n, name in enumerate(("client", "a", "b"), 2):
                     await stage.pod(name, f"10.42.0.{n}")
@@ -832,7 +835,7 @@ async def test_a_port_of_the_host_leads_to_its_pod(kind):
 async def test_port_80_reaches_the_ingress_proxy_only_while_it_is_forwarded():
     async with staged(run=False) as s, trio.open_nursery() as nursery:
         ports = HostPorts("10.42.0.1")
-        s.plane = await nursery.start(run_dataplane, CONFIG, s.world, None, None, None, ports)
+        s.plane = await nursery.start(run_dataplane, s.config, s.world, None, None, None, ports)
         s.echo(s.host, "10.42.0.1", CONFIG.http_port, "proxy")
         assert await s.ask(s.outside, "tcp", "192.0.2.1", 80) == ("proxy", "192.0.2.2")
         for gateway, answer in (("", "refused"), ("10.42.0.1", "proxy")):

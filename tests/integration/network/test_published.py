@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
 import socket
+from contextlib import asynccontextmanager
+from pathlib import Path
 
 import attrs
 import pytest
@@ -11,13 +14,31 @@ import trio
 from edgek.api.container import Container, ContainerPort
 from edgek.api.pod import Pod, PodSpec
 from edgek.api.podspec.hostports import AS_DOCKER
+from edgek.network import port_arbiter, port_keeper, task
+from edgek.network.host_ports import HostPorts
 from edgek.node.ipv6 import ipv6_missing
 from tests.integration.network.test_ipv6_packets import six
-from tests.integration.network.test_packets import A, B, pod_object, staged, udp_talk
+from tests.integration.network.test_packets import A, B, eventually, pod_object, staged, udp_talk
 from tests.integration.network.test_policed import REFUSED
+from tests.support.netns import Echo, family_of
 
 pytestmark = pytest.mark.netns
 GATEWAY = "10.42.0.1"
+
+
+@pytest.fixture(autouse=True)
+def _quick(monkeypatch):
+    monkeypatch.setattr(port_arbiter, "FREE_S", 0.1)
+    monkeypatch.setattr(task, "PORTS_AGAIN_S", 0.05)
+
+
+@asynccontextmanager
+async def agent(s, ports: HostPorts, **settings):
+    async with trio.open_nursery() as nursery:
+        config = attrs.evolve(s.config, **settings)
+        s.plane = await nursery.start(task.run_dataplane, config, s.world, *[None] * 3, ports)
+        yield
+        nursery.cancel_scope.cancel()
 
 
 def publishing(name: str, address: str, port: int, kind="tcp", at=None, *, compose=True) -> Pod:
@@ -38,7 +59,6 @@ async def test_a_published_port_answers_at_localhost(kind):
         for address in ("127.0.0.1", "127.0.1.1"):
             assert await s.ask(s.host, kind, address, 53) == ("a", GATEWAY)
         assert await s.ask(s.outside, kind, "192.0.2.1", 53) == ("a", "192.0.2.2")
-        assert await s.ask(s.host, kind, "127.0.0.53", 53) == REFUSED
         assert await s.ask(s.host, kind, "127.0.0.1", 54) == REFUSED, "a plain hostPort"
         if not ipv6_missing():
             assert await s.ask(s.host, kind, "::1", 53) == REFUSED, "so that it tries IPv4"
@@ -84,3 +104,115 @@ async def test_a_client_whose_own_port_is_a_published_one_still_gets_its_replies
             s.world.put(publishing("a", A, 51820, "udp"))
             await s.settled()
             assert await trio.to_thread.run_sync(udp_talk, sock) == "host"
+
+
+@pytest.mark.parametrize(("kind", "address"), [("tcp", "0.0.0.0"), ("udp", "127.0.0.1")])
+async def test_a_port_stays_with_the_program_that_listens_there_until_it_goes(kind, address):
+    async with staged() as s:
+        program, pod = Echo(s.host, address, 22, "sshd"), publishing("a", A, 22, kind)
+        with program:
+            assert "in use by" in s.plane.foresee(pod)
+            s.world.put(pod)
+            await s.settled()
+            assert s.plane.refused[pod.key].startswith(f"port 22/{kind.upper()} of n1 is in use by")
+            assert (await s.ask(s.host, kind, "127.0.0.1", 22))[0] == "sshd"
+            assert (await s.ask(s.outside, kind, "192.0.2.1", 22))[0] != "a"
+        await eventually(lambda: not s.plane.refused)
+        assert (await s.ask(s.outside, kind, "192.0.2.1", 22))[0] == "a"
+
+
+async def test_what_a_published_port_would_not_hide_is_no_obstacle():
+    async with staged() as s:
+        s.echo(s.host, "127.0.0.53", 53, "resolved")
+        s.echo(s.host, "0.0.0.0", 80, "nginx")
+        s.world.put(publishing("a", A, 53, "udp"), publishing("b", B, 80, compose=False))
+        await s.settled()
+        assert s.plane.refused == {}
+        assert (await s.ask(s.host, "udp", "127.0.0.53", 53))[0] == "resolved"
+        assert (await s.ask(s.outside, "tcp", "192.0.2.1", 80))[0] == "b", "as in Kubernetes"
+
+
+@pytest.mark.parametrize("kind", ["tcp", "udp"])
+async def test_a_later_program_cannot_bind_the_port_until_the_pod_is_gone(kind, monkeypatch):
+    monkeypatch.setattr(port_arbiter, "BOOT_S", 0.0)
+    async with staged() as s:
+        s.world.put(pod := publishing("a", A, 8080, kind))
+        await s.settled()
+        assert (s.plane.health.shadowed, s.plane.foresee(pod)) == ((), "")
+
+        def listen():
+            with s.host.socket(socket.SOCK_STREAM if kind == "tcp" else socket.SOCK_DGRAM) as sock:
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                sock.bind(("127.0.0.1", 8080))
+                if kind == "tcp":
+                    sock.listen()
+
+        with pytest.raises(OSError, match="in use"):
+            listen()
+        s.world.remove(pod)
+        await s.settled()
+        listen()
+
+
+async def test_the_routes_leave_port_80_to_the_hosts_web_server_and_can_stand_behind_it():
+    async with staged(run=False) as s:
+        s.echo(s.host, "0.0.0.0", 80, "nginx")
+        async with agent(s, ports := HostPorts()):
+            s.echo(s.host, GATEWAY, s.config.http_port, "proxy")
+            ports.forward_to(GATEWAY)
+            await s.settled()
+            assert "port 80/TCP of n1 is in use" in ports.refusal
+        async with agent(s, ports := HostPorts(GATEWAY)):
+            assert "ingress_http_port" in ports.refusal
+            assert (await s.ask(s.outside, "tcp", "192.0.2.1", 80))[0] == "nginx"
+        async with agent(s, ports := HostPorts(GATEWAY), ingress_http_port=8081):
+            assert ports.refusal == ""
+            assert await s.ask(s.host, "tcp", "127.0.0.1", 8081) == ("proxy", "127.0.0.1")
+            assert (await s.ask(s.outside, "tcp", "192.0.2.1", 8081))[0] == "proxy"
+
+
+async def test_an_upgrade_leaves_port_80_to_the_routes_that_have_it():
+    async with staged(run=False) as s:
+        s.echo(s.host, "0.0.0.0", 80, "nginx")
+        for _ in range(2):
+            async with agent(s, ports := HostPorts(GATEWAY)):
+                assert ports.refusal == ""
+
+
+async def test_the_record_of_format_1_is_read():
+    async with staged(run=False) as s:
+        fixture = Path(__file__).parents[3] / "fixtures/ports/v1.json"
+        shutil.copy(fixture, s.config.state_dir / port_keeper.FILE)
+        s.echo(s.host, "0.0.0.0", 8080, "later")
+        s.world.put(waiting := publishing("a", A, 22), publishing("b", B, 8080))
+        async with agent(s, HostPorts()):
+            assert list(s.plane.refused) == [waiting.key]
+            assert "in use by ssh.service" in s.plane.refused[waiting.key]
+
+
+@pytest.mark.parametrize("kind", ["tcp", "udp"])
+@pytest.mark.parametrize("local", ["127.0.0.1", "::1"])
+async def test_more_than_a_packet_passes_both_ways_although_loopback_has_a_larger_mtu(kind, local):
+    if local == "::1" and ipv6_missing():
+        pytest.skip("this machine has no IPv6")
+    how = socket.SOCK_STREAM if kind == "tcp" else socket.SOCK_DGRAM, family_of(local)
+    data = bytes(range(256)) * 100
+    async with staged() as s:
+        s.world.put(publishing("a", A, 53, kind))
+        await s.settled()
+        with s.pods["a"].socket(*how) as server, s.host.socket(*how) as client:
+            server.settimeout(3)
+            client.settimeout(3)
+            s.echoes.pop(1).close()  # pod a's
+            server.bind(("", 8080))
+            if kind == "tcp":
+                server.listen()
+            client.connect((local, 53))
+            client.sendall(data)
+            with server.accept()[0] if kind == "tcp" else server as end:
+                if kind == "udp":
+                    end.connect(end.recvfrom(1, socket.MSG_PEEK)[1])
+                for receiver in (end, client):
+                    with receiver.makefile("rb", buffering=len(data)) as stream:
+                        assert stream.read(len(data)) == data
+                    end.sendall(data)

@@ -205,7 +205,7 @@ async def test_a_plan_names_only_the_evicted_pods_that_the_user_may_get(monkeypa
     evicted = [ObjectKey("Pod", at, "victim") for at in ("bank", "shop")]
     result = SimpleNamespace(
         key=ObjectKey("Pod", "shop", "x"), stay=0, go=0, placed={}, waiting={}, stalls=False,
-        evicted=evicted,
+        evicted=evicted, sample=None,
     )  # fmt: skip
     monkeypatch.setattr(planning, "simulate_scheduling", lambda *_: [result])
     async with cluster() as it:

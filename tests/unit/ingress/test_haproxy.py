@@ -8,6 +8,7 @@ import pytest
 
 from edgek.api.machinery.decode import admit
 from edgek.api.meta import ObjectKey
+from edgek.api.podspec.hostports import ANY, HostPort
 from edgek.errors import Invalid
 from edgek.ingress.haproxy import Files, ListenConfig, render
 from edgek.network.nftables.render import ingress_ports
@@ -79,14 +80,15 @@ def test_the_hosts_ports_are_forwarded_to_the_proxy():
     def place(raw: bytes, at: int) -> tuple[str, int]:
         return socket.inet_ntoa(raw[:4]), int.from_bytes(raw[at : at + 2], "big")
 
-    found = ingress_ports("10.42.0.1", 5542, 5543)
+    given = HostPort(80, "TCP", ANY, 5542), HostPort(443, "TCP", ANY, 5543)
+    found = ingress_ports("10.42.0.1", 5542, 5543, given)
     assert not any(port.ipv4_only for port in found)
     assert {place(port.key, 8): place(port.targets, 4) for port in found} == {
         (address, outside): ("10.42.0.1", inside)
         for address in ("0.0.0.0", "10.42.0.1")
         for outside, inside in ((80, 5542), (443, 5543))
     }
-    assert ingress_ports("", 5542, 5543) == ()
+    assert ingress_ports("", 5542, 5543, given) == ()
 
 
 # --- validation ------------------------------------------------------------------------------

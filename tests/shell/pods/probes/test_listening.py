@@ -5,6 +5,7 @@ import yaml
 
 from edgek.api.machinery.decode import admit
 from edgek.api.meta import ObjectKey
+from edgek.api.podspec.hostports import AS_DOCKER
 from edgek.controllers.networking.backends import Sockets, sockets_of
 from edgek.pods.probes import listening
 from edgek.store.api import Apply
@@ -15,7 +16,9 @@ from tests.support.podman_rig import Rig, pod_document
 def listen(proc, pid, *addresses):
     net = proc / str(pid) / "net"
     net.mkdir(parents=True, exist_ok=True)
-    (net / "tcp").write_text("heading\n" + "".join(f"0: {a} 0:0 0A 0\n" for a in addresses))
+    (net / "tcp").write_text(
+        "heading\n" + "".join(f"0: {a} 0:0 0A 0 0 0 0 0 1\n" for a in addresses)
+    )
 
 
 def send_to(rig, port):
@@ -45,4 +48,27 @@ async def test_it_looks_until_the_port_is_open(tmp_path, monkeypatch, autojump_c
         assert sockets_of(rig.pod("web")) == Sockets(), "a healthy pod is not polled"
         send_to(rig, 81)
         await rig.until(lambda: sockets_of(rig.pod("web")) == Sockets((81,)))
+        rig.stop()
+
+
+async def test_an_optional_published_port_is_reported_and_then_left_alone(
+    tmp_path, monkeypatch, autojump_clock
+):
+    monkeypatch.setattr(listening, "tcp_listeners", lambda _: (set(heard), set()))
+    heard = {8080}
+    rig, pod = Rig(tmp_path), pod_document("web")
+    pod["metadata"]["annotations"] = {AS_DOCKER: "true"}
+    pod["spec"]["containers"][0]["ports"] = [{"containerPort": n, "hostPort": n} for n in (80, 81)]
+    async with trio.open_nursery() as nursery:
+        await rig.start(nursery)
+        rig.create(pod)
+        await rig.until_phase("web", "Running")
+        await trio.sleep(2 * listening.OPTIONAL_S)
+        assert sockets_of(rig.pod("web")) == Sockets((80, 81), (8080,))
+        heard = {80}
+        await trio.sleep(20)
+        assert sockets_of(rig.pod("web")) == Sockets((81,), (80,))
+        heard = set()
+        await trio.sleep(600)
+        assert sockets_of(rig.pod("web")) == Sockets((81,), (80,)), "it is not polled"
         rig.stop()
