@@ -8,14 +8,14 @@ import re
 from edgek.api.podspec import options
 from edgek.compose.draft import Draft, Node, Unit
 
-_ALIASES = {"": "no", "false": "no", "none": "no", "any": "always", "unless-stopped": "always"}
+_ALIASES = {"false": "no", "none": "no", "any": "always", "unless-stopped": "always"}
 
 
 def restart_of(draft: Draft, service: Node) -> str:
     """Return the service's rule, as the annotation `options.RESTART` has it."""
     policy = service["deploy"]["restart_policy"]
     at = policy["condition"] if policy else service["restart"]
-    word, _, limit = (at.value or "").partition(":")
+    word, _, limit = (at.value or "unset").partition(":")
     word, limit = _ALIASES.get(word, word), str(policy["max_attempts"].value or limit).lstrip("0")
     rule = f"{word}:{limit}" if word == "on-failure" and limit else word
     if re.fullmatch(options.RESTART_RULE, rule, re.ASCII):

@@ -92,7 +92,7 @@ def _workload(draft: Draft, service: Node, name: str, *, is_job: bool) -> Doc:
     if is_job:
         rule = lifetime.restart_of(draft, service) if draft.site.host.as_docker else ""
         limit = int(rule.partition(":")[2] or 0)
-        retries = (rule or restart.value or "no") != "no" and not limit
+        retries = (rule or restart.value or "no") not in ("no", "unset") and not limit
         pod["restartPolicy"] = "OnFailure" if retries else "Never"
         spec |= {} if retries else {"backoffLimit": limit}
         spec |= {} if replicas == 1 else {"completions": replicas, "parallelism": replicas}

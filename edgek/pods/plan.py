@@ -143,15 +143,18 @@ def has_ended(pod: Pod, c: ObservedContainer) -> bool:
     rule, _, limit = restart_rule(pod.metadata.annotations, c.name).partition(":")
     if rule == "always" or c.probe_failed or c.reason in _NOT_ITS_OWN:
         return False
-    return rule == "no" or not c.exit_code or c.crashes >= float(limit or inf)
+    if rule == "unset" and c.exit_code and c.attempt:  # It was resumed, perhaps before its peers.
+        return c.ran_s >= BACKOFF_RESET_S
+    return rule in ("no", "unset") or not c.exit_code or c.crashes >= float(limit or inf)
 
 
 def awaits_its_turn(pod: Pod, c: ObservedContainer | None) -> bool:
     """Return whether dependencies may delay the container: at its first start, and at each one if
-    it would not be restarted after failing without them."""
+    it may not be restarted after failing without them."""
     if c is None or not (c.attempt or c.started_at):
         return True
-    return c.phase is Phase.CREATED and restart_rule(pod.metadata.annotations, c.name) == "no"
+    rule = restart_rule(pod.metadata.annotations, c.name)
+    return c.phase is Phase.CREATED and rule in ("no", "unset")
 
 
 def should_restart(policy: str, kind: ContainerKind, c: ObservedContainer) -> bool:

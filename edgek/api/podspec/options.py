@@ -28,7 +28,7 @@ COMPOSE_SERVICE = "edgek.dev/compose-service"  # a label; such a pod expects VOL
 # On a project's workload, one on each line: the folders whose grants it lacked when it was applied.
 COMPOSE_UNGRANTED = "edgek.dev/compose-ungranted"
 
-RESTART_RULE = r"no|always|on-failure(?::[1-9]\d{0,5})?"
+RESTART_RULE = r"unset|no|always|on-failure(?::[1-9]\d{0,5})?"
 CHECK_SETTINGS = ("interval", "timeout", "retries", "start_period", "start_interval")
 _CHECK = ":".join([r"(\d{1,6})"] * len(CHECK_SETTINGS))
 DNS_NAME = r"[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*"

@@ -6,12 +6,15 @@ final only if the pod's sandbox outlives it, which is then noted on disk to last
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from math import inf
 
 from attrs import evolve
 
+from edgek.api.podspec.options import restart_rule
 from edgek.controllers.partition.policy import CUT_OFF
+from edgek.pods.adopt import interrupted
 from edgek.pods.plan import has_ended
 from edgek.pods.state import PodState
 from edgek.pods.status import end_reason
@@ -31,10 +34,12 @@ def confirm(state: PodState, now: float) -> float:
             continue
         if (code := state.files.final_exit(c)) is not None:
             state.confirmed.add(c.id)
-            c = evolve(c, phase=Phase.EXITED, exit_code=code, crashes=c.attempt)
+            c = evolve(c, phase=Phase.EXITED, exit_code=code, crashes=c.attempt, ran_s=inf)
             state.replace(evolve(c, reason=end_reason(code, oom=c.reason == "OOMKilled")))
         elif not is_ended:
-            continue
+            rule = restart_rule(state.pod.metadata.annotations, c.name)
+            if c.phase is Phase.CREATED and rule == "unset":  # Its next run must count as resumed.
+                state.replace(interrupted(c, time.time()))
         elif sandbox is None or (sandbox.id, sandbox.phase) != (c.sandbox, Phase.RUNNING):
             state.replace(evolve(c, reason=CUT_OFF))
             with suppress(OSError):

@@ -64,7 +64,8 @@ REBOOTS = [shut_down, lambda c: evolve(c, phase=Phase.CREATED, pid=0), lambda c:
 
 
 @pytest.mark.parametrize(
-    ("rule", "codes"), [("no", [0]), ("no", [3]), ("on-failure", [1, 0]), ("on-failure:1", [1, 3])]
+    ("rule", "codes"),
+    [("unset", [0]), ("unset", [3]), ("no", [3]), ("on-failure", [1, 0]), ("on-failure:1", [1, 3])],
 )
 @pytest.mark.parametrize(
     "change", [lambda c: c, *REBOOTS], ids=["agent", "exited", "reset", "lost"]
@@ -97,6 +98,20 @@ async def test_a_server_that_ends_with_its_host_comes_back(
         await it.rig.until(lambda: it.main.state.terminated)
     await it.next_agent(shut_down)
     await it.runs(1)
+
+
+@pytest.mark.parametrize("reboot", REBOOTS, ids=["exited", "reset", "lost"])
+async def test_without_a_rule_it_is_retried_until_it_is_back(
+    tmp_path, nursery, autojump_clock, reboot
+):
+    it = await Service.start(tmp_path, nursery, "unset")
+    await it.next_agent(reboot)
+    await it.runs(1)
+    it.exit(1)
+    await it.runs(2)
+    await trio.sleep(700)
+    it.exit(1)
+    await it.stays_ended(2)
 
 
 async def test_after_a_reboot_it_awaits_its_dependency_again(tmp_path, nursery, autojump_clock):

@@ -9,7 +9,7 @@ from tests.unit.compose.test_without import read
 @pytest.mark.parametrize(
     ("keys", "rule"),
     [
-        ("init: false", "no"),
+        ("init: false", "unset"),
         ("restart: 'no'", "no"),
         ("restart: unless-stopped", "always"),
         ("restart: 'on-failure:3'", "on-failure:3"),

@@ -130,7 +130,7 @@ def test_what_kubernetes_has_no_field_for_is_an_annotation():
         "edgek.dev/ulimits": "web:nofile=9:9",
         "edgek.dev/host-names": "h",
         "edgek.dev/healthcheck": "web=0:0:0:0:0",
-        "edgek.dev/restart": "web=no",
+        "edgek.dev/restart": "web=unset",
     }
 
 
