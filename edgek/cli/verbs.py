@@ -62,6 +62,7 @@ SECTIONS = {
     "Manage this host": {
         "install": ("host.install:install", "Install or upgrade edgek on this host"),
         "uninstall": ("host.install:uninstall", "Remove edgek from this host, but keep its data"),
+        "adopt": ("adopt.command:adopt", "Take over the Compose projects that Docker runs"),
         "host": ("grants.group:host", "Grant pods devices, folders or networks of this host"),
         "doctor": ("host.doctor:doctor", "Check this host, and show how to fix each problem"),
         "agent": ("host.agent:agent", "Run this host's agent"),

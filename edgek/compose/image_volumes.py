@@ -19,14 +19,14 @@ def mount(draft: Draft, unit: Unit) -> None:
     had = host.image_claims.get(unit.name, ())
     is_here = extension.setting(draft, unit, "nodeName").value in (None, draft.site.node)
     may_pull = is_here and not draft.errors and unit.container["imagePullPolicy"] != "Never"
-    found = host.volumes_of(at.value, may_pull)
+    found = host.volumes_of(image := unit.container["image"], may_pull)
     declared = {dns_name(v["name"].value or key) for key, v in draft.root["volumes"].items()}
     for path in sorted(
         {posixpath.normpath(f"/{p.lstrip('/')}") for p in (had if found is None else found)}
     ):
         if answers.get(path) is False or _is_mounted(unit, path):
             continue
-        if (unit.name, at.value, path) in host.unkept and path not in {*had, *answers}:
+        if (unit.name, image, path) in host.unkept and path not in {*had, *answers}:
             message = f"what the running container has in {path}, a VOLUME, is lost at its restart"
             draft.warn(at, message, "save it with `edgek cp`, then list the path under `volumes`")
             continue

@@ -54,9 +54,7 @@ def as_written(value: Any) -> Any:
     return value
 
 
-_IMPORT = "build the image and run `edgek image push`"
-BUILD = Unused(f"nothing is built; {_IMPORT}")
-NO_IMAGE = _refused(f"{_IMPORT}, and name it in `image`")
+BUILD = Unused("nothing is built; build the image and run `edgek image push`")
 _FLATTEN = _refused("write it out, for example with `docker compose config --no-interpolate`")
 _MODELS = _refused("run the model's server as a service")
 _LABELS = Unused("only a service's labels are read")

@@ -7,7 +7,7 @@ import re
 from collections import ChainMap
 from collections.abc import Collection, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
-from typing import Any
+from typing import Any, NamedTuple
 
 from attrs import evolve, frozen
 
@@ -23,9 +23,15 @@ from edgek.compose.variables import read_env, substitute
 from edgek.errors import FieldError
 
 DISABLED = "disabled"  # A profile whose services, while it is not chosen, no other waits for.
+COMPLETED = "service_completed_successfully"
 _SECTIONS = ("volumes", "networks", "secrets", "configs")
 _TARGETS = {"secrets": "/run/secrets", "configs": "/", "devices": "", "volumes": ""}
 _REPEATING = ("command", "entrypoint", "gpus", "x-edgek")  # lists that may have an entry twice
+
+
+class Outline(NamedTuple):
+    profiles: Sequence[str] = ()
+    awaits: Sequence[str] = ()  # the services that must have ended before it starts
 
 
 def load(
@@ -40,6 +46,40 @@ def load(
     without: Collection[str] = (),
 ) -> Project:
     """`variables` win over `env_files`, which replace `.env`. Raises Invalid."""
+    loader, root, name = _merged(files, tree, variables, env_files, name, default_name)
+    report, services = loader.report, root.entries("services")
+    built = frozenset(key for key, at in services.items() if at.get("build") is keys.BUILD)
+    profiles = profiles or re.split("[, ]+", loader.known.get("COMPOSE_PROFILES", ""))
+    loader.complete(root, {*profiles}, {*without})
+    _check_text(root, report)
+    report.check()
+    once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
+    doc, place, warnings = root.plain(), root.place(), tuple(once.values())
+    return Project(name, loader.folder, files[0], doc, place, warnings, report.passwords, built)
+
+
+def outline(
+    files: Sequence[str], tree: Tree, variables: Mapping[str, str], env_files: Sequence[str]
+) -> tuple[str, dict[str, Outline]]:
+    """Return the project's name and all its services, active or not. Raises Invalid."""
+    _, root, name = _merged(files, tree, variables, env_files, "", "")
+    return name, {
+        key: Outline(
+            [each.data for each in service.items("profiles")],
+            [
+                k
+                for k, on in service.entries("depends_on").items()
+                if on.get("condition") == COMPLETED
+            ],
+        )
+        for key, service in root.entries("services").items()
+    }
+
+
+def _merged(
+    files: Sequence[str], tree: Tree, variables: Mapping[str, str], env_files: Sequence[str],
+    name: str, default_name: str,
+) -> tuple[_Loader, Value, str]:  # fmt: skip
     folder, report = posixpath.dirname(files[0]), Report()
     # Without a shell's PWD, the common ${PWD}/data would mount the host's /data.
     loader = _Loader(tree, folder, ChainMap({}, dict(variables), {"PWD": "."}), report)
@@ -60,13 +100,7 @@ def load(
     report.check()
     if not name:
         report.refuse(root, "the project's name has no letter from a to z", "write `name: shop`")
-    profiles = profiles or re.split("[, ]+", known.get("COMPOSE_PROFILES", ""))
-    loader.complete(root, {*profiles}, {*without})
-    _check_text(root, report)
-    report.check()
-    once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
-    doc, place, warnings = root.plain(), root.place(), tuple(once.values())
-    return Project(name, folder, files[0], doc, place, warnings, report.passwords)
+    return loader, root, name
 
 
 @frozen
@@ -120,7 +154,12 @@ class _Loader:
             if not wanted or "*" in profiles or wanted & profiles:
                 services[name] = service
                 if service.get("image") in (None, "") and service.get("build") is keys.BUILD:
-                    service.data["build"].data = keys.NO_IMAGE
+                    image = f"{self.known['COMPOSE_PROJECT_NAME']}-{name}".lower()  # as in Docker
+                    service.data |= service.made({"image": image, "pull_policy": "never"}).data
+                    hint = (
+                        f"nothing is built; run `docker compose build && edgek image push {image}`"
+                    )
+                    service.data["build"].data = keys.Unused(hint)
             elif DISABLED in wanted:
                 without.add(name)
         sections = {section: root.entries(section) for section in _SECTIONS}

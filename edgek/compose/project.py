@@ -37,6 +37,7 @@ class Project:
     place: Place
     warnings: tuple[FieldError, ...] = ()
     passwords: dict[tuple[str, int, int], list[str]] = field(factory=dict, repr=False)  # of Report
+    built: frozenset[str] = frozenset()  # the services that have `build`
 
     def error(self, path: str, message: str, hint: str = "") -> FieldError:
         spot = self.place.find(path)

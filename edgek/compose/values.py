@@ -33,15 +33,21 @@ class Value:
         return Value(data, self.spot, self.path)
 
     def entries(self, key: str) -> dict[str, Value]:
-        found = self.data[key].data if key in self.data else None
+        found = self._child(key)
         return found if isinstance(found, dict) else {}
 
     def items(self, key: str) -> list[Value]:
-        found = self.data[key].data if key in self.data else None
+        found = self._child(key)
         return found if isinstance(found, list) else []
 
+    def _child(self, key: str) -> Any:
+        return self.data[key].data if self._has(key) else None
+
+    def _has(self, key: str) -> bool:
+        return isinstance(self.data, dict) and key in self.data
+
     def get(self, key: str, default: Any = None) -> Any:
-        return self.data[key].plain() if key in self.data else default
+        return self.data[key].plain() if self._has(key) else default
 
     def plain(self) -> Any:
         if isinstance(self.data, dict):

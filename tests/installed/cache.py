@@ -59,7 +59,7 @@ chown -R www-data /var/lib/nginx
 """
 POSTGRES = "docker.io/library/postgres:17"
 POSTGRES_CONFIG = [
-    "ENV PATH=/usr/lib/postgresql/17/bin:/bin",
+    "ENV PATH=/usr/lib/postgresql/17/bin:/usr/bin:/bin",
     "ENV PGDATA=/var/lib/postgresql/data",
     'ENTRYPOINT ["/entrypoint"]',
     'CMD ["postgres"]',
@@ -96,6 +96,23 @@ if [ ! -s "$PGDATA/PG_VERSION" ]; then
   echo "listen_addresses = '*'" >> "$PGDATA/postgresql.conf"
 fi
 exec "$@"
+"""
+MARIADB = "docker.io/library/mariadb:11"
+MARIADB_CONFIG = ["ENV PATH=/usr/sbin:/usr/bin:/bin", 'CMD ["/start"]', "VOLUME /var/lib/mysql"]
+# The image has the system tables, which Docker copies into a new volume.
+MARIADB_SETUP = r"""
+programs="/usr/sbin/mariadbd /usr/bin/mariadb"
+libraries=$(ldd $programs | grep -o '/[^ ]* (' | tr -d ' (' | sort -u)
+mkdir -p /image/bin /image/etc /image/var/lib
+cp -rL --parents $programs $libraries /usr/share/mariadb/english /image
+mariadb-install-db --no-defaults --force --datadir=/image/var/lib/mysql --innodb-log-file-size=8M
+cp /usr/bin/busybox /image/bin
+chroot /image /bin/busybox --install -s /bin
+install -d -m 1777 /image/tmp /image/run/mysqld
+printf 'root:x:0:0::/:/bin/sh\nmysql:x:999:999::/:/bin/sh\n' > /image/etc/passwd
+printf '#!/bin/sh -e\nchown -R 999:999 /var/lib/mysql\nexec mariadbd --user=mysql %s\n' \
+  '--skip-grant-tables --skip-name-resolve --innodb-log-file-size=8M' > /image/start
+chmod +x /image/start
 """
 DNSMASQ_SETUP = r"""
 mkdir -p usr/bin etc var/lib/misc var/run
@@ -246,6 +263,21 @@ def postgres() -> Path:
     return _cached("postgres", recipe, build) / "postgres.tar"
 
 
+def mariadb() -> Path:
+    """An archive with a small image of MariaDB, under the name of the official one."""
+
+    def build(into: Path) -> None:
+        work = into / "work"
+        work.mkdir(parents=True)
+        _debian(work / "root", "mariadb-server busybox-static", MARIADB_SETUP)
+        image = (work / "root" / "image").rename(work / "image")
+        _save(image, {"mariadb.tar": (MARIADB, "docker-archive", MARIADB_CONFIG)}, into)
+        shutil.rmtree(work)
+
+    recipe = (SUITE, MARIADB, MARIADB_CONFIG, MARIADB_SETUP)
+    return _cached("mariadb", recipe, build) / "mariadb.tar"
+
+
 def redis() -> Path:
     """An archive with a small image of this machine's Redis, under the name of the official one."""
 
@@ -297,8 +329,9 @@ def _save(root: Path, archives: dict[str, tuple[str, str, list[str]]], into: Pat
         podman = ["podman", "--root", work / "storage", "--runroot", run, "--tmpdir", run]
         podman += ["--storage-driver=vfs", "--events-backend=none", "--cgroup-manager=cgroupfs"]
         for archive, (name, kind, instructions) in archives.items():
-            path = "ENV PATH=/usr/sbin:/usr/bin"
-            changes = [f"--change={line}" for line in (path, *instructions)]
+            has_path = any(line.startswith("ENV PATH=") for line in instructions)
+            path = [] if has_path else ["ENV PATH=/usr/sbin:/usr/bin"]  # Docker takes the first.
+            changes = [f"--change={line}" for line in (*path, *instructions)]
             sh(*podman, "import", *changes, work / "layer.tar", name)
             sh(*podman, "save", "--format", kind, "-o", into / archive, name)
 

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 # The node that these verbs assume. What `validate` makes is not shown, so any name will do.
 _WITHOUT_AGENT = {"validate": "this-host", "render": "", "convert": ""}
+_DOCKER = "/var/run/docker.sock"
 _STATUS = "/apis/edgek.dev/v1/status"
 
 
@@ -79,6 +80,10 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
         with suppress(Failure):
             node = local_node()
     verb = ctx.command.name
+    if verb == "apply" and node and os.access(_DOCKER, os.W_OK):
+        from edgek.cli.adopt import docker
+
+        docker.refuse_if_running(os.path.dirname(files[0]))
     asks = verb not in (*_WITHOUT_AGENT, "delete") or (verb == "convert" and node)
     options = objects.Options(
         name=name, variables=os.environ, profiles=meta.get("edgek.profile", ()),

@@ -25,7 +25,7 @@ REMOVABLE = (
 )  # fmt: skip
 
 
-def _present(client: Client, project: str) -> Iterator[Doc]:
+def present(client: Client, project: str) -> Iterator[Doc]:
     for kind in filter(None, map(kinds.named, REMOVABLE)):
         for doc in listed(client, kind, [project], f"{PROJECT}={project}") or ():
             meta = doc["metadata"]
@@ -37,7 +37,7 @@ def to_delete(client: Client, loaded: Sequence[Loaded]) -> list[Target]:
     """All of a project, also the services that its files no longer have."""
     found = []
     for project in sorted({it.project for it in loaded} - {""}):
-        keys = map(key_of, _present(client, project))
+        keys = map(key_of, present(client, project))
         found += [Target(kinds.find(kind), name, project) for kind, _, name in keys]
         hint = f"to delete them: edgek delete namespace {project}"
         sys.stderr.write(f"namespace/{project} is kept, with its claims and Secrets ({hint})\n")
@@ -72,7 +72,7 @@ def leftovers(
     Job. A service that is absent may be in another profile, so it waits for `prune`."""
     applied = {key_of(it["after"]): it["after"] for it in previews if it["namespace"] == project}
     services = set(map(_service, applied.values())) - {""}
-    old = [doc for doc in _present(client, project) if key_of(doc) not in applied]
+    old = [doc for doc in present(client, project) if key_of(doc) not in applied]
     old = [doc for doc in old if not doc["metadata"].get("deletionTimestamp")]
     _check_renames(old, [it["after"] for it in previews if not it["before"]])
     if not prune and (absent := set(map(_service, old)) - services - {""}):

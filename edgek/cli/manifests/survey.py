@@ -19,7 +19,7 @@ from edgek.api.kinds.pod import UNKEPT, VOLUMES_KEPT
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure, printable
-from edgek.compose.host import IMAGE_VOLUME, SOURCE, Held, Host
+from edgek.compose.host import ADOPTED_IMAGES, IMAGE_VOLUME, SOURCE, Held, Host
 from edgek.document import Doc
 from edgek.mounts import folders
 
@@ -29,9 +29,10 @@ FOLDER_LEVEL = levels.ANNOTATIONS["PersistentVolumeClaim"][FOLDER]
 def host(client: Client, node: str, project: str, *, pulls: bool) -> Host:
     """`node` is the one whose files this command sees, or "". Raises Failure."""
 
-    def every(kind: str) -> dict[str, Doc]:
+    def every(kind: str, name: str = "") -> dict[str, Doc]:
+        query = f"?fieldSelector=metadata.name%3D{name}" * bool(name)
         try:
-            items = client.get(kinds.find(kind).path(project))["items"]
+            items = client.get(kinds.find(kind).path(project) + query)["items"]
         except Failure as failure:
             if failure.reason not in ("Forbidden", "NotFound"):
                 raise
@@ -45,6 +46,8 @@ def host(client: Client, node: str, project: str, *, pulls: bool) -> Host:
     for mark in filter(None, (_marks(claim).get(IMAGE_VOLUME) for claim in every_claim)):
         service, _, path = mark.partition(":")
         found.image_claims.setdefault(service, []).append(path)
+    kept = every("ConfigMap", ADOPTED_IMAGES).get(ADOPTED_IMAGES, {}).get("data", {})
+    found.adopted = {service: text.split() for service, text in kept.items()}
     found.unkept = {each for pod in every("Pod").values() for each in _unkept(pod)}
     found.volumes_of = cache(lambda image, may: _volumes(client, image, pull=may and pulls))
     grants = every("Node").get(node, {}).get("status", {}).get("grants", ()) if node else ()

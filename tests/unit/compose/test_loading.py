@@ -152,8 +152,10 @@ def test_errors_have_their_line(line):
     assert WRONG[line] in found
 
 
-def test_only_a_build_without_an_image_is_refused():
-    assert "edgek image push" in errors("services: {web: {build: .}}")
+def test_a_build_without_an_image_gets_dockers_name_and_is_never_pulled():
+    built = project("name: shop\nservices: {web: {build: .}}")
+    assert built.doc["services"]["web"].items() >= {("image", "shop-web"), ("pull_policy", "never")}
+    assert "edgek image push shop-web`" in built.warnings[0].hint
     loaded = project(web("build: .") + "    logging: {driver: local}\nx-mine: 1\n")
     assert [(w.line, w.message) for w in loaded.warnings] == [(n, "has no effect") for n in (4, 5)]
     assert loaded.doc["services"]["web"].keys() == {"image", "networks"}
@@ -321,7 +323,7 @@ secrets: {key: {file: missing}}
     assert chosen == project(text, profiles=["debug"]).doc
     assert chosen["services"]["web"]["depends_on"].keys() == {"debug"}
     assert chosen["volumes"] == {"logs": {"external": True, "name": "old"}}
-    assert "services.dev.build" in errors(text, profiles=["*"])
+    assert "services.dev.env_file" in errors(text, profiles=["*"])
     assert "is not active" in errors(text.replace("false", "true"))
 
 

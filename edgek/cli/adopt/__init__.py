@@ -1,0 +1,1 @@
+"""`edgek adopt`: takes Compose projects over from Docker, and gives them back."""

@@ -1,0 +1,73 @@
+"""What a take-over and its undoing ask of the agent."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+
+from edgek.cli.adopt.record import TOKEN, Record
+from edgek.cli.client import kinds
+from edgek.cli.client.http import Client
+from edgek.cli.failure import Failure
+from edgek.cli.host.image import PATH as IMAGES
+from edgek.cli.manifests import survey
+from edgek.cli.manifests.compose import local_node
+from edgek.cli.objects.apply_request import PATH as APPLY
+from edgek.compose.draft import PROJECT
+from edgek.compose.host import Host
+from edgek.document import Doc
+
+POLL_S = 0.1
+
+
+def get(path: str) -> Doc:
+    """Each request has its own connection, since the agent may restart between two steps."""
+    with closing(Client()) as client:
+        return client.get(path)
+
+
+def every(kind: str, namespace: str = "") -> dict[str, Doc]:
+    return {doc["metadata"]["name"]: doc for doc in get(kinds.find(kind).path(namespace))["items"]}
+
+
+def workloads(namespace: str) -> list[Doc]:
+    found = (doc for kind in ("Deployment", "Job") for doc in every(kind, namespace).values())
+    return [doc for doc in found if PROJECT in (doc["metadata"].get("labels") or {})]
+
+
+def containers_of(docs: Sequence[Doc]) -> Iterator[tuple[Doc, Doc]]:
+    """Yield each container of the workloads among `docs`, with the spec of its pod."""
+    for doc in docs:
+        if doc["kind"] in ("Deployment", "Job"):
+            pod = doc["spec"]["template"]["spec"]
+            yield from ((container, pod) for container in pod["containers"])
+
+
+def images() -> list[Doc]:
+    return list(get(IMAGES)["items"])
+
+
+def host(namespace: str) -> Host:
+    with closing(Client()) as client:
+        return survey.host(client, local_node(), namespace, pulls=False)
+
+
+def apply(docs: Sequence[Doc], **how: bool) -> Doc:
+    body = json.dumps({"items": docs, **how, "source": "edgek adopt"}).encode()
+    with closing(Client()) as client:
+        return client.request("POST", APPLY, body).json()
+
+
+def was_applied(record: Record) -> bool:
+    namespace = every("Namespace").get(record.namespace, {"metadata": {}})
+    return bool((namespace["metadata"].get("annotations") or {}).get(TOKEN) == record.token)
+
+
+def wait(is_done: Callable[[], object], timeout_s: float, problem: str, hint: str = "") -> None:
+    end = time.monotonic() + timeout_s
+    while not is_done():
+        if timeout_s and time.monotonic() > end:
+            raise Failure(problem, hint)
+        time.sleep(POLL_S)

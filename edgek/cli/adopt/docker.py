@@ -1,0 +1,170 @@
+"""Reads and controls Docker's containers with the `docker` command."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import shutil
+import subprocess
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from graphlib import TopologicalSorter
+
+from attrs import frozen
+
+from edgek.cli.failure import Failure
+from edgek.document import Doc
+
+LABEL = "com.docker.compose."
+HEALTH_S = 120.0  # After this time, a container's dependants are started all the same.
+Needs = Mapping[str, Mapping[str, str]]  # for each service, the condition of each that it awaits
+
+
+@frozen
+class Container:
+    doc: Doc  # of `docker inspect`
+
+    def label(self, key: str) -> str:
+        return str((self.doc["Config"]["Labels"] or {}).get(LABEL + key, ""))
+
+    @property
+    def id(self) -> str:
+        return str(self.doc["Id"])
+
+    @property
+    def name(self) -> str:
+        return str(self.doc["Name"]).lstrip("/")
+
+    @property
+    def project(self) -> str:
+        """A container of `docker compose run` is no part of its project."""
+        return "" if self.label("oneoff") == "True" else self.label("project")
+
+    @property
+    def service(self) -> str:
+        return self.label("service")
+
+    @property
+    def folder(self) -> str:
+        return self.label("project.working_dir")
+
+    @property
+    def is_running(self) -> bool:
+        return bool(self.doc["State"]["Running"])
+
+    @property
+    def health(self) -> str:
+        state = self.doc["State"]
+        return "restarting" if state["Restarting"] else state.get("Health", {}).get("Status", "")
+
+    @property
+    def policy(self) -> str:
+        policy = self.doc["HostConfig"]["RestartPolicy"]
+        retries = policy["MaximumRetryCount"]
+        return (policy["Name"] or "no") + f":{retries}" * bool(retries)
+
+    def paths(self, key: str) -> list[str]:
+        return [os.path.join(self.folder, each) for each in self.label(key).split(",") if each]
+
+    def mounts(self, kind: str) -> dict[str, Doc]:
+        """Return those of the kind "bind" or "volume", by their path in the container."""
+        found = (mount for mount in self.doc["Mounts"] if mount["Type"] == kind)
+        return {os.path.normpath(mount["Destination"]): mount for mount in found}
+
+
+def run(*words: str, timeout_s: float | None = None) -> str:
+    """Raises Failure."""
+    try:
+        done = subprocess.run(
+            ["docker", *words], stdin=subprocess.DEVNULL, capture_output=True, text=True,
+            errors="replace", timeout=timeout_s,
+        )  # fmt: skip
+    except subprocess.TimeoutExpired:
+        raise Failure(f"docker {words[0]} did not answer") from None
+    if done.returncode:
+        raise Failure(f"docker {words[0]} failed: {done.stderr.strip() or done.returncode}")
+    return done.stdout
+
+
+def inspect(kind: str, names: Iterable[str]) -> list[Doc]:
+    unique = sorted(set(names))
+    return list(json.loads(run(kind, "inspect", "--", *unique))) if unique else []
+
+
+def containers(*options: str, timeout_s: float | None = None) -> list[Container]:
+    ids = run("ps", "--quiet", "--no-trunc", *options, timeout_s=timeout_s).split()
+    return sorted(map(Container, inspect("container", ids)), key=lambda each: each.name)
+
+
+def of_project(name: str) -> list[Container]:
+    found = containers("--all", "--filter", f"label={LABEL}project={name}")
+    return [container for container in found if container.project]
+
+
+def refuse_if_running(folder: str) -> None:
+    """Raise Failure if Docker runs the project in this folder, and writes to the host's files."""
+    try:
+        found = containers("--filter", f"label={LABEL}project", timeout_s=5)
+    except (Failure, OSError):
+        return
+    for each in (c for c in found if os.path.realpath(c.folder or "/") == os.path.realpath(folder)):
+        if any(mount["RW"] for mount in each.mounts("bind").values()):
+            hint = f"run `sudo edgek adopt {shlex.quote(each.folder)}`, or stop it in Docker"
+            raise Failure(f"Docker runs {each.name} from this folder, on the same data", hint)
+
+
+def check() -> None:
+    """Raise Failure unless Docker runs as root on this host, and containers see the host's ids."""
+    if shutil.which("docker") is None:
+        raise Failure("there is no `docker` command here", "run a project with `edgek apply -f`")
+    about = json.loads(run("info", "--format", "{{json .}}"))
+    if errors := about.get("ServerErrors"):
+        raise Failure(f"Docker does not answer: {errors[0]}", "sudo systemctl start docker")
+    options = " ".join(about.get("SecurityOptions") or ())
+    is_mapped = "name=rootless" in options or "name=userns" in options
+    if is_mapped or not os.path.isdir(about.get("DockerRootDir", "")):
+        hint = "move by hand, as `edgek help adopt` describes"
+        raise Failure("this Docker is rootless, remaps users or runs on another machine", hint)
+
+
+def set_policies(policies: Mapping[str, str]) -> None:
+    """Give the container with each id its restart policy."""
+    for policy in set(policies.values()):
+        run("update", f"--restart={policy}", *(id for id in policies if policies[id] == policy))
+
+
+def _in_order(found: Sequence[Container], needs: Needs) -> Iterator[list[Container]]:
+    """Yield groups that wait only for earlier ones."""
+    order = TopologicalSorter({each.service: needs.get(each.service, ()) for each in found})
+    order.prepare()
+    while services := order.get_ready():
+        if group := [each for each in found if each.service in services]:
+            yield group
+        order.done(*services)
+
+
+def stop(found: Sequence[Container], needs: Needs) -> None:
+    """Stop the containers so that no reboot starts them, each before those that it needs."""
+    set_policies({each.id: "no" for each in found})
+    for group in reversed(list(_in_order(found, needs))):
+        run("stop", *(each.id for each in group))
+
+
+def start(found: Sequence[Container], needs: Needs) -> None:
+    """Start all that can be started. Raises Failure for the others."""
+    awaited = {name for on in needs.values() for name in on if on[name] == "service_healthy"}
+    problems = []
+    for group in _in_order(found, needs):
+        try:
+            run("start", *(each.id for each in group))
+        except Failure as failure:
+            problems.append(failure.message)
+        ids, end = [c.id for c in group if c.service in awaited], time.monotonic() + HEALTH_S
+        while time.monotonic() < end and any(
+            now.is_running and now.health == "starting"
+            for now in map(Container, inspect("container", ids))
+        ):
+            time.sleep(0.2)
+    if problems:
+        raise Failure("\n".join(problems))

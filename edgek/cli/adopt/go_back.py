@@ -1,0 +1,220 @@
+"""Gives a project back to Docker with its current data. Each step can be repeated.
+
+It does not read the project's files, which pods may have written.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+
+from edgek.api.kinds.gitsource import CREATOR
+from edgek.api.kinds.persistentvolume import NODE
+from edgek.api.kinds.persistentvolumeclaim import FOLDER
+from edgek.cli.adopt import cluster, docker
+from edgek.cli.adopt.docker import Container
+from edgek.cli.adopt.record import ADOPTING, GOING_BACK, IN_DOCKER, STARTING_DOCKER, Record
+from edgek.cli.client import kinds
+from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline, condition_is
+from edgek.cli.failure import Failure
+from edgek.cli.manifests import projects
+from edgek.cli.manifests.compose import local_node
+from edgek.cli.output.bar import progress_bar
+from edgek.cli.volumes import archives, move
+from edgek.cli.volumes.places import Place
+from edgek.compose.draft import SERVICE, dns_name
+from edgek.compose.host import Held
+from edgek.document import Doc
+from edgek.install.record import remove
+from edgek.runtime import image_names
+from edgek.storage import archive, programs
+from edgek.util import atomic
+
+Say = Callable[[str], None]
+
+
+def edgek_has_data(record: Record) -> bool:
+    if record.state == ADOPTING:  # The agent need not be asked before the volumes are copied.
+        return bool(record.started) and cluster.was_applied(record)
+    return record.state not in (IN_DOCKER, STARTING_DOCKER)
+
+
+def doubts(record: Record) -> Iterator[str]:
+    """Yield what a person has to accept first. Raises Failure if the project cannot go back."""
+    found = _containers(record)
+    if not edgek_has_data(record):
+        return
+    _check_hosts(record.namespace)
+    workloads = cluster.workloads(record.namespace)
+    for marks in (doc["metadata"].get("annotations") or {} for doc in workloads):
+        if CREATOR in marks:
+            hint = "take it out of that repository first"
+            raise Failure(f"the GitSource {marks[CREATOR]} would start it again", hint)
+    if names := record.started_again(found):
+        yield f"Docker has run {', '.join(names)} since. What it wrote to volumes is set aside."
+    claims = cluster.every("PersistentVolumeClaim", record.namespace)
+    for name in record.claims.keys() - claims.keys():
+        yield f"The claim {name} is gone, so Docker gets its data of the day of the take-over."
+    for name, claim in claims.items():
+        if name not in record.claims and FOLDER not in (claim["metadata"].get("annotations") or {}):
+            yield f"The claim {name} has no volume in Docker, so its data stays in edgek."
+    if record.state != GOING_BACK and (changed := _changed_images(record, found, workloads)):
+        yield (
+            f"Docker's image of {', '.join(changed)} may not be the one that last wrote the data. "
+            "An older program can fail on newer data, or damage it."
+        )
+
+
+def _changed_images(record: Record, found: Sequence[Container], docs: Sequence[Doc]) -> list[str]:
+    names = {each["name"]: each["image"] for each, _ in cluster.containers_of(docs)}
+    known = {(image["name"], image["id"]) for image in cluster.images()}
+    return [
+        service
+        for service, (dockers, name, id) in record.images.items()
+        if names.get(dns_name(service)) != name
+        or (image_names.full(name), id) not in known
+        or any(each.service == service and each.doc["Image"] != dockers for each in found)
+    ]
+
+
+def _containers(record: Record) -> list[Container]:
+    """Return the recorded containers, or those that a person has made in their place."""
+    found = docker.of_project(record.project)
+    wanted = {*record.running, *(service for service, _ in record.claims.values())}
+    if gone := wanted - {each.service for each in found}:
+        hint = (
+            f"check the project's files, which pods may have changed, and run `docker compose -p "
+            f"{record.project} create` in {shlex.quote(record.folder)}"
+        )
+        raise Failure(f"Docker no longer has a container for {', '.join(sorted(gone))}", hint)
+    for claim in record.claims:
+        _volume(record, claim, found)
+    return found
+
+
+def _volume(record: Record, claim: str, found: Sequence[Container]) -> Path:
+    service, target = record.claims[claim]
+    for each in found:
+        if each.service == service and (mount := each.mounts("volume").get(target)):
+            (volume,) = docker.inspect("volume", [mount["Name"]])
+            if volume["Driver"] == "local" and "device" not in (volume["Options"] or ()):
+                return Path(volume["Mountpoint"])
+    hint = "give it one again, and run `docker compose create`"
+    raise Failure(f"in Docker, {service} has no volume at {target} for the claim {claim}", hint)
+
+
+def _away() -> set[str]:
+    return {name for name, node in cluster.every("Node").items() if not condition_is(node, "Ready")}
+
+
+def _check_hosts(namespace: str) -> None:
+    volumes, away = cluster.every("PersistentVolume"), _away() - {local_node()}
+    for name, claim in cluster.every("PersistentVolumeClaim", namespace).items():
+        volume = volumes.get(claim["spec"].get("volumeName"), {"metadata": {}})
+        if (node := (volume["metadata"].get("annotations") or {}).get(NODE)) in away:
+            hint = f"bring it back, or go on from a copy: edgek volume recover {namespace}/{name}"
+            raise Failure(f"the claim {name} is on node {node}, which does not answer", hint)
+
+
+def carry_out(record: Record, say: Say, timeout_s: float) -> None:
+    """Raises Failure."""
+    found = _containers(record)
+    if record.state != STARTING_DOCKER:
+        brings_data = edgek_has_data(record)
+        record.policies = {each.id: record.policies.get(each.id, each.policy) for each in found}
+        record.save(GOING_BACK if brings_data else record.state)
+        docker.stop(found, record.needs)  # An interrupted `docker stop` may still be under way.
+        if brings_data:
+            say("stopping it in edgek")
+            _stop_pods(record.namespace, timeout_s)
+            _bring_data(record, found, say, timeout_s)
+        record.save(STARTING_DOCKER)
+    say("starting it in Docker")
+    docker.set_policies({c.id: record.policies[c.id] for c in found if c.id in record.policies})
+    docker.start([each for each in found if each.service in record.running], record.needs)
+    record.save(IN_DOCKER)
+
+
+def _stop_pods(namespace: str, timeout_s: float) -> None:
+    with closing(Client()) as client:
+        for doc in list(projects.present(client, namespace)):
+            path = kinds.find(doc["kind"]).path(namespace, doc["metadata"]["name"])
+            try:
+                client.request("DELETE", path, b'{"propagationPolicy": "Foreground"}').body()
+            except Failure as failure:
+                if failure.reason != "NotFound":
+                    raise
+    hint = f"see `edgek get pods -n {namespace}`; remove a project from /etc/edgek first"
+    cluster.wait(lambda: not _users(namespace), timeout_s, "pods still use its data", hint)
+
+
+def _users(namespace: str) -> list[Doc]:
+    """Return the workloads and pods that could write. One on an absent host has no data here."""
+    found = [d for d in cluster.workloads(namespace) if not d["metadata"].get("deletionTimestamp")]
+    away = _away() - {local_node()}
+    for pod in cluster.every("Pod", namespace).values():
+        sources = {key for volume in pod["spec"].get("volumes", ()) for key in volume}
+        is_own = SERVICE in (pod["metadata"].get("labels") or {})
+        is_near = pod["spec"].get("nodeName") not in away or "nfs" in sources
+        if is_near and (is_own or "persistentVolumeClaim" in sources):
+            found.append(pod)
+    return found
+
+
+def _bring_data(record: Record, found: Sequence[Container], say: Say, timeout_s: float) -> None:
+    namespace, node = record.namespace, local_node()
+
+    def elsewhere() -> list[Held]:
+        held = cluster.host(namespace).folders.values()
+        return [each for each in held if (each.node, each.path) != (node, each.folder)]
+
+    _check_hosts(namespace)
+    for held in elsewhere():
+        say(f"bringing {held.folder} back from node {held.node}")
+        with closing(Client()) as client:
+            asked = move.ask(client, "POST", namespace, [held.name], node=node)
+            move.finish(client, namespace, asked, Deadline(0))
+    hint = f"see `edgek data -n {namespace}`"
+    cluster.wait(lambda: not elsewhere(), timeout_s, "a folder is not back in its place", hint)
+    for claim in record.claims.keys() & cluster.every("PersistentVolumeClaim", namespace).keys():
+        say(f"copying the claim {claim} into Docker's volume")
+        kept = _replace(_volume(record, claim, found), Place("claim", namespace, claim, ""))
+        say(f"what the volume had is kept in {kept}")
+    if _users(namespace):
+        raise Failure("something has started it in edgek again", "remove it from /etc/edgek")
+
+
+def _replace(directory: Path, claim: Place) -> Path:
+    """Only root can reach the directory above, and the archive's links are created last."""
+    new = directory.with_name(f"{directory.name}.edgek-partial")
+    remove(new)
+    argv = [*programs.PYTHON, archive.__file__, "unpack", str(new)]
+    try:
+        with (
+            tempfile.TemporaryFile() as said,
+            subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=said, stderr=said) as unpacking,
+            progress_bar() as bar,
+            closing(archives.exported(claim, {"freeze": 0}, {}, bar.show)) as chunks,
+        ):
+            assert unpacking.stdin is not None
+            with suppress(BrokenPipeError), unpacking.stdin:
+                unpacking.stdin.writelines(chunks)
+            if unpacking.wait():
+                said.seek(0)
+                raise Failure(f"write {new}: {said.read().decode(errors='replace').strip()}")
+    except BaseException:
+        remove(new)
+        raise
+    kept = directory.with_name(f"{directory.name}.before-{time.strftime('%Y%m%d-%H%M%S')}")
+    with suppress(FileNotFoundError):  # An interrupted attempt has set it aside.
+        os.rename(directory, kept)
+    os.rename(new, directory)
+    atomic.sync_directory(directory.parent)
+    return kept

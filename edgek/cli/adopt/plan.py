@@ -1,0 +1,280 @@
+"""Works out what the take-over of one project needs, without changing anything."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import stat
+import subprocess
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import NamedTuple
+
+from attrs import Factory, define
+
+from edgek.api.grant import host_command
+from edgek.api.kinds.persistentvolumeclaim import FOLDER
+from edgek.cli.adopt import cluster, docker, source
+from edgek.cli.adopt.docker import Container
+from edgek.cli.adopt.record import IN_DOCKER, Record
+from edgek.cli.failure import Failure
+from edgek.cli.manifests.compose import local_node
+from edgek.compose.draft import Site, dns_name
+from edgek.compose.host import FILE, SPECIAL, Host
+from edgek.compose.translate import translate
+from edgek.document import Doc
+from edgek.errors import FieldError, Invalid
+from edgek.install.grants import ledger
+from edgek.install.system import STATE
+from edgek.mounts import folders
+from edgek.runtime import image_names
+from edgek.sources.tree import Tree
+from edgek.util.humanize import binary_size
+
+MEASURE_S = 10.0  # for one folder, which may be a media library
+
+
+class Volume(NamedTuple):
+    """One of Docker's, with a service that mounts it and the path there."""
+
+    name: str
+    path: str
+    service: str
+    target: str
+    size_bytes: int
+
+
+class Image(NamedTuple):
+    id: str  # Docker's
+    written: str
+    name: str  # in edgek
+    size_bytes: int
+
+
+@define
+class Plan:
+    record: Record  # It is not stored yet.
+    found: list[Container]  # all of the project's
+    source: source.Source
+    images: dict[str, Image] = Factory(dict)  # by service
+    volumes: dict[str, Volume] = Factory(dict)  # by the claim that gets it
+    folders: dict[str, int | None] = Factory(dict)  # with their sizes
+    grants: dict[str, bool] = Factory(dict)  # commands, and whether the project needs each to start
+    notes: list[str] = Factory(list)
+    doubts: list[str] = Factory(list)  # A person has to accept these.
+
+    def objects(self, host: Host, warnings: list[FieldError] | None = None) -> list[Doc]:
+        host.adopted = {dns_name(s): (i.written, i.name) for s, i in self.images.items()}
+        project = self.source.project
+        site = Site(Tree(), project.folder, local_node(), host)
+        return [it.value for it in translate(project, site, [] if warnings is None else warnings)]
+
+
+def make(
+    every: Sequence[Container], project: str, name: str, without: Collection[str],
+    records: Mapping[str, Record],
+) -> Plan:  # fmt: skip
+    """`name` is the project's in edgek. Raises Failure if it cannot be adopted."""
+    found, old = [each for each in every if each.project == project], records.get(project)
+    record = Record(project, dns_name(name), found[0].folder)
+    record.policies = {each.id: each.policy for each in found}
+    running = {each.service for each in found if each.is_running}
+    if old and old.state != IN_DOCKER:  # An interrupted attempt has stopped them.
+        record.policies |= {id: old.policies[id] for id in record.policies if id in old.policies}
+        running |= {*old.running}
+    record.running, record.token = sorted(running), os.urandom(8).hex()
+    _check_namespace(record, old, records)
+    images = {i["Id"]: i for i in docker.inspect("image", (each.doc["Image"] for each in found))}
+    configs = {id: image["Config"] or {} for id, image in images.items()}
+    try:
+        plan = Plan(record, found, source.read(found, running, configs, name, without))
+        _check_containers(plan, every)
+        _name_images(plan, images)
+        _find_volumes(plan, _find_grants(plan, configs))
+    except Invalid as invalid:
+        raise Failure("\n".join(map(str, invalid.errors)) or invalid.message) from None
+    for service, doc in plan.source.project.doc["services"].items():
+        record.needs[service] = {k: on["condition"] for k, on in doc.get("depends_on", {}).items()}
+    record.claims = {claim: [v.service, v.target] for claim, v in plan.volumes.items()}
+    if differences := plan.source.differences:
+        lines = "".join(f"\n  {line}" for line in differences)
+        hint = "Pass a variable of your shell as `sudo NAME=VALUE edgek adopt`."
+        plan.doubts.append(
+            f"The files do not match what runs, and edgek goes by them:{lines}\n{hint}"
+        )
+    if (need := room_needed(plan)) > (free := shutil.disk_usage(STATE).free):
+        plan.doubts.append(f"It needs {binary_size(need)}, but {STATE} has {binary_size(free)}.")
+    return plan
+
+
+def room_needed(plan: Plan) -> int:
+    images = {image.id: image.size_bytes for image in plan.images.values()}
+    return sum(images.values()) + sum(volume.size_bytes for volume in plan.volumes.values())
+
+
+def _check_namespace(record: Record, old: Record | None, records: Mapping[str, Record]) -> None:
+    name, hint = record.namespace, "choose another name with -p NAME"
+    is_ours = old is not None and old.namespace == name
+    others = (r for r in records.values() if r.project != record.project)
+    if cluster.workloads(name) or any(other.namespace == name for other in others):
+        raise Failure(f"edgek already has a project {name}", hint)
+    if not is_ours and (claims := cluster.every("PersistentVolumeClaim", name)):
+        raise Failure(f"the namespace {name} already has claims, such as {min(claims)}", hint)
+    for held in cluster.host(name).folders.values():
+        if (held.node, held.path) != (local_node(), held.folder):
+            hint = f"Docker's folder is newer, so run `edgek delete namespace {name}` first"
+            raise Failure(f"an earlier copy of {held.folder} is {held.where()}", hint)
+
+
+def _check_containers(plan: Plan, every: Sequence[Container]) -> None:
+    kept, project = plan.source.containers, plan.record.project
+    for each in (c for c in kept if c.is_running and c.health in ("unhealthy", "restarting")):
+        hint = f"mend it or its `healthcheck`, or add `--without {each.service}`"
+        raise Failure(f"{each.service} is {each.health} in Docker, so it would not be ready", hint)
+    volumes = {mount["Name"] for each in kept for mount in each.mounts("volume").values()}
+    networks = {name for each in kept for name in each.doc["NetworkSettings"]["Networks"]}
+    for other in (c for c in every if c.project != project):
+        if not other.is_running and other.policy != "always":
+            continue
+        if shared := volumes & {mount["Name"] for mount in other.mounts("volume").values()}:
+            hint = "stop it for good, or share a folder in place of the volume"
+            raise Failure(f"the container {other.name} uses its volume {min(shared)} too", hint)
+        joined = other.doc["HostConfig"]["NetworkMode"].removeprefix("container:")
+        if other.label("project") == project or any(joined in (c.id, c.name) for c in kept):
+            raise Failure(f"the container {other.name} depends on it", "stop that first")
+        common = networks & {*other.doc["NetworkSettings"]["Networks"]} - {"bridge", "host", "none"}
+        plan.notes += (
+            f"{other.name} shares the network {name}. While it is in Docker, the two reach each "
+            "other only at published ports."
+            for name in common
+        )
+    for service in plan.source.left_out:
+        stops = "is stopped, and" if service in plan.record.running else "does not run, so it"
+        plan.notes.append(f"{service} {stops} is left out. Its own volumes are not copied.")
+    for service in {each.service for each in kept} - {*plan.record.running}:
+        plan.notes.append(f"{service} runs once more, as it does with `docker compose up`.")
+
+
+def _name_images(plan: Plan, images: Mapping[str, Doc]) -> None:
+    """A built image keeps its name, so that the next build can replace it. A pulled one gets a name
+    of its own, because an imported name hides the registry's tag from every project."""
+    project, taken = plan.source.project, {(i["name"], i["id"]) for i in cluster.images()}
+    for container in plan.source.containers:
+        image, service = images[container.doc["Image"]], container.service
+        written = project.doc["services"][service]["image"]
+        name = image_names.full(written.partition("@")[0])
+        is_pulled = "@" in written or (image["RepoDigests"] and service not in project.built)
+        if is_pulled or any(other == name and id != image["Id"] for other, id in taken):
+            own = f"{name}-{image['Id'].removeprefix('sha256:')[:12]}"
+            plan.images[service] = Image(image["Id"], written, own, image["Size"])
+        else:
+            plan.images[service] = Image(image["Id"], written, written, image["Size"])
+            taken.add((name, image["Id"]))
+
+
+def _find_grants(plan: Plan, configs: Mapping[str, Doc]) -> list[Doc]:
+    """Return the objects as they will be once the grants are given."""
+    host, warnings = cluster.host(plan.record.namespace), [*plan.source.project.warnings]
+    declared = {i.name: [*(configs[i.id].get("Volumes") or ())] for i in plan.images.values()}
+    host.volumes_of = lambda image, _pull: declared[image]
+    lacks = cluster.apply(plan.objects(host), dryRun=True, plan=True)["lacks"]
+    needed = list(host.lacking)
+    for path, writes in sorted(_binds(plan)):
+        if host.kind(path) == SPECIAL or not os.path.exists(path):
+            continue
+        top = os.path.dirname(path) if host.kind(path) == FILE else path
+        is_open = not writes and os.stat(path).st_mode & stat.S_IROTH and not host.is_private(path)
+        if not is_open and not host.keeps_owners(path):
+            host.note_lacking(top)
+        if folders.is_personal(Path(top)) or (writes and top == path):
+            plan.folders[path] = _size(path, MEASURE_S)
+        if writes and top == path and not folders.is_personal(Path(top)):
+            plan.notes.append(f"{path} cannot be granted, so edgek may be unable to write there.")
+    plan.grants = {folders.command(Path(t), keep_owners=True): t in needed for t in host.lacking}
+    if ledger.lacks_docker():
+        plan.grants[host_command("docker")] = True
+    for lack in (lack for lack in lacks if lack["command"] not in plan.grants):
+        if _had_in_docker(shlex.split(lack["command"]), plan.source.containers):
+            plan.grants[lack["command"]] = lack["blocks"]
+        elif lack["blocks"] and " host folder " not in lack["command"]:
+            raise Failure(f"it needs {lack['what']}", f"run this first: {lack['command']}")
+    host.granted, host.lacking = (*host.granted, *host.lacking), []
+    docs = plan.objects(host, warnings)
+    plan.notes += dict.fromkeys(map(str, warnings))
+    return docs
+
+
+def _binds(plan: Plan) -> Iterator[tuple[str, bool]]:
+    """Yield each path of the host that the files mount, and whether it is writable."""
+    project = plan.source.project
+    for service in project.doc["services"].values():
+        for mount in (m for m in service.get("volumes", ()) if m["type"] == "bind"):
+            yield os.path.realpath(project.path(mount["source"])), not mount.get("read_only")
+
+
+def _had_in_docker(words: Sequence[str], kept: Sequence[Container]) -> bool:
+    """Root does not give a grant merely because the agent asks for it."""
+    for config in (each.doc["HostConfig"] for each in kept):
+        match words:
+            case ["sudo", "edgek", "host", "host-network", *_] if config["NetworkMode"] == "host":
+                return True
+            case ["sudo", "edgek", "host", "host-pid"] if config["PidMode"] == "host":
+                return True
+            case ["sudo", "edgek", "host", "privileged"] if config["Privileged"]:
+                return True
+            case ["sudo", "edgek", "host", "device", path]:
+                if any(device["PathOnHost"] == path for device in config["Devices"] or ()):
+                    return True
+    return False
+
+
+def _find_volumes(plan: Plan, docs: Sequence[Doc]) -> None:
+    """Match each of Docker's volumes with the claim that is mounted at the same path."""
+    kept = plan.source.containers
+    names = (mount["Name"] for each in kept for mount in each.mounts("volume").values())
+    volumes = {volume["Name"]: volume for volume in docker.inspect("volume", names)}
+    in_place = {
+        d["metadata"]["name"] for d in docs if FOLDER in d["metadata"].get("annotations", ())
+    }
+    mounted: dict[str, dict[str, Doc]] = {}
+    for container, pod in cluster.containers_of(docs):
+        sources, mounts = (
+            {v["name"]: v for v in pod.get("volumes", ())},
+            container.get("volumeMounts"),
+        )
+        mounted[container["name"]] = {
+            os.path.normpath(mount["mountPath"]): sources[mount["name"]] for mount in mounts or ()
+        }
+    for each in kept:
+        here = mounted[dns_name(each.service)]
+        for target, mount in each.mounts("volume").items():
+            volume, place = volumes[mount["Name"]], here.get(target, {})
+            name, path, where = volume["Name"], volume["Mountpoint"], f"{each.service}'s {target}"
+            claim = place.get("persistentVolumeClaim", {}).get("claimName")
+            if volume["Driver"] != "local" or "device" in (volume["Options"] or ()):
+                if claim in in_place or place.keys() & {"nfs", "hostPath"}:
+                    continue
+                hint = "mount its storage on the host, and name that path in the file"
+                raise Failure(f"the volume {name} is not a directory of Docker's", hint)
+            if claim and claim not in in_place:
+                new = Volume(name, path, each.service, target, _size(path, None) or 0)
+                if plan.volumes.setdefault(claim, new).name != name:
+                    raise Failure(f"two of Docker's volumes would become the claim {claim}")
+            elif not os.listdir(path):
+                continue
+            elif not place and any(Path(target).is_relative_to(top) for top in here):
+                hint = f"to keep them, add `- {target}` to the service's `volumes`"
+                raise Failure(f"the files in {where} are in an anonymous volume of Docker's", hint)
+            else:
+                plan.doubts.append(f"The files in {where} stay in Docker's volume {name[:40]}.")
+
+
+@cache
+def _size(path: str, timeout_s: float | None) -> int | None:
+    argv = ["du", "--summarize", "--one-file-system", "--block-size=1", "--", path]
+    with suppress(subprocess.TimeoutExpired, IndexError):
+        return int(subprocess.run(argv, capture_output=True, timeout=timeout_s).stdout.split()[0])
+    return None

@@ -1,0 +1,84 @@
+"""What root keeps about each project, so that a take-over can be resumed and undone."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from urllib.parse import quote
+
+from attrs import Factory, asdict, define
+
+from edgek.cli.adopt.docker import Container
+from edgek.cli.failure import Failure
+from edgek.install import record
+from edgek.util import atomic
+
+FOLDER = record.FILE.with_name("adopted")
+VERSION = 1
+TOKEN = "edgek.dev/adoption"  # The Namespace gets it in the same step as the workloads.
+# Each state is stored before its first step. Claims have the current data from the moment that the
+# Namespace has the token until STARTING_DOCKER.
+IN_DOCKER, ADOPTING, ADOPTED = "in Docker", "being adopted", "adopted"
+GOING_BACK, STARTING_DOCKER = "going back", "being started in Docker"
+
+
+@define
+class Record:
+    project: str  # Docker's name for it
+    namespace: str
+    folder: str
+    state: str = IN_DOCKER
+    token: str = ""
+    needs: dict[str, dict[str, str]] = Factory(dict)
+    policies: dict[str, str] = Factory(dict)  # by the id of each container
+    started: dict[str, str] = Factory(dict)  # by id, when Docker last started it
+    running: list[str] = Factory(list)  # the services that Docker ran
+    claims: dict[str, list[str]] = Factory(dict)  # a service and a path of each claim's volume
+    images: dict[str, list[str]] = Factory(dict)  # by service: Docker's id, edgek's name and id
+
+    def save(self, state: str) -> None:
+        content = {"version": VERSION, **asdict(self), "state": state}
+        file = FOLDER / f"{quote(self.project, safe='')}.json"
+        atomic.write(file, json.dumps(content, indent=1).encode())
+        self.state = state
+
+    def started_again(self, found: Sequence[Container]) -> list[str]:
+        """Return the names of the containers that have run since edgek took their data."""
+        times = ((each, each.doc["State"]["StartedAt"]) for each in found)
+        return [c.name for c, at in times if at != self.started.get(c.id) and at[:4] != "0001"]
+
+
+def read_all() -> dict[str, Record]:
+    found = {}
+    for file in sorted(FOLDER.glob("*.json")):
+        try:
+            content = json.loads(file.read_bytes())
+            if content.pop("version") != VERSION:
+                raise Failure(f"{file} is from a newer edgek", "run this command with that version")
+            found[content["project"]] = Record(**content)
+        except (ValueError, KeyError, TypeError, AttributeError) as error:
+            hint = "move it away; `edgek help adopt` says how to go back by hand"
+            raise Failure(f"{file} is damaged: {error}", hint) from None
+    return found
+
+
+@contextmanager
+def locked() -> Iterator[None]:
+    if os.geteuid() != 0:
+        raise Failure("this command reads Docker's files, so run it as root, with sudo")
+    if not FOLDER.parent.is_dir():
+        raise Failure("edgek is not installed on this host", "run: sudo edgek install")
+    FOLDER.mkdir(0o700, exist_ok=True)
+    atomic.sync_directory(FOLDER.parent)
+    lock = os.open(FOLDER, os.O_DIRECTORY)
+    try:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise Failure("another `edgek adopt` is running", "wait until it has ended") from None
+        yield
+    finally:
+        os.close(lock)

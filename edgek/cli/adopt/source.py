@@ -1,0 +1,105 @@
+"""Reads a project's files as `docker compose up` did, going by what its containers say."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shlex
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+from attrs import frozen
+
+from edgek.cli.adopt import compare
+from edgek.cli.adopt.docker import Container
+from edgek.cli.failure import Failure
+from edgek.compose import loading
+from edgek.compose.project import Project
+from edgek.document import Doc
+from edgek.sources import find
+from edgek.sources.tree import Tree
+
+
+@frozen
+class Source:
+    project: Project
+    containers: list[Container]  # of the services that edgek is to run
+    left_out: list[str]
+    differences: list[str]
+    command: str  # applies the project in the same way
+
+
+def read(
+    found: Sequence[Container],
+    running: Collection[str],
+    images: Mapping[str, Doc],
+    name: str,
+    without: Collection[str],
+) -> Source:
+    """`images` has the configuration of each id. Raises Invalid or Failure."""
+    newest = max(found, key=lambda container: container.doc["Created"])
+    files = newest.paths("project.config_files")
+    if (missing := [file for file in files if not os.path.isfile(file)]) or not files:
+        what = f"its file {missing[0]} is gone" if files else "Docker does not know its files"
+        raise Failure(what, "run `docker compose up -d --force-recreate` in its folder first")
+    tries = [
+        _read(newest, found, running, images, name, without, _variables(login, newest.folder))
+        for login in _logins(newest.folder)
+    ]
+    return min(tries, key=lambda source: len(source.differences))
+
+
+def _logins(folder: str) -> list[pwd.struct_passwd]:
+    """Return who may have started the project, which decides what `~` means."""
+    found = []
+    for uid in dict.fromkeys((int(os.environ.get("SUDO_UID", 0)), os.stat(folder).st_uid, 0)):
+        with suppress(KeyError):
+            found.append(pwd.getpwuid(uid))
+    return found
+
+
+def _variables(login: pwd.struct_passwd, folder: str) -> dict[str, str]:
+    own = {"HOME": login.pw_dir, "USER": login.pw_name, "LOGNAME": login.pw_name, "PWD": folder}
+    return {**os.environ, **own}
+
+
+def _read(
+    newest: Container,
+    found: Sequence[Container],
+    running: Collection[str],
+    images: Mapping[str, Doc],
+    name: str,
+    without: Collection[str],
+    variables: Mapping[str, str],
+) -> Source:
+    files = newest.paths("project.config_files")
+    env_files = newest.paths("project.environment_file")
+    usual, defined = loading.outline(files, Tree(), variables, env_files)
+    load = partial(loading.load, files, Tree(), variables, name=name, env_files=env_files)
+    # A service that has ended runs again only if another waits for that, as with `up`.
+    awaited = {each for service in defined.keys() & running for each in defined[service].awaits}
+    chosen = defined.keys() & {c.service for c in found} & {*running, *awaited} - {*without}
+    profiles = sorted({min(its) for service in chosen if (its := defined[service].profiles)})
+    left_out = sorted(
+        service
+        for service, (its, _) in defined.items()
+        if service not in chosen and (not its or {*its} & {*profiles} or service in running)
+    )
+    project = load(profiles=profiles or ["none chosen"], without=left_out)
+    kept = [container for container in found if container.service in chosen]
+    differences = [
+        f"{container.service}: {text}"
+        for container in kept
+        for text in compare.differences(project, container, images[container.doc["Image"]])
+    ]
+    differences += (f"{each}: it is not in the files" for each in {*running} - {*defined, *without})
+    folder = os.path.dirname(files[0])
+    flags = {
+        "-f": [folder] if files == find.compose_files_in(folder) else files,
+        "-p": [name] * (name != usual), "--profile": profiles, "--without": left_out,
+        "--env-file": [file for file in env_files if env_files != [f"{folder}/.env"]],
+    }  # fmt: skip
+    words = (word for flag, values in flags.items() for value in values for word in (flag, value))
+    command = shlex.join(("edgek", "apply", *words))
+    return Source(project, kept, left_out, list(dict.fromkeys(differences)), command)

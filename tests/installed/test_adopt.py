@@ -1,0 +1,210 @@
+"""Three projects move from a real Docker to edgek and back, and lose no row. It is one story.
+
+Two writers on the host log each row that PostgreSQL and MariaDB have acknowledged. Run it with -s
+to see the plan and each project's downtime.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from itertools import pairwise
+
+import pytest
+
+from tests.installed import cache
+from tests.installed.host import Host, eventually
+
+pytestmark = pytest.mark.long
+
+APPS = "/home/pi/apps"
+FILES = {
+    "shop/compose.yaml": """
+services:
+  db:
+    image: postgres:17
+    restart: unless-stopped
+    environment: {POSTGRES_PASSWORD: $PASSWORD}
+    ports: ["127.0.0.1:5432:5432"]
+    volumes: ["./data:/var/lib/postgresql/data"]
+    healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1], interval: 1s, retries: 60}
+  tools: {image: "postgres:17", profiles: [tools]}
+""",
+    "shop/.env": "PASSWORD=x\n",
+    "wiki/compose.yaml": """
+services:
+  db:
+    image: mariadb:11
+    restart: always
+    ports: ["3306:3306"]
+    volumes: [db:/var/lib/mysql]
+    healthcheck: {test: [CMD, mariadb, -h127.0.0.1, -e, select 1], interval: 1s, retries: 60}
+  web:
+    build: .
+    restart: on-failure:5
+    ports: ["8080:80"]
+    depends_on: {db: {condition: service_healthy}}
+volumes: {db: }
+""",
+    "wiki/Dockerfile": """FROM postgres:17
+VOLUME /pages
+STOPSIGNAL SIGKILL
+ENTRYPOINT ["httpd", "-f", "-h", "/pages"]
+""",
+    "front/compose.yaml": """
+services:
+  nginx:
+    image: localhost/nginx:1
+    restart: unless-stopped
+    ports: ["80:80"]
+    extra_hosts: ["host:host-gateway"]
+    volumes: ["./sites:/etc/nginx/sites-enabled:ro"]
+""",
+    "front/sites/wiki": "server { listen 80; location / { proxy_pass http://host:8080; } }\n",
+}
+CLIENTS = {
+    "shop": "chroot /var/shop /usr/lib/postgresql/17/bin/psql -Atq "
+    "'host=127.0.0.1 user=postgres password=x connect_timeout=2' -c",
+    "wiki": "chroot /var/wiki mariadb -Nh 127.0.0.1 --connect-timeout=2 --skip-ssl test -e",
+}
+WRITER = """while sleep 0.2; do n=$(date +%s%3N)
+  timeout 3 CLIENT "insert into t values ($n)" 2> /dev/null && echo $n >> /var/NAME.log
+done"""
+UNIT = "[Service]\nExecStart=sh /var/NAME.sh\n[Install]\nWantedBy=multi-user.target\n"
+POLICIES = "docker inspect -f '{{.Id}} {{.Name}} {{.HostConfig.RestartPolicy}}' $(docker ps -aq)"
+OWNERS = f"cd {APPS}; stat -c '%n %u:%g %a' shop shop/data shop/data/base front/sites/wiki"
+
+
+def write(host: Host, path: str, text: str) -> None:
+    host.run(f"mkdir -p $(dirname {path}); cat > {path}", text)
+
+
+def acknowledged(host: Host, project: str) -> list[int]:
+    return [int(row) for row in host.run(f"cat /var/{project}.log").split()]
+
+
+def assert_nothing_is_lost(host: Host) -> None:
+    for project, client in CLIENTS.items():
+        count = len(acknowledged(host, project))
+        eventually(lambda p=project, n=count: len(acknowledged(host, p)) > n + 2, "the writer")
+        rows = set(acknowledged(host, project))
+        assert rows <= set(map(int, host.run(f"{client} 'select n from t'").split()))
+    page = f"curl -sfm 2 {host.address}/page"
+    eventually(lambda: host.attempt(page).stdout == "hello\n", "the page, through nginx")
+
+
+def in_docker(host: Host) -> list[str]:
+    return sorted(host.run("docker ps --format '{{.Names}}'").split())
+
+
+def killed_at(host: Host, arguments: str, words: str) -> None:
+    """Run the command, and kill it as soon as it prints these words."""
+    script = f"echo $$; exec edgek adopt {arguments}"
+    with subprocess.Popen(
+        host.command("sh", "-c", script), stdout=subprocess.PIPE, text=True
+    ) as it:
+        pid, said = it.stdout.readline().strip(), []
+        assert any(said.append(line) or words in line for line in it.stdout), "".join(said)
+        host.run(f"kill -9 {pid}")
+
+
+@pytest.fixture(scope="module")
+def site(boot):
+    pi = boot("pi", docker=True)
+    pi.run("useradd -m pi; chmod 700 /home/pi; docker load -i /opt/images/nginx.tar")
+    for archive in (cache.postgres(), cache.mariadb()):
+        with archive.open("rb") as data:
+            cache.sh(*pi.command("docker", "load"), stdin=data)
+    for name, text in FILES.items():
+        write(pi, f"{APPS}/{name}", text)
+    pi.run(f"chown -R pi: {APPS}; for p in {APPS}/*; do cd $p; docker compose up --wait; done")
+    pi.run("docker exec wiki-web-1 sh -c 'echo hello > /pages/page'")
+    for name, client in CLIENTS.items():
+        pi.run(f"mkdir /var/{name}; docker export {name}-db-1 | tar -xC /var/{name}")
+        pi.run(f"mount --rbind /dev /var/{name}/dev; {client} 'create table t (n bigint)'")
+        write(pi, f"/var/{name}.sh", WRITER.replace("CLIENT", client).replace("NAME", name))
+        write(pi, f"/etc/systemd/system/{name}.service", UNIT.replace("NAME", name))
+        pi.run(f"umount -l /var/{name}/dev; touch /var/{name}.log; systemctl enable --now {name}")
+    pi.fetch_wheel()
+    pi.run("v/bin/edgek install")
+    assert_nothing_is_lost(pi)
+    return pi, pi.run(POLICIES), pi.run(OWNERS)
+
+
+def test_the_plan_changes_nothing_and_names_what_differs(site):
+    pi, policies, _ = site
+    plan = pi.run("edgek adopt --dry-run")
+    print(f"\n{plan}")
+    assert "wiki_db" in plan
+    assert f"Grant: sudo edgek host folder {APPS}/shop --keep-owners" in plan
+    assert "In doubt" not in plan
+
+    done = pi.attempt(f"PASSWORD=other-secret edgek adopt --yes {APPS}/shop")
+    assert done.returncode == 1
+    assert "db: the files give other values for POSTGRES_PASSWORD" in done.stdout
+    assert "other-secret" not in done.stdout + done.stderr
+    assert "edgek adopt" in pi.attempt(f"edgek apply -f {APPS}/shop").stderr
+    assert pi.attempt("edgek adopt").returncode == 1
+    assert pi.run(POLICIES) == policies
+    assert not pi.get("pvc -A")["items"]
+
+
+def test_a_project_that_does_not_become_ready_runs_in_docker_again(site):
+    pi, policies, _ = site
+    before, broken = in_docker(pi), FILES["wiki/compose.yaml"].replace("select 1", "nonsense")
+    write(pi, f"{APPS}/wiki/compose.yaml", broken)
+    done = pi.attempt("edgek adopt --yes wiki --timeout 10s")
+    write(pi, f"{APPS}/wiki/compose.yaml", FILES["wiki/compose.yaml"])
+    assert done.returncode == 1
+    assert "wiki: it runs in Docker again" in done.stdout, done.stdout
+    assert (in_docker(pi), pi.run(POLICIES)) == (before, policies)
+    assert not pi.get("pods -A")["items"]
+    assert_nothing_is_lost(pi)
+
+
+def test_all_projects_are_adopted(site):
+    pi, _, owners = site
+    since = {project: acknowledged(pi, project)[-1] for project in CLIENTS}
+    print("\n" + pi.run("edgek adopt", "y\n").rpartition("[y/N]")[2])
+    assert not in_docker(pi)
+    assert_nothing_is_lost(pi)
+    for project in CLIENTS:
+        rows = [row for row in acknowledged(pi, project) if row >= since[project]]
+        print(f"{project}: no row for {max(b - a for a, b in pairwise(rows)) / 1000:.1f} s")
+    assert pi.run(OWNERS) == owners
+    for project in ("shop", "wiki", "front"):
+        pi.run(f"cd {APPS}/{project}; edgek diff -f .")
+    places = json.loads(pi.run("edgek data -A -o json"))
+    assert "folder-data" in json.dumps(places)
+    pi.settle()
+
+
+def test_they_survive_a_reboot_and_docker_starts_none(site):
+    pi = site[0]
+    pi.cut_power_and_boot()
+    assert_nothing_is_lost(pi)
+    assert not in_docker(pi)
+
+
+def test_they_go_back_with_the_data_written_since(site):
+    pi, policies, owners = site
+    killed_at(pi, "--undo --yes wiki", "into Docker's volume")
+    assert "--undo wiki" in pi.attempt("edgek adopt --yes wiki").stdout
+    pi.run("edgek adopt --undo --yes")
+    assert in_docker(pi) == ["front-nginx-1", "shop-db-1", "wiki-db-1", "wiki-web-1"]
+    assert not pi.get("pods -A")["items"]
+    assert_nothing_is_lost(pi)
+    assert (pi.run(POLICIES), pi.run(OWNERS)) == (policies, owners)
+    assert pi.exists("$(ls -d /var/lib/docker/volumes/wiki_db/_data.before-*/test | head -1)")
+    print(f"\n{sum(len(acknowledged(pi, project)) for project in CLIENTS)} rows, none lost")
+
+
+def test_an_interrupted_adoption_goes_on(site):
+    pi, policies, _ = site
+    for words in ("stopping it in Docker", "copying the volume", "starting it in edgek"):
+        killed_at(pi, "--yes wiki", words)
+    assert "wiki: adopted" in pi.run("edgek adopt --yes wiki")
+    assert_nothing_is_lost(pi)
+    pi.run("edgek adopt --undo --yes wiki")
+    assert_nothing_is_lost(pi)
+    assert pi.run(POLICIES) == policies
