@@ -121,10 +121,12 @@ def site(boot):
     pi.run("docker exec wiki-web-1 sh -c 'echo hello > /pages/page'")
     for name, client in CLIENTS.items():
         pi.run(f"mkdir /var/{name}; docker export {name}-db-1 | tar -xC /var/{name}")
-        pi.run(f"mount --rbind /dev /var/{name}/dev; {client} 'create table t (n bigint)'")
+        pi.run(
+            f"cp -a /dev/null /dev/urandom /var/{name}/dev; {client} 'create table t (n bigint)'"
+        )
         write(pi, f"/var/{name}.sh", WRITER.replace("CLIENT", client).replace("NAME", name))
         write(pi, f"/etc/systemd/system/{name}.service", UNIT.replace("NAME", name))
-        pi.run(f"umount -l /var/{name}/dev; touch /var/{name}.log; systemctl enable --now {name}")
+        pi.run(f"touch /var/{name}.log; systemctl enable --now {name}")
     pi.fetch_wheel()
     pi.run("v/bin/edgek install")
     assert_nothing_is_lost(pi)
