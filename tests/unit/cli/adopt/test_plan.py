@@ -1,0 +1,201 @@
+"""What `edgek adopt` makes of a project's files and of what Docker says about its containers."""
+
+import json
+from pathlib import Path
+
+import pytest
+from attrs import asdict
+
+from edgek.cli.adopt import cluster, docker, plan, record
+from edgek.cli.adopt.docker import LABEL, Container
+from edgek.cli.failure import Failure
+from edgek.compose.host import Host
+
+FIXTURE = Path(__file__).parents[4] / "fixtures" / "adopted"
+ANONYMOUS = "a" * 64
+OLD, NEW = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
+
+
+class Site:
+    """A folder with a project, and a Docker and an agent that answer from these attributes."""
+
+    def __init__(self, folder):
+        self.folder, self.containers, self.known, self.options = folder, [], [], None
+        self.digests, self.declared = [], {}
+
+    def runs(self, service, *mounts, project="shop", image=OLD, running=True, health="", **config):
+        labels = {
+            "project": project, "service": service, "project.working_dir": str(self.folder),
+            "project.config_files": str(self.folder / "compose.yaml"),
+        }  # fmt: skip
+        config = {"Image": "app", "Env": [], "Entrypoint": None, "Cmd": None, "User": "", **config}
+        policy = {"Name": "always", "MaximumRetryCount": 0}
+        doc = {
+            "Id": f"{project}{service}", "Name": f"/{project}-{service}-1", "Image": image,
+            "Created": "2026", "Mounts": mounts, "NetworkSettings": {"Networks": {project: {}}},
+            "State": {"Running": running, "Restarting": False, "Health": {"Status": health}},
+            "Config": {**config, "Labels": {LABEL + k: v for k, v in labels.items()}},
+            "HostConfig": {"RestartPolicy": policy, "PortBindings": {}, "NetworkMode": project},
+        }  # fmt: skip
+        self.containers.append(Container(doc))
+
+    def volume(self, name, target):
+        (self.folder.parent / name).mkdir(exist_ok=True)
+        (self.folder.parent / name / "rows").write_text("1")
+        return {"Type": "volume", "Name": name, "Destination": target}
+
+    def bind(self, source, target):
+        return {"Type": "bind", "Source": str(self.folder / source), "Destination": target}
+
+    def inspect(self, kind, names):
+        if kind == "image":
+            about = {"Config": {"Volumes": self.declared}, "RepoDigests": self.digests, "Size": 1}
+            return [{"Id": id, **about} for id in names]
+        about = {"Driver": "local", "Options": self.options}
+        return [{"Name": n, "Mountpoint": str(self.folder.parent / n), **about} for n in names]
+
+    def plan(self, text, without=()):
+        (self.folder / "compose.yaml").write_text(text)
+        return plan.make(self.containers, "shop", "shop", without, {})
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    site = Site(tmp_path / "shop")
+    site.folder.mkdir()
+    monkeypatch.setattr(docker, "inspect", site.inspect)
+    monkeypatch.setattr(cluster, "every", lambda *_: {})
+    monkeypatch.setattr(cluster, "host", lambda _: Host())
+    monkeypatch.setattr(cluster, "images", lambda: site.known)
+    monkeypatch.setattr(cluster, "apply", lambda *_, **__: {"lacks": []})
+    monkeypatch.setattr(plan, "local_node", lambda: "pi")
+    monkeypatch.setattr(plan, "STATE", tmp_path)
+    monkeypatch.setattr(plan.ledger, "lacks_docker", lambda: False)
+    return site
+
+
+def test_named_anonymous_and_external_volumes_get_the_claims_that_are_mounted(site):
+    site.declared = {"/cache": {}}
+    mounts = (("shop_db", "/db"), (ANONYMOUS, "/cache"), ("old", "/old"))
+    site.runs("db", *(site.volume(*each) for each in mounts))
+    made = site.plan("""
+services: {db: {image: app, volumes: ["db:/db/", "old:/old"]}}
+volumes: {db: , old: {external: true}}""")
+    assert {claim: v.name for claim, v in made.volumes.items()} == {
+        "db": "shop_db", "db-cache": ANONYMOUS, "old": "old",
+    }  # fmt: skip
+    assert not made.doubts
+
+
+def test_an_anonymous_volume_below_a_folder_is_not_left_behind(site):
+    site.declared = {"/pg/data": {}}
+    site.runs("db", site.bind("pg", "/pg"), site.volume(ANONYMOUS, "/pg/data"))
+    with pytest.raises(Failure, match="add `- /pg/data`"):
+        site.plan("services: {db: {image: app, volumes: [./pg:/pg]}}")
+    made = site.plan("services: {db: {image: app, volumes: [./pg:/pg, /pg/data]}}")
+    assert [volume.name for volume in made.volumes.values()] == [ANONYMOUS]
+    assert not made.doubts
+
+
+def test_a_volume_that_docker_mounts_from_elsewhere_is_not_copied_empty(site):
+    site.options = {"type": "nfs", "device": ":/media"}
+    site.runs("db", site.volume("media", "/m"))
+    with pytest.raises(Failure, match="not a directory of Docker's"):
+        site.plan(
+            "services: {db: {image: app, volumes: [media:/m]}}\nvolumes: {media: {external: true}}"
+        )
+
+
+def test_a_volume_of_two_projects_and_an_unhealthy_service_are_refused(site):
+    text = "services: {db: {image: app, volumes: [db:/db]}}\nvolumes: {db: }"
+    site.runs("db", site.volume("shop_db", "/db"))
+    site.runs("backup", site.volume("shop_db", "/from"), project="other")
+    with pytest.raises(Failure, match="other-backup-1 uses its volume shop_db"):
+        site.plan(text)
+    site.containers.clear()
+    site.runs("db", health="unhealthy")
+    with pytest.raises(Failure, match="--without db"):
+        site.plan(text)
+
+
+@pytest.mark.parametrize(
+    ("change", "said"),
+    [
+        ("image: 'app:2'", "it runs app, but the files say app:2"),
+        ("image: app, environment: {PASSWORD: hunter2}", "other values for PASSWORD"),
+        ("image: app, command: go", "another command"),
+        ("image: app, user: '5'", "another user"),
+        ("image: app, ports: ['81:80']", "other ports"),
+        ("image: app, volumes: [./new:/data]", "it has nothing at /data"),
+    ],
+)
+def test_files_that_have_changed_since_are_in_doubt(site, change, said):
+    site.runs("web")
+    assert not site.plan("services: {web: {image: docker.io/library/app:latest}}").doubts
+    (doubt,) = site.plan(f"services: {{web: {{{change}}}}}").doubts
+    assert said in doubt
+    assert "hunter2" not in doubt
+
+
+def test_only_what_runs_is_taken_and_the_printed_command_does_the_same(site):
+    for service in ("web", "debug", "socket"):
+        site.runs(service)
+    for service in ("migrate", "halted"):
+        site.runs(service, running=False)
+    text = """
+services:
+  web: {image: app, depends_on: {migrate: {condition: service_completed_successfully}}}
+  migrate: {image: app}
+  halted: {image: app}
+  debug: {image: app, profiles: [debug]}
+  profiler: {image: app, profiles: [debug]}
+  tools: {image: app, profiles: [tools], env_file: missing}
+  socket: {image: app, volumes: [/var/run/docker.sock:/var/run/docker.sock]}
+"""
+    with pytest.raises(Failure, match="--without socket"):
+        site.plan(text)
+    made = site.plan(text, without=["socket"])
+    assert made.images.keys() == {"web", "migrate", "debug"}
+    flags = "--profile debug --without halted --without profiler --without socket"
+    assert made.source.command == f"edgek apply -f {site.folder} {flags}"
+
+
+def test_a_pulled_image_gets_its_own_name_until_the_file_names_another(site):
+    site.digests = ["app@sha256:0"]
+    site.runs("a")
+    site.runs("b", image=NEW)
+    site.runs("c", Image="shop-c")
+    made = site.plan("services: {a: {image: app}, b: {image: app}, c: {build: .}}")
+    host = Host()
+    assert [c["image"] for c, _ in cluster.containers_of(made.objects(host))] == [
+        f"docker.io/library/app:latest-{'1' * 12}", f"docker.io/library/app:latest-{'2' * 12}",
+        "shop-c",
+    ]  # fmt: skip
+    assert host.image("a", "app:2") == "app:2"
+
+
+def test_a_built_image_does_not_replace_another_of_its_name(site):
+    site.runs("a")
+    assert site.plan("services: {a: {image: app}}").images["a"].name == "app"
+    site.known = [{"name": "docker.io/library/app:latest", "id": NEW}]
+    assert site.plan("services: {a: {image: app}}").images["a"].name.endswith("1" * 12)
+
+
+def test_docker_cannot_restart_what_it_has_stopped_and_dependants_stop_first(site, monkeypatch):
+    said = []
+    monkeypatch.setattr(docker, "run", lambda *words: said.append(" ".join(words)))
+    for service in ("db", "web"):
+        site.runs(service)
+    docker.stop(site.containers, {"web": {"db": "service_started"}})
+    assert said == ["update --restart=no shopdb shopweb", "stop shopweb", "stop shopdb"]
+
+
+def test_a_stored_record_is_read_whole(monkeypatch, tmp_path):
+    monkeypatch.setattr(record, "FOLDER", FIXTURE)
+    stored = json.loads((FIXTURE / "wiki.json").read_text())
+    assert {"version": 1, **asdict(record.read_all()["wiki"])} == stored
+    monkeypatch.setattr(record, "FOLDER", tmp_path)
+    for text, said in (('{"version": 2}', "newer edgek"), ("{", "damaged"), ("[]", "damaged")):
+        (tmp_path / "wiki.json").write_text(text)
+        with pytest.raises(Failure, match=said):
+            record.read_all()
