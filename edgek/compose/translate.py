@@ -151,6 +151,16 @@ def _place(draft: Draft) -> None:
             rules = [{"weight": 100, "preference": term}]
             preferred = {"preferredDuringSchedulingIgnoredDuringExecution": rules}
             unit.pod["affinity"] = {"nodeAffinity": preferred}
+    for unit in (u for u in units if u.owner not in at_folders and draft.site.host.as_docker):
+        is_free = not unit.pod.keys() & {"nodeName", "affinity"} and _replicas(unit.node) == 1
+        if is_free and networks.has_peers(
+            draft, unit
+        ):  # On another host, its address would change.
+            selector = {"matchExpressions": [{"key": SERVICE, "operator": "Exists"}]}
+            near = {"labelSelector": selector, "topologyKey": "kubernetes.io/hostname"}
+            rules = [{"weight": 100, "podAffinityTerm": near}]
+            preferred = {"preferredDuringSchedulingIgnoredDuringExecution": rules}
+            unit.pod["affinity"] = {"podAffinity": preferred}
 
 
 def _finish(draft: Draft, unit: Unit) -> None:

@@ -93,6 +93,16 @@ def test_only_the_services_of_a_network_reach_each_other(two: tuple[Node, ...]) 
     until(partial(reaches, "guest", "my_db"), "refused", 120)
     until(partial(reaches, "my-db", "guest"), "refused", 120)
     until(published, True, 120)
+
+    def addresses() -> set[tuple[str, str]]:
+        pods = two[0].json("get", "pods", "-n", "rooms")["items"]
+        return {(pod["spec"]["nodeName"], pod["status"]["podIP"]) for pod in pods}
+
+    before = addresses()
+    assert len({node for node, _ in before}) == 1  # Otherwise the emptier host would get the next.
+    two[0].edgek("rollout", "restart", "-n", "rooms", "deploy/my-db")
+    two[0].edgek("rollout", "status", "-n", "rooms", "deploy/my-db", timeout=120)
+    assert addresses() == before
     two[0].edgek("delete", "namespace", "rooms", timeout=300)
 
 

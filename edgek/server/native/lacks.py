@@ -23,7 +23,7 @@ from edgek.api.kinds.gateway import Gateway
 from edgek.api.kinds.ingress import Ingress, class_of
 from edgek.api.kinds.issuer import DEFAULT, ClusterIssuer, Issuer
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS, PersistentVolumeClaim
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
@@ -169,6 +169,9 @@ def _storage(claim: PersistentVolumeClaim, view: Snapshot) -> Iterator[Missing]:
     if claims.volumes_of(claim, view) or not (why := matching.why_unmatched(claim, view)):
         return
     name = claims.class_name(claim, view)
+    if name == FOLDER_CLASS:  # It has no StorageClass, and its verdict has the remedy.
+        yield Missing(f"the folder of the claim {claim.key.name}", command("why", claim.key), why)
+        return
     found = claims.storage_class(name, view)
     static = found and (found.provisions() or found.provisioner == "kubernetes.io/no-provisioner")
     if static or not name or claim.spec.volume_name or claim.spec.selector:
