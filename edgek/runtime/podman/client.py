@@ -254,12 +254,14 @@ class Client:
 
     async def load(self, tar: Iterable[bytes], names: Sequence[str]) -> Sequence[tuple[str, str]]:
         def load(api: _Api) -> Sequence[tuple[str, str]]:
-            with api.images() as images:
-                loaded = list(images.load(data=tar))  # it streams what is not bytes
-                stored = {tag for image in loaded for tag in image.tags}
-                for name in set(names) - stored:  # Podman takes one name from an OCI archive
-                    loaded[0].tag(*name.rsplit(":", 1))
-                return [(i.id, i.attrs.get("Architecture", "")) for i in map(images.get, names)]
+            def inspect(name: str) -> Any:
+                return api.get(f"/images/{quote(name, safe='')}/json")
+
+            loaded = [inspect(name) for name in api.upload("/images/load", tar)["Names"]]
+            stored = {tag for image in loaded for tag in image.get("RepoTags") or ()}
+            for name in set(names) - stored:  # Podman takes one name from an OCI archive
+                api.post(f"/images/{loaded[0]['Id']}/tag?{_tag_query(name)}")
+            return [(i["Id"], i.get("Architecture", "")) for i in map(inspect, names)]
 
         return await self._call("import image", load, timeout_s=LOAD_TIMEOUT_S, limiter=self._loads)
 
@@ -323,13 +325,8 @@ class Client:
         await self._change(f"remove image name {name}", lambda api: api.post(path, ok=(_GONE,)))
 
     async def remove_image(self, name: str) -> None:
-        def remove(api: _Api) -> None:
-            from podman.errors import ImageNotFound
-
-            with api.images() as images, suppress(ImageNotFound):
-                images.remove(name)
-
-        await self._change(f"remove image {name}", remove)
+        path = f"/images/{quote(name, safe='')}"
+        await self._change(f"remove image {name}", lambda api: api.delete(path, ok=(_GONE,)))
 
     async def wait_exit(self, id: str, pid: int) -> Exit:
         exit = await self._exits.wait(id, pid)
@@ -571,23 +568,6 @@ class _Api:
         self._session = session
         self._deadline = deadline
 
-    @contextmanager
-    def images(self) -> Iterator[Any]:
-        """podman-py's ImagesManager, with its errors turned into ours."""
-        from podman.domain.images_manager import ImagesManager
-        from podman.errors import APIError, ImageNotFound
-
-        self._session.timeout = max(0.1, self._deadline - time.monotonic())
-        try:
-            yield ImagesManager(client=self._session)
-        except (APIError, ImageNotFound) as error:
-            if error.response is None:
-                raise RuntimeUnavailable(_cause(error)) from error
-            refusal = responses.refusal(error.response.status_code, error.response.content)
-            raise RuntimeFailed(refusal) from error
-        except OSError as error:
-            raise RuntimeUnavailable(_cause(error)) from error
-
     def get(self, path: str, *, ok: tuple[int, ...] = ()) -> Any:
         return self._json(self._session.get, path, ok)
 
@@ -608,6 +588,10 @@ class _Api:
         data = json.dumps(payload) if payload is not None else None
         headers = {"Content-Type": "application/json"}
         return self._json(self._session.post, path, ok, data=data, headers=headers)
+
+    def upload(self, path: str, tar: Iterable[bytes]) -> Any:
+        headers = {"Content-Type": "application/x-tar"}
+        return self._json(self._session.post, path, (), data=tar, headers=headers)
 
     def stream(self, path: str, take: Callable[[bytes], None]) -> None:
         """Give `take` a body of any size, in chunks."""
