@@ -268,6 +268,10 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         if since_s < GRACE_S:
             return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
         return Settled(UNSETTLED, reason, since_s, remedy=remedies.of_unready(pod, snapshot))
+    if remedy := remedies.of_stopped_dependency(pod, snapshot):
+        if since_s < GRACE_S:
+            return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
+        return Settled(UNSETTLED, reason, since_s, remedy=remedy)
     if (first := unready_since(pod, snapshot)) < podstate.created_at(pod):
         since_s = max(since_s, now - first)
         reason += "; the pods that it replaces were not ready either"

@@ -191,6 +191,16 @@ def of_failure(pod: Pod, snapshot: Snapshot) -> str:
     return f"{''.join(first)}remove the failed pod: {command('delete', pod.key)}"
 
 
+def of_stopped_dependency(pod: Pod, snapshot: Snapshot) -> str:
+    """Return "" unless the pod waits for a Compose service that is stopped."""
+    statuses = pod.status.container_statuses
+    if any(c.state.waiting and c.state.waiting.reason == AWAITS for c in statuses):
+        for _, name, _ in entries(pod.metadata.annotations, DEPENDS_ON):
+            if (peer := snapshot.get(Deployment, pod.key.namespace, name)) and not peer.desired():
+                return f"{name} is stopped; start it: {command('start', peer.key)}"
+    return ""
+
+
 def of_unready(pod: Pod, snapshot: Snapshot) -> str:
     statuses = pod.status.container_statuses
     unready = {c.name: c for c in statuses if c.state.running and not c.ready}
@@ -204,10 +214,6 @@ def of_unready(pod: Pod, snapshot: Snapshot) -> str:
                     f"probe: {change(pod, snapshot)}"
                 )
     if any(c.state.waiting and c.state.waiting.reason == AWAITS for c in statuses):
-        awaited = {other for _, other, _ in entries(pod.metadata.annotations, DEPENDS_ON)}
-        for peer in snapshot.list(Deployment, pod.key.namespace):
-            if peer.metadata.name in awaited and not peer.desired():
-                return f"{peer.metadata.name} is stopped; start it: {command('start', peer.key)}"
         return f"find what keeps the other container: edgek get pods{namespace_flag(pod.key)}"
     return f"see what it waits for: {command('why', pod.key)}"
 

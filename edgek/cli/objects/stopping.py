@@ -73,7 +73,7 @@ edgek start -n blog --all
 """))  # fmt: skip
 @_choice
 def start(**opts: Any) -> None:
-    """Give stopped workloads the number of replicas that they had.
+    """Give stopped workloads the number of replicas that they had, and run exited services again.
 
     One that was scaled to zero in another way is started only if you name it, with one replica.
     """
@@ -90,6 +90,8 @@ def start(**opts: Any) -> None:
         elif _is_stopped(doc):
             hint = f"to start it, run: edgek start {target.at(target.namespace)}"
             output.write(f"{target} was turned off in another way; {hint}\n")
+        elif target.kind.name == "Deployment" and _replace_exited(client, target):
+            output.write(f"{target} started\n")
 
 
 def start_with(docs: Sequence[Doc], previews: Sequence[Doc], projects: Sequence[str]) -> None:
@@ -149,6 +151,20 @@ def _with_dependencies(
             ]
             yield from _with_dependencies(client, needed, seen)
             yield target, doc
+
+
+def _replace_exited(client: Client, target: Target) -> bool:
+    """Delete the pods of a Compose service that has exited and is not restarted."""
+    names = [
+        pod["metadata"]["name"]
+        for pod in pods.of(client, target.namespace, target)
+        if (statuses := (pod.get("status") or {}).get("containerStatuses"))
+        and all("terminated" in c.get("state", ()) for c in statuses)
+        and not _has_ended(pod)
+    ]
+    for name in names:
+        client.request("DELETE", kinds.find("pods").path(target.namespace, name))
+    return bool(names)
 
 
 def _is_stopped(doc: Doc) -> bool:

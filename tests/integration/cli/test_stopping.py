@@ -65,6 +65,16 @@ async def test_stop_waits_for_the_pods(edgek):
     assert await edgek("stop", "deploy/web") == "deployment.apps/web stopped\n"
 
 
+async def test_start_replaces_only_the_pods_that_have_exited(edgek):
+    await edgek("apply", "-f", str(edgek.file))
+    for name, now in (("runs", {"running": {}}), ("exited", {"terminated": {"exitCode": 1}})):
+        status = {"phase": "Running", "containerStatuses": [{"name": "c", "state": now}]}
+        await edgek.world.put_pod(name, status=status, labels={"app": "web"})
+    assert await edgek("start", "--all") == "deployment.apps/web started\n"
+    left = [doc["metadata"] for doc in edgek.world.store.list("Pod").docs]
+    assert [meta["name"] for meta in left if "deletionTimestamp" not in meta] == ["runs"]
+
+
 async def test_all_logs_are_followed_through_new_pods_and_restarts(edgek):
     def status(restarts):
         running = {"name": "c", "restartCount": restarts, "state": {"running": {}}}

@@ -37,6 +37,12 @@ def pod(spec=None, **container):
     return manifest("Pod", "web", spec=pod_spec(spec, **container))
 
 
+def dependent():
+    doc = json.loads(pod())
+    doc["metadata"]["annotations"] = {"edgek.dev/depends-on": "c:db=healthy"}
+    return json.dumps(doc)
+
+
 def workload(kind, replicas=2, name="web", **spec):
     template = {"metadata": {"labels": WEB}, "spec": pod_spec(spec)}
     whole = {"selector": {"matchLabels": WEB}, "template": template}
@@ -208,6 +214,10 @@ CASES = (
     of_pod("`edgek.dev/depends-on`", "It has waited for another container for 10 minutes.",
            steps(waits("WaitingForDependency", "it waits for the container db"), later(601)),
            "the container db", "edgek get pods", mended=runs),
+    of_pod("`edgek.dev/depends-on`", "It has waited 30 s for a stopped service.",
+           steps(waits("WaitingForDependency", "it waits for the container db"), later(31)),
+           "the container db", "edgek start deployment/db", mended=runs,
+           healthy=applied(dependent(), workload("Deployment", 0, "db"))),
     of_pod("`readinessProbe`, `startupProbe`", "It has not been ready for 10 minutes.",
            steps(lambda c: runs(c, ready=False), later(601)), "to become ready", "TCP port 80",
            healthy=applied(pod(readinessProbe={"tcpSocket": {"port": 80}})), mended=runs),
