@@ -7,7 +7,7 @@
                     {"id": 1, "listed": true}            the list is complete; changes follow
                     {"id": 1, "value": {...}}            the status, whenever it changes
                     {"id": 1, "error": STATUS}           the subscription has ended
-                    {"node": ..., "user": ...}           first, and when the user's roles change
+                    {"node": ..., "user": ..., ...}      first, and when the user's roles change
                     {}                                   every second, as a sign of life
 
 A page that reads slowly holds up only its own watches, which list again if they fall behind.
@@ -88,7 +88,9 @@ class _Page:
 
     async def _beat(self, nursery: trio.Nursery) -> None:
         """Also authorizes and lists every subscription again when the user's roles change."""
-        hello = {"node": self._context.config.node_name, "user": self._request.user.name}
+        config, user = self._context.config, self._request.user.name
+        ports = [config.ingress_http_port, config.ingress_https_port]
+        hello = {"node": config.node_name, "user": user, "routePorts": ports}
         rules = _all_rules(self._context.rights)
         await self._outbox.send(hello)
         while True:

@@ -1,5 +1,5 @@
 // Compose projects: a card for each, and for one its services, addresses and logs.
-import { useList } from "../api.js";
+import { useConnection, useList } from "../api.js";
 import { Badge, Empty, ErrorNote, Loading, ObjectLink, Section, Table, html } from "../lib.js";
 import { collection } from "../namespaces.js";
 import { condition, isFinished, progress, restarts } from "../pods.js";
@@ -57,12 +57,11 @@ const published = (pods) => pods.filter((pod) => pod.status?.hostIP && !isFinish
   }));
 
 /** [text, URL] of each host and path of Ingresses. A path that is a pattern leads to its fixed start. */
-const routed = (routes) => routes.flatMap(({ metadata, spec, status }) => (spec.rules ?? []).flatMap(({ host, http }) => {
-  const { ip = "", ports = [] } = status?.loadBalancer?.ingress?.[0] ?? {};
+const routed = (routes, ports) => routes.flatMap(({ metadata, spec, status }) => (spec.rules ?? []).flatMap(({ host, http }) => {
   const notes = metadata.annotations ?? {};
   const secure = spec.tls?.length > 0 || notes["nginx.ingress.kubernetes.io/force-ssl-redirect"] === "true";
-  const usual = secure ? 443 : 80, port = ports[Number(secure)]?.port ?? usual;
-  const name = host ?? bracketed(ip);
+  const usual = secure ? 443 : 80, port = ports[Number(secure)];
+  const name = host ?? bracketed(status?.loadBalancer?.ingress?.[0]?.ip ?? "");
   return (name ? http?.paths ?? [] : []).map(({ path = "/" }) => {
     const start = path.replaceAll("\\.", ".").replace(/\.?[*(?[$].*/, "").replace(/^\/?/, "/");
     const address = `${name}${port === usual ? "" : `:${port}`}${start}`;
@@ -71,7 +70,8 @@ const routed = (routes) => routes.flatMap(({ metadata, spec, status }) => (spec.
 }));
 
 function Addresses({ pods, routes }) {
-  return [...new Map([...routed(routes), ...published(pods)])].map(([text, url]) => html`
+  const { routePorts = [80, 443] } = useConnection(); // Those of the serving node stand for all.
+  return [...new Map([...routed(routes, routePorts), ...published(pods)])].map(([text, url]) => html`
     <div key=${text}>${url ? html`<a href=${url} target="_blank" rel="noreferrer">${text}</a>` : text}</div>`);
 }
 

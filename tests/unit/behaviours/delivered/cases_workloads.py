@@ -38,9 +38,8 @@ def pod(spec=None, **container):
 
 
 def dependent():
-    doc = json.loads(pod())
-    doc["metadata"]["annotations"] = {"edgek.dev/depends-on": "c:db=healthy"}
-    return json.dumps(doc)
+    meta = {"annotations": {"edgek.dev/depends-on": "c:db=healthy"}}
+    return manifest("Pod", "web", meta=meta, spec=pod_spec())
 
 
 def workload(kind, replicas=2, name="web", **spec):
