@@ -75,7 +75,7 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
         detail = f"; {bad_pod[0]}: {bad_pod[1].reason}" if bad_pod is not None else ""
         return _rolling(d, detail, _rolling_s(d, snapshot, waited_s, now))
     many = counted(d.status.replicas, "pod")
-    reason = f"{many} of the current template available" if d.desired() else "stopped"
+    reason = f"{many} of the current template available" if d.desired() else f"stopped, {many}"
     if pods and all(map(podstate.is_completed, pods)):
         reason = f"{many} completed"
     return if_placed(d, reason, all_ready_s(pods, now), snapshot, now)
