@@ -42,6 +42,7 @@ class Host:
     has_folder_claims: bool = False  # Every member of the cluster understands them.
     granted: tuple[str, ...] = ()  # the node's folders that keep their owners
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE
+    claims: Collection[str] = ()  # the names of all in the project's namespace
     lacking: list[str] = Factory(list)  # the folders that the translation found to need a grant
     closed: list[str] = Factory(list)  # the files that no grant would open
     # Takes an image, and whether it may be pulled. Returns its VOLUMEs, or None if it is not there.

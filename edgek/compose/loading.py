@@ -46,7 +46,8 @@ def load(
     without: Collection[str] = (),
 ) -> Project:
     """`variables` win over `env_files`, which replace `.env`. Raises Invalid."""
-    loader, root, name = _merged(files, tree, variables, env_files, name, default_name)
+    given = _Variables(variables)
+    loader, root, name = _merged(files, tree, given, env_files, name, default_name)
     report, services = loader.report, root.entries("services")
     built = frozenset(key for key, at in services.items() if at.get("build") is keys.BUILD)
     profiles = profiles or re.split("[, ]+", loader.known.get("COMPOSE_PROFILES", ""))
@@ -55,14 +56,16 @@ def load(
     report.check()
     once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
     doc, place, warnings = root.plain(), root.place(), tuple(once.values())
-    return Project(name, loader.folder, files[0], doc, place, warnings, report.passwords, built)
+    return Project(
+        name, loader.folder, files[0], doc, place, warnings, report.passwords, built, given.used
+    )
 
 
 def outline(
     files: Sequence[str], tree: Tree, variables: Mapping[str, str], env_files: Sequence[str]
 ) -> tuple[str, dict[str, Outline]]:
     """Return the project's name and all its services, active or not. Raises Invalid."""
-    _, root, name = _merged(files, tree, variables, env_files, "", "")
+    _, root, name = _merged(files, tree, dict(variables), env_files, "", "")
     return name, {
         key: Outline(
             [each.data for each in service.items("profiles")],
@@ -76,13 +79,21 @@ def outline(
     }
 
 
+class _Variables(dict[str, str]):
+    used = frozenset[str]()
+
+    def __getitem__(self, name: str) -> str:
+        self.used |= {name} & self.keys()
+        return super().__getitem__(name)
+
+
 def _merged(
-    files: Sequence[str], tree: Tree, variables: Mapping[str, str], env_files: Sequence[str],
+    files: Sequence[str], tree: Tree, variables: dict[str, str], env_files: Sequence[str],
     name: str, default_name: str,
 ) -> tuple[_Loader, Value, str]:  # fmt: skip
     folder, report = posixpath.dirname(files[0]), Report()
     # Without a shell's PWD, the common ${PWD}/data would mount the host's /data.
-    loader = _Loader(tree, folder, ChainMap({}, dict(variables), {"PWD": "."}), report)
+    loader = _Loader(tree, folder, ChainMap({}, variables, {"PWD": "."}), report)
     known, root = loader.known, Value({}, FileSpot((1, 1), files[0]))
     for file in env_files or [loader.path(".env")]:
         read_env(loader.text(file, required=bool(env_files)), file, known, report)

@@ -38,6 +38,7 @@ class Project:
     warnings: tuple[FieldError, ...] = ()
     passwords: dict[tuple[str, int, int], list[str]] = field(factory=dict, repr=False)  # of Report
     built: frozenset[str] = frozenset()  # the services that have `build`
+    variables: frozenset[str] = frozenset()  # those of the command's environment that it uses
 
     def error(self, path: str, message: str, hint: str = "") -> FieldError:
         spot = self.place.find(path)

@@ -136,7 +136,8 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     name, flags, device = dns_name(key), given.get("o", ""), given.get("device", "")
     if volume["external"]:
         hint = f"create it in the namespace {draft.namespace}, or remove `external`"
-        draft.warn(volume["external"], f"the service waits for a claim named {name}", hint)
+        if name not in draft.site.host.claims:
+            draft.warn(volume["external"], f"the service waits for a claim named {name}", hint)
         return name, {"persistentVolumeClaim": {"claimName": name}}, part
     if volume["driver"].value not in (None, "local"):
         draft.refuse(volume["driver"], "there are no volume drivers", "remove it to get a claim")

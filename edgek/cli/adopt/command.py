@@ -63,6 +63,12 @@ def adopt(
         for project in projects:
             with run.reporting(project):
                 (run.plan_undo if undo else run.plan_adoption)(project, every, records)
+        for project, others in run.neighbours.items():
+            if names := [other.name for other in others if other.project not in run.steps]:
+                _write(
+                    f"Warning: {project} shares a network with {', '.join(names)}, which Docker "
+                    "keeps. They will reach each other only at published ports, and not by name.\n"
+                )
         verb = "Give back" if undo else "Take over"
         if run.steps and not dry_run:
             if not yes and not _is_confirmed(f"{verb} {', '.join(run.steps)}?"):
@@ -118,6 +124,7 @@ class _Run:
     without: Collection[str]
     timeout_s: float
     steps: dict[str, Callable[[], None]] = Factory(dict)
+    neighbours: dict[str, list[Container]] = Factory(dict)
     failed: list[str] = Factory(list)
 
     @contextmanager
@@ -142,6 +149,7 @@ class _Run:
             made = self._made(project, every, records)
             _write("\n".join(_described(made)))
             self.steps[project] = partial(self._adopt, project)
+            self.neighbours[project] = made.neighbours
         elif running := [each for each in every if each.project == project and each.is_running]:
             names = ", ".join(each.name for each in running)
             _write(f"{project} is adopted, but Docker runs {names} too. That can ruin its data.")
@@ -185,7 +193,7 @@ class _Run:
         for doubt in made.doubts:
             _accept(project, doubt)
         state = records[project].state if project in records else IN_DOCKER
-        docs = take_over.prepare(made, state, say, partial(_accept, project))
+        docs = take_over.prepare(made, state, say)
         began = time.monotonic()
         with self._or_going_back(made.record):
             take_over.switch(made, docs, say)

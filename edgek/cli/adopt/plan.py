@@ -27,8 +27,8 @@ from edgek.compose.host import FILE, SPECIAL, Host
 from edgek.compose.translate import translate
 from edgek.document import Doc
 from edgek.errors import FieldError, Invalid
-from edgek.install.grants import ledger
-from edgek.install.system import STATE
+from edgek.install.grants import folder, ledger
+from edgek.install.system import STATE, InstallError
 from edgek.mounts import folders
 from edgek.runtime import image_names
 from edgek.sources.tree import Tree
@@ -62,7 +62,8 @@ class Plan:
     images: dict[str, Image] = Factory(dict)  # by service
     volumes: dict[str, Volume] = Factory(dict)  # by the claim that gets it
     folders: dict[str, int | None] = Factory(dict)  # with their sizes
-    grants: dict[str, bool] = Factory(dict)  # commands, and whether the project needs each to start
+    grants: list[str] = Factory(list)  # commands
+    neighbours: list[Container] = Factory(list)  # Docker's others in the project's networks
     notes: list[str] = Factory(list)
     doubts: list[str] = Factory(list)  # A person has to accept these.
 
@@ -146,11 +147,7 @@ def _check_containers(plan: Plan, every: Sequence[Container]) -> None:
         if other.label("project") == project or any(joined in (c.id, c.name) for c in kept):
             raise Failure(f"the container {other.name} depends on it", "stop that first")
         common = networks & {*other.doc["NetworkSettings"]["Networks"]} - {"bridge", "host", "none"}
-        plan.notes += (
-            f"{other.name} shares the network {name}. While it is in Docker, the two reach each "
-            "other only at published ports."
-            for name in common
-        )
+        plan.neighbours += [other] * bool(common)
     for service in plan.source.left_out:
         stops = "is stopped, and" if service in plan.record.running else "does not run, so it"
         plan.notes.append(f"{service} {stops} is left out. Its own volumes are not copied.")
@@ -193,18 +190,43 @@ def _find_grants(plan: Plan, configs: Mapping[str, Doc]) -> list[Doc]:
             plan.folders[path] = _size(path, MEASURE_S)
         if writes and top == path and not folders.is_personal(Path(top)):
             plan.notes.append(f"{path} cannot be granted, so edgek may be unable to write there.")
-    plan.grants = {folders.command(Path(t), keep_owners=True): t in needed for t in host.lacking}
+    for top in host.lacking:
+        _add_folder_grant(plan, Path(top), is_needed=top in needed)
     if ledger.lacks_docker():
-        plan.grants[host_command("docker")] = True
+        plan.grants.append(host_command("docker"))
     for lack in (lack for lack in lacks if lack["command"] not in plan.grants):
         if _had_in_docker(shlex.split(lack["command"]), plan.source.containers):
-            plan.grants[lack["command"]] = lack["blocks"]
+            plan.grants.append(lack["command"])
         elif lack["blocks"] and " host folder " not in lack["command"]:
             raise Failure(f"it needs {lack['what']}", f"run this first: {lack['command']}")
+    host.claims = {*host.claims, *_external(plan)}
     host.granted, host.lacking = (*host.granted, *host.lacking), []
     docs = plan.objects(host, warnings)
     plan.notes += dict.fromkeys(map(str, warnings))
     return docs
+
+
+def _external(plan: Plan) -> Iterator[str]:
+    """Yield the claims that only the copy of a volume creates."""
+    for key, volume in plan.source.project.doc["volumes"].items():
+        yield from [dns_name(volume.get("name") or key)] * bool(volume.get("external"))
+
+
+def _add_folder_grant(plan: Plan, path: Path, *, is_needed: bool) -> None:
+    granted = [entry.grant for entry in ledger.recorded() if not entry.pending]
+    command = folders.command(path, keep_owners=True)
+    try:
+        folder.TYPE.check(folder.describe_keeping(path, granted).grant(), granted)
+    except folder.Exposed as risk:
+        close = f" To prevent that, first run `sudo chmod o= {shlex.quote(str(risk.closable))}`."
+        plan.doubts.append(f"{risk} Docker has that risk too.{close * bool(risk.closable)}")
+        command += " --trust-edgek"
+    except InstallError as error:
+        if is_needed:
+            raise Failure(f"{path} cannot be granted: {error}") from None
+        plan.doubts.append(f"Its services may be unable to use {path}. {error}")
+        return
+    plan.grants.append(command)
 
 
 def _binds(plan: Plan) -> Iterator[tuple[str, bool]]:

@@ -20,6 +20,8 @@ from edgek.document import Doc
 from edgek.sources import find
 from edgek.sources.tree import Tree
 
+_OF_LOGIN = ("HOME", "USER", "LOGNAME", "PWD")
+
 
 @frozen
 class Source:
@@ -60,8 +62,8 @@ def _logins(folder: str) -> list[pwd.struct_passwd]:
 
 
 def _variables(login: pwd.struct_passwd, folder: str) -> dict[str, str]:
-    own = {"HOME": login.pw_dir, "USER": login.pw_name, "LOGNAME": login.pw_name, "PWD": folder}
-    return {**os.environ, **own}
+    values = login.pw_dir, login.pw_name, login.pw_name, folder
+    return {**os.environ, **dict(zip(_OF_LOGIN, values, strict=True))}
 
 
 def _read(
@@ -101,5 +103,9 @@ def _read(
         "--env-file": [file for file in env_files if env_files != [f"{folder}/.env"]],
     }  # fmt: skip
     words = (word for flag, values in flags.items() for value in values for word in (flag, value))
-    command = shlex.join(("edgek", "apply", *words))
+    given = (  # Another variable may hold a password.
+        f"{key}={shlex.quote(variables[key])}" if key in _OF_LOGIN else f'{key}="${key}"'
+        for key in sorted(project.variables)
+    )
+    command = " ".join(("sudo", *given, "edgek apply", shlex.join(words)))
     return Source(project, kept, left_out, list(dict.fromkeys(differences)), command)

@@ -34,18 +34,15 @@ STEADY_S = 3.0  # A service without a health check is ready even if it is about 
 Say = Callable[[str], None]
 
 
-def prepare(plan: Plan, state: str, say: Say, accept: Callable[[str], None]) -> list[Doc]:
+def prepare(plan: Plan, state: str, say: Say) -> list[Doc]:
     """Do all that needs no downtime, and return the objects to apply."""
     record, granted = plan.record, []
-    for command, is_needed in plan.grants.items():
+    for command in plan.grants:
         say(command)
         words = shlex.split(command)[2:]
-        if not subprocess.run([sys.executable, "-I", "-m", "edgek.cli.main", *words]).returncode:
-            granted += words[2:3] * (words[1] == "folder")
-        elif is_needed:
+        if subprocess.run([sys.executable, "-I", "-m", "edgek.cli.main", *words]).returncode:
             raise Failure("it lacks a grant", f"when `{command}` has worked, adopt it again")
-        else:
-            accept("Without that grant, its services may be unable to use what it names.")
+        granted += words[2:3] * (words[1] == "folder")
     cluster.wait(
         lambda: all(map(cluster.host(record.namespace).keeps_owners, granted)),
         GRANT_S, "the agent has not taken up the grants", "see `sudo edgek doctor`",

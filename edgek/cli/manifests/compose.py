@@ -91,7 +91,22 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
         host_paths=bool(node) or ctx.command.name in _WITHOUT_AGENT,
         survey=partial(_survey, node) if asks else None, warns=verb != "delete",
     )  # fmt: skip
-    return objects.compose(files, tree, warnings, options)
+    found = objects.compose(files, tree, warnings, options)
+    if asks and node:
+        _check_home(found)
+    return found
+
+
+def _check_home(found: Sequence[Written]) -> None:
+    """Raises Failure if sudo has turned `~` into root's home, which lacks what is mounted."""
+    home = os.path.expanduser(f"~{os.environ.get('SUDO_USER', 'root')}")
+    for it in found:
+        pod = it.value.get("spec", {}).get("template", {}).get("spec", {})
+        for path in (v["hostPath"]["path"] for v in pod.get("volumes", ()) if "hostPath" in v):
+            meant = home + path.removeprefix("/root")
+            if path.startswith("/root/") and not os.path.exists(path) and os.path.exists(meant):
+                hint = 'write `sudo HOME="$HOME" edgek`, or the whole path in the file'
+                raise Failure(f"under sudo, `~` is /root: there is no {path}, but {meant}", hint)
 
 
 def _survey(node: str, project: str) -> Host:

@@ -1,14 +1,18 @@
 """What `edgek adopt` makes of a project's files and of what Docker says about its containers."""
 
 import json
+import os
+import pwd
 from pathlib import Path
 
 import pytest
 from attrs import asdict
 
+from edgek.api.files.documents import Written
 from edgek.cli.adopt import cluster, docker, plan, record
 from edgek.cli.adopt.docker import LABEL, Container
 from edgek.cli.failure import Failure
+from edgek.cli.manifests import compose
 from edgek.compose.host import Host
 
 FIXTURE = Path(__file__).parents[4] / "fixtures" / "adopted"
@@ -69,6 +73,7 @@ def site(tmp_path, monkeypatch):
     monkeypatch.setattr(cluster, "images", lambda: site.known)
     monkeypatch.setattr(cluster, "apply", lambda *_, **__: {"lacks": []})
     monkeypatch.setattr(plan, "local_node", lambda: "pi")
+    monkeypatch.setattr(plan, "_add_folder_grant", lambda *_, **__: None)
     monkeypatch.setattr(plan, "STATE", tmp_path)
     monkeypatch.setattr(plan.ledger, "lacks_docker", lambda: False)
     return site
@@ -84,7 +89,7 @@ volumes: {db: , old: {external: true}}""")
     assert {claim: v.name for claim, v in made.volumes.items()} == {
         "db": "shop_db", "db-cache": ANONYMOUS, "old": "old",
     }  # fmt: skip
-    assert not made.doubts
+    assert not made.doubts + made.notes
 
 
 def test_an_anonymous_volume_below_a_folder_is_not_left_behind(site):
@@ -157,7 +162,15 @@ services:
     made = site.plan(text, without=["socket"])
     assert made.images.keys() == {"web", "migrate", "debug"}
     flags = "--profile debug --without halted --without profiler --without socket"
-    assert made.source.command == f"edgek apply -f {site.folder} {flags}"
+    assert made.source.command == f"sudo edgek apply -f {site.folder} {flags}"
+
+
+def test_the_printed_command_has_the_variables_that_the_files_use(site, monkeypatch):
+    home = pwd.getpwuid(0).pw_dir
+    monkeypatch.setenv("TOKEN", "hunter2")
+    site.runs("web", Env=["TOKEN=hunter2", f"AT={home}"])
+    made = site.plan("services: {web: {image: app, environment: [TOKEN, AT=$HOME]}}")
+    assert made.source.command == f'sudo HOME={home} TOKEN="$TOKEN" edgek apply -f {site.folder}'
 
 
 def test_a_pulled_image_gets_its_own_name_until_the_file_names_another(site):
@@ -199,3 +212,13 @@ def test_a_stored_record_is_read_whole(monkeypatch, tmp_path):
         (tmp_path / "wiki.json").write_text(text)
         with pytest.raises(Failure, match=said):
             record.read_all()
+
+
+def test_sudo_does_not_move_a_mount_from_the_home_to_roots(tmp_path, monkeypatch):
+    monkeypatch.setattr(os.path, "expanduser", lambda _: str(tmp_path))
+    pod = {"volumes": [{"hostPath": {"path": "/root/edgek-pictures"}}]}
+    found = [Written({"spec": {"template": {"spec": pod}}}, None)]
+    compose._check_home(found)
+    (tmp_path / "edgek-pictures").mkdir()
+    with pytest.raises(Failure, match="sudo HOME="):
+        compose._check_home(found)
