@@ -43,6 +43,7 @@ class Host:
     granted: tuple[str, ...] = ()  # the node's folders that keep their owners
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE
     claims: Collection[str] = ()  # the names of all in the project's namespace
+    runs: bool = False  # That namespace has pods.
     lacking: list[str] = Factory(list)  # the folders that the translation found to need a grant
     closed: list[str] = Factory(list)  # the files that no grant would open
     # Takes an image, and whether it may be pulled. Returns its VOLUMEs, or None if it is not there.

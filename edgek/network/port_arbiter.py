@@ -66,6 +66,8 @@ class Arbiter:
             if holder != "":  # It did not have the port before.
                 self._states[slot] = _State(holder or "", now + BOOT_S, BOOT_S)
                 is_due.add(slot)
+        if any(not _is_pod(slot) and self._states[slot].holder for slot in is_due):
+            is_due |= {slot for slot in wanted if not _is_pod(slot)}  # Proxies use both ports.
         for slot in sorted(wanted, key=lambda slot: not _is_pod(slot)):
             state, is_open = self._states[slot], slot in is_due
             found = self.rival(slot, wanted[slot], now) if is_open or not _is_pod(slot) else ""

@@ -106,6 +106,8 @@ class PortKeeper:
         if holder == DOCKER:
             find = f"sudo docker ps --filter publish={slot.port}/{slot.protocol.lower()}"
             remedy = f"stop the container that `{find}` shows"
+        elif holder == "edgek.service":
+            remedy = "change that port of the agent in agent.toml"
         elif holder.startswith("pod "):
             remedy = "publish another port for that pod"
         setting = "ingress_https_port" if slot.port == config.ingress_https_port else ""

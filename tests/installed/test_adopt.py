@@ -188,13 +188,26 @@ def test_they_survive_a_reboot_and_docker_starts_none(site):
     assert not in_docker(pi)
 
 
+def test_a_container_that_is_started_out_of_habit_is_found_and_stopped(site):
+    pi = site[0]
+    pi.run("docker start front-nginx-1")
+    assert "sudo edgek adopt front" in pi.attempt("edgek doctor").stdout
+    pi.run("edgek adopt --yes front")
+    assert not in_docker(pi)
+    assert_nothing_is_lost(pi)
+
+
 def test_they_go_back_with_the_data_written_since(site):
     pi, policies, owners = site
     killed_at(pi, "--undo --yes wiki", "into Docker's volume")
     assert "--undo wiki" in pi.attempt("edgek adopt --yes wiki").stdout
-    pi.run("edgek adopt --undo --yes")
+    assert "Docker has run front-nginx-1" in pi.run("edgek adopt --undo --yes", "y\n")
     assert in_docker(pi) == ["front-nginx-1", "shop-db-1", "wiki-db-1", "wiki-web-1"]
-    assert not pi.get("pods -A")["items"]
+    eventually(lambda: not pi.get("pods,pvc,pv -A")["items"], "edgek to let go of the data")
+    pi.run("docker stop wiki-web-1 wiki-db-1")
+    assert "has volumes" in pi.attempt(f"edgek apply -f {APPS}/wiki").stderr
+    pi.run("docker start wiki-db-1 wiki-web-1")
+    pi.settle()
     assert_nothing_is_lost(pi)
     assert (pi.run(POLICIES), pi.run(OWNERS)) == (policies, owners)
     assert pi.exists("$(ls -d /var/lib/docker/volumes/wiki_db/_data.before-*/test | head -1)")

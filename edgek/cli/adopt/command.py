@@ -234,8 +234,7 @@ class _Run:
             _say(old.project, f"it is not back in Docker yet. To finish that, run: {_undo(old)}")
             raise
         _say(old.project, "it runs in Docker again")
-        delete = f"edgek delete namespace {old.namespace}"
-        _write(f"  edgek keeps its grants, and its claims until you run: {delete}")
+        _write(f"  Its grants and the namespace {old.namespace} stay.")
 
 
 def _say(project: str, text: str) -> None:

@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from graphlib import TopologicalSorter
 
 from attrs import frozen
@@ -102,16 +103,27 @@ def of_project(name: str) -> list[Container]:
     return [container for container in found if container.project]
 
 
-def refuse_if_running(folder: str) -> None:
-    """Raise Failure if Docker runs the project in this folder, and writes to the host's files."""
-    try:
-        found = containers("--filter", f"label={LABEL}project", timeout_s=5)
-    except (Failure, OSError):
-        return
-    for each in (c for c in found if os.path.realpath(c.folder or "/") == os.path.realpath(folder)):
-        if any(mount["RW"] for mount in each.mounts("bind").values()):
-            hint = f"run `sudo edgek adopt {shlex.quote(each.folder)}`, or stop it in Docker"
-            raise Failure(f"Docker runs {each.name} from this folder, on the same data", hint)
+def of_compose() -> list[Container]:
+    """Return the containers of all projects, or none if Docker does not answer."""
+    with suppress(Failure, OSError):
+        return [c for c in containers("--all", timeout_s=5) if c.project]
+    return []
+
+
+def refuse_its_data(folder: str, *, is_new: bool) -> None:
+    """Raise Failure if Docker writes to the files of the project in this folder, or has volumes of
+    it that edgek would replace with empty claims."""
+    found = [c for c in of_compose() if os.path.realpath(c.folder) == os.path.realpath(folder)]
+    adopt = f"sudo edgek adopt {shlex.quote(os.path.abspath(folder))}"
+    for each in found:
+        if each.is_running and any(mount["RW"] for mount in each.mounts("bind").values()):
+            raise Failure(f"Docker runs {each.name} on the same data", f"run: {adopt}")
+    for each in (c for c in found if c.mounts("volume") and is_new):
+        hint = (
+            f"to keep that data, run `{adopt}` while the project runs in Docker; "
+            "to start without it, run `docker compose down` first"
+        )
+        raise Failure(f"Docker's container {each.name} has volumes, which edgek would lack", hint)
 
 
 def check() -> None:

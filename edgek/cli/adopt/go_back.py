@@ -5,6 +5,7 @@ It does not read the project's files, which pods may have written.
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import subprocess
@@ -16,7 +17,7 @@ from pathlib import Path
 
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.kinds.persistentvolume import NODE
-from edgek.api.kinds.persistentvolumeclaim import FOLDER
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_CLASS
 from edgek.cli.adopt import cluster, docker
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.record import ADOPTING, GOING_BACK, IN_DOCKER, STARTING_DOCKER, Record
@@ -30,7 +31,7 @@ from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import archives, move
 from edgek.cli.volumes.places import Place
 from edgek.compose.draft import SERVICE, dns_name
-from edgek.compose.host import Held
+from edgek.compose.host import ADOPTED_IMAGES, Held
 from edgek.document import Doc
 from edgek.install.record import remove
 from edgek.runtime import image_names
@@ -89,9 +90,17 @@ def _containers(record: Record) -> list[Container]:
     found = docker.of_project(record.project)
     wanted = {*record.running, *(service for service, _ in record.claims.values())}
     if gone := wanted - {each.service for each in found}:
+        words = (
+            "docker",
+            "compose",
+            "-p",
+            record.project,
+            *record.options,
+            "create",
+            *sorted(gone),
+        )
         hint = (
-            f"check the project's files, which pods may have changed, and run `docker compose -p "
-            f"{record.project} create` in {shlex.quote(record.folder)}"
+            f"check the project's files, which pods may have changed, and run: {shlex.join(words)}"
         )
         raise Failure(f"Docker no longer has a container for {', '.join(sorted(gone))}", hint)
     for claim in record.claims:
@@ -136,21 +145,50 @@ def carry_out(record: Record, say: Say, timeout_s: float) -> None:
             _stop_pods(record.namespace, timeout_s)
             _bring_data(record, found, say, timeout_s)
         record.save(STARTING_DOCKER)
+    release(record, say)
     say("starting it in Docker")
     docker.set_policies({c.id: record.policies[c.id] for c in found if c.id in record.policies})
     docker.start([each for each in found if each.service in record.running], record.needs)
     record.save(IN_DOCKER)
 
 
-def _stop_pods(namespace: str, timeout_s: float) -> None:
+def release(record: Record, say: Say) -> None:
+    """Delete the claims whose data is Docker's, so that edgek neither starts on a stale copy nor
+    restores a folder under Docker's containers. A folder keeps its files, and a copy goes to the
+    trash. Docker must get the project even if the agent does not answer."""
+    name = record.namespace
+    try:
+        names = {*record.claims, *(held.name for held in cluster.host(name).folders.values())}
+        replicas = cluster.every("VolumeReplica", name).values()
+        going = [replica for replica in replicas if replica["spec"]["claimName"] in names]
+        for kind, chosen in (("PersistentVolumeClaim", names), ("ConfigMap", {ADOPTED_IMAGES})):
+            going += (doc for key, doc in cluster.every(kind, name).items() if key in chosen)
+        for volume in cluster.every("PersistentVolume").values():
+            owner = volume["spec"].get("claimRef") or {}
+            is_folder = volume["spec"].get("storageClassName") == FOLDER_CLASS
+            if owner.get("namespace") == name and owner.get("name") in names and is_folder:
+                going.append(volume)
+        _delete(going)
+    except Failure as failure:
+        say(f"its claims are stale ({failure.message}), so run: edgek delete namespace {name}")
+
+
+def _delete(docs: Sequence[Doc]) -> None:
     with closing(Client()) as client:
-        for doc in list(projects.present(client, namespace)):
-            path = kinds.find(doc["kind"]).path(namespace, doc["metadata"]["name"])
+        for doc in docs:
+            meta, kind = doc["metadata"], kinds.find(doc["kind"])
+            body = {"propagationPolicy": "Foreground"} if kind.name in ("Deployment", "Job") else {}
             try:
-                client.request("DELETE", path, b'{"propagationPolicy": "Foreground"}').body()
+                path = kind.path(meta.get("namespace", ""), meta["name"])
+                client.request("DELETE", path, json.dumps(body).encode()).body()
             except Failure as failure:
                 if failure.reason != "NotFound":
                     raise
+
+
+def _stop_pods(namespace: str, timeout_s: float) -> None:
+    with closing(Client()) as client:
+        _delete(list(projects.present(client, namespace)))
     hint = f"see `edgek get pods -n {namespace}`; remove a project from /etc/edgek first"
     cluster.wait(lambda: not _users(namespace), timeout_s, "pods still use its data", hint)
 

@@ -87,11 +87,16 @@ def make(
         record.policies |= {id: old.policies[id] for id in record.policies if id in old.policies}
         running |= {*old.running}
     record.running, record.token = sorted(running), os.urandom(8).hex()
+    newest = max(found, key=lambda container: container.doc["Created"])
+    for flag, label in (("-f", "config_files"), ("--env-file", "environment_file")):
+        record.options += (
+            word for path in newest.paths(f"project.{label}") for word in (flag, path)
+        )
     _check_namespace(record, old, records)
     images = {i["Id"]: i for i in docker.inspect("image", (each.doc["Image"] for each in found))}
     configs = {id: image["Config"] or {} for id, image in images.items()}
     try:
-        plan = Plan(record, found, source.read(found, running, configs, name, without))
+        plan = Plan(record, found, source.read(newest, found, running, configs, name, without))
         _check_containers(plan, every)
         _name_images(plan, images)
         _find_volumes(plan, _find_grants(plan, configs))

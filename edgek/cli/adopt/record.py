@@ -32,6 +32,7 @@ class Record:
     folder: str
     state: str = IN_DOCKER
     token: str = ""
+    options: list[str] = Factory(list)  # those with which `docker compose` finds its files
     needs: dict[str, dict[str, str]] = Factory(dict)
     policies: dict[str, str] = Factory(dict)  # by the id of each container
     started: dict[str, str] = Factory(dict)  # by id, when Docker last started it

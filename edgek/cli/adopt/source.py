@@ -33,6 +33,7 @@ class Source:
 
 
 def read(
+    newest: Container,
     found: Sequence[Container],
     running: Collection[str],
     images: Mapping[str, Doc],
@@ -40,7 +41,6 @@ def read(
     without: Collection[str],
 ) -> Source:
     """`images` has the configuration of each id. Raises Invalid or Failure."""
-    newest = max(found, key=lambda container: container.doc["Created"])
     files = newest.paths("project.config_files")
     if (missing := [file for file in files if not os.path.isfile(file)]) or not files:
         what = f"its file {missing[0]} is gone" if files else "Docker does not know its files"

@@ -110,7 +110,8 @@ def _sources(
     else:
         found = pods.labelled(client, namespace, selector)
     if not found:
-        raise Failure("no pods found", "list them: edgek get pods --show-labels")
+        where = f" -n {namespace}" * (namespace != "default")
+        raise Failure("no pods found", f"list them: edgek get pods --show-labels{where}")
     return [source for pod in found for source in _containers(pod, container, all_containers)]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import sys
 import textwrap
@@ -82,7 +83,24 @@ def _examine(file: Path | None) -> tuple[list[Finding], Sequence[tuple[str, str]
     except Failure as failure:
         reason = f"The agent did not give its verdict: {failure.message}."
         return checks.findings(found), (*found.unchecked, ("cluster", reason))
-    return [*checks.findings(found), *of_cluster], found.unchecked
+    return [*checks.findings(found), *_adopted(), *of_cluster], found.unchecked
+
+
+def _adopted() -> Iterator[Finding]:
+    from edgek.cli.adopt import docker, record
+
+    with suppress(OSError):  # Only root reads the records.
+        adopted = [
+            each.project for each in record.read_all().values() if each.state == record.ADOPTED
+        ]
+        running = (
+            {each.project for each in docker.of_compose() if each.is_running} if adopted else ()
+        )
+        for name in (name for name in adopted if name in running):
+            message = (
+                f"Docker runs the adopted project {name} too, which can ruin its data. To stop it:"
+            )
+            yield Finding("cluster", ERROR, message, (f"sudo edgek adopt {shlex.quote(name)}",))
 
 
 def _ask_agent(socket: str) -> list[Finding]:

@@ -80,10 +80,6 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
         with suppress(Failure):
             node = local_node()
     verb = ctx.command.name
-    if verb == "apply" and node and os.access(_DOCKER, os.W_OK):
-        from edgek.cli.adopt import docker
-
-        docker.refuse_if_running(os.path.dirname(files[0]))
     asks = verb not in (*_WITHOUT_AGENT, "delete") or (verb == "convert" and node)
     options = objects.Options(
         name=name, variables=os.environ, profiles=meta.get("edgek.profile", ()),
@@ -94,6 +90,11 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
     found = objects.compose(files, tree, warnings, options)
     if asks and node:
         _check_home(found)
+    if verb == "apply" and node and os.access(_DOCKER, os.W_OK):
+        from edgek.cli.adopt import docker
+
+        host = surveyed()[found[0].value["metadata"]["name"]]
+        docker.refuse_its_data(os.path.dirname(files[0]), is_new=not (host.claims or host.runs))
     return found
 
 

@@ -49,7 +49,8 @@ def host(client: Client, node: str, project: str, *, pulls: bool) -> Host:
     kept = every("ConfigMap", ADOPTED_IMAGES).get(ADOPTED_IMAGES, {}).get("data", {})
     found.adopted = {service: text.split() for service, text in kept.items()}
     found.claims = {claim["metadata"]["name"] for claim in every_claim}
-    found.unkept = {each for pod in every("Pod").values() for each in _unkept(pod)}
+    pods = every("Pod").values()
+    found.runs, found.unkept = bool(pods), {each for pod in pods for each in _unkept(pod)}
     found.volumes_of = cache(lambda image, may: _volumes(client, image, pull=may and pulls))
     grants = every("Node").get(node, {}).get("status", {}).get("grants", ()) if node else ()
     found.granted = tuple(

@@ -64,3 +64,11 @@ def test_a_pod_keeps_its_port_from_the_routes_also_when_it_is_replaced():
     assert look(arbiter, LATE, POD, ROUTES) == {ROUTES: "pod d/a"}
     assert look(arbiter, LATE + 10, ROUTES) == {}
     assert look(arbiter, LATE + 11, NEXT, ROUTES) == {ROUTES: "pod d/b"}
+
+
+def test_a_proxy_that_has_one_port_of_the_routes_gets_the_other_too():
+    secure, arbiter = ROUTES._replace(port=443), Arbiter({}, LATE)
+    wanted = {ROUTES: {ANY}, secure: {ANY}}
+    arbiter.look(wanted, set(), lambda slot, _: "nginx" * (slot == ROUTES), LATE)
+    assert arbiter.refused() == {ROUTES: "nginx"}
+    assert look(arbiter, LATE + 1, ROUTES, secure, program="nginx").keys() == {ROUTES, secure}
