@@ -12,7 +12,16 @@ from typing import Any
 
 from edgek.api.files.documents import Written, invalid
 from edgek.api.podspec import options
-from edgek.compose import containers, extension, folders, image_volumes, lifetime, networks, storage
+from edgek.compose import (
+    containers,
+    extension,
+    folders,
+    image_volumes,
+    lifetime,
+    networks,
+    placement,
+    storage,
+)
 from edgek.compose.draft import SERVICE, Draft, Node, Site, Unit, dns_name
 from edgek.compose.project import Project
 from edgek.document import Doc
@@ -45,7 +54,7 @@ def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[
         ):
             step(draft, unit)
     extension.extend(draft)
-    _place(draft)
+    placement.place(draft)
     for unit in draft.units.values():
         if unit.owner == unit.key:
             _finish(draft, unit)
@@ -128,39 +137,6 @@ def _gate(draft: Draft, unit: Unit) -> None:
 def _may_have_check(draft: Draft, service: Node) -> bool:
     of_image = draft.site.host.as_docker and not lifetime.is_unchecked(service)
     return of_image or bool(containers.check_of(service))
-
-
-def _place(draft: Draft) -> None:
-    """Pin the pods that have data on the host, and all that share a claim with them."""
-    node, units = draft.site.node, draft.units.values()
-    pinned = [u for u in units if u.host_data is not None and "nodeName" not in u.pod]
-    for unit in pinned:
-        if node:
-            unit.pod["nodeName"] = node
-            linked = (u for u in units if u.owner == unit.owner or {*u.claims} & {*unit.claims})
-            pinned += [other for other in linked if other not in pinned]
-        elif unit.host_data is not None:
-            hint = "among several hosts, choose one with `x-edgek` or use a named volume"
-            draft.warn(
-                unit.host_data, "the service may run on any host, with that host's path", hint
-            )
-    at_folders = {draft.units[key].owner for key, _ in draft.folders}
-    for unit in (unit for unit in units if unit.owner not in at_folders):
-        if node and "ports" in unit.container and "nodeName" not in unit.pod:
-            term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
-            rules = [{"weight": 100, "preference": term}]
-            preferred = {"preferredDuringSchedulingIgnoredDuringExecution": rules}
-            unit.pod["affinity"] = {"nodeAffinity": preferred}
-    for unit in (u for u in units if u.owner not in at_folders and draft.site.host.as_docker):
-        is_free = not unit.pod.keys() & {"nodeName", "affinity"} and _replicas(unit.node) == 1
-        if is_free and networks.has_peers(
-            draft, unit
-        ):  # On another host, its address would change.
-            selector = {"matchExpressions": [{"key": SERVICE, "operator": "Exists"}]}
-            near = {"labelSelector": selector, "topologyKey": "kubernetes.io/hostname"}
-            rules = [{"weight": 100, "podAffinityTerm": near}]
-            preferred = {"preferredDuringSchedulingIgnoredDuringExecution": rules}
-            unit.pod["affinity"] = {"podAffinity": preferred}
 
 
 def _finish(draft: Draft, unit: Unit) -> None:

@@ -106,6 +106,29 @@ def test_only_the_services_of_a_network_reach_each_other(two: tuple[Node, ...]) 
     two[0].edgek("delete", "namespace", "rooms", timeout=300)
 
 
+@pytest.mark.long
+def test_published_ports_come_back_to_their_host(two: tuple[Node, ...]) -> None:
+    def answers(node: Node, port: int) -> bool:
+        return node.run("curl", "-sfm3", f"127.0.0.1:{port}", check=False).returncode == 0
+
+    first, second = two
+    first.apply("""
+name: home
+x-hello: &hello {image: "localhost/edgek-hello:1", stop_grace_period: 0s, restart: always}
+services:
+  web: {<<: *hello, ports: ["8089:8080"]}
+  local: {<<: *hello, ports: ["127.0.0.1:8090:8080"]}
+""")
+    until(lambda: answers(first, 8089) and answers(first, 8090), True, 120)
+    cluster("kill", first.name, name=NAME)
+    until(partial(answers, second, 8089), True, 120)
+    assert not answers(second, 8090)
+    cluster("restart", first.name, name=NAME)
+    until(lambda: answers(first, 8089) and answers(first, 8090), True, 240)
+    until(partial(answers, second, 8089), False, 120)
+    first.edgek("delete", "namespace", "home", timeout=300)
+
+
 def test_a_project_keeps_its_rows(two: tuple[Node, ...], shop: Path) -> None:
     first, second = two
     file = str(shop / "compose.yaml")

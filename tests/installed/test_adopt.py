@@ -218,7 +218,9 @@ def test_an_interrupted_adoption_goes_on(site):
     pi, policies, _ = site
     for words in ("stopping it in Docker", "copying the volume", "starting it in edgek"):
         killed_at(pi, "--yes wiki", words)
+    assert "sudo edgek adopt wiki" in pi.attempt("edgek doctor").stdout
     assert "wiki: adopted" in pi.run("edgek adopt --yes wiki")
+    pi.settle()
     assert_nothing_is_lost(pi)
     pi.run("edgek adopt --undo --yes wiki")
     assert_nothing_is_lost(pi)

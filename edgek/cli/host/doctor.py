@@ -90,6 +90,11 @@ def _adopted() -> Iterator[Finding]:
     from edgek.cli.adopt import docker, record
 
     with suppress(OSError):  # Only root reads the records.
+        for each in record.read_all().values():
+            if each.state not in (record.ADOPTED, record.IN_DOCKER):
+                words = "--undo " * (each.state != record.ADOPTING) + shlex.quote(each.project)
+                message = f"The project {each.project} is {each.state}. If that was interrupted:"
+                yield Finding("cluster", WARNING, message, (f"sudo edgek adopt {words}",))
         adopted = [
             each.project for each in record.read_all().values() if each.state == record.ADOPTED
         ]

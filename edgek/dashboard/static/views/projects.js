@@ -2,7 +2,7 @@
 import { useConnection, useList } from "../api.js";
 import { Badge, Empty, ErrorNote, Loading, ObjectLink, Section, Table, html } from "../lib.js";
 import { collection } from "../namespaces.js";
-import { condition, isFinished, progress, restarts } from "../pods.js";
+import { condition, isFinished, podState, progress, restarts } from "../pods.js";
 import { Prose, Remedy, useVerdicts } from "../verdicts.js";
 import { Logs } from "./object-logs.js";
 import { ProjectActions, hasEnded, isStopped, servicesOf } from "./project-actions.js";
@@ -47,8 +47,10 @@ function ProjectState({ project }) {
   return html`${state && html`<${Badge} tone=${tone}>${state}<//>`}${state !== "Stopped" && stopped > 0 && html`<${Badge}>${stopped} stopped<//>`}`;
 }
 
+const serves = (pod) => pod.status?.hostIP && !isFinished(pod) && podState(pod) !== "Unknown";
+
 /** [text, URL] of each published port. There is no URL if a browser elsewhere cannot use the port. */
-const published = (pods) => pods.filter((pod) => pod.status?.hostIP && !isFinished(pod)).flatMap(({ spec, status }) =>
+const published = (pods) => pods.filter(serves).flatMap(({ spec, status }) =>
   spec.containers.flatMap(({ ports = [] }) => ports).filter((port) => port.hostPort).map(({ hostIP, hostPort, containerPort, protocol = "TCP" }) => {
     const address = `${bracketed(hostIP || status.hostIP)}:${hostPort}`;
     if (protocol !== "TCP") return [`${address}/${protocol.toLowerCase()}`];

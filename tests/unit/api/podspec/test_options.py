@@ -21,7 +21,8 @@ def marked(doc, key, value):
 def test_the_example_of_each_option_is_valid_and_needs_its_level(key):
     doc = pod(container(name="web"), volumes=[{"name": "data", "emptyDir": {}}])
     admit(marked(doc, key, FORMS[key][1]), create=True)
-    assert levels.needed("Pod", doc) == (4 if key.endswith(("/restart", "/healthcheck")) else 3)
+    is_new = key.endswith(("/restart", "/healthcheck", "/docker-defaults", "/hostname"))
+    assert levels.needed("Pod", doc) == (4 if is_new else 3)
 
 
 @pytest.mark.parametrize(
