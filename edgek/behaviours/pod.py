@@ -343,6 +343,8 @@ def _crash_loops(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[Finding]:
         ended = state.terminated or container.last_state.terminated
         if ended is None or ended.reason in NOT_A_CRASH or _is_done(container, pod):
             continue
+        if ended.started_at and not ended.finished_at:  # Its host lost power.
+            continue
         exits = restarts + podstate.has_exited(container)
         ended_s = seconds_since(ended.finished_at, now)
         ran_s = seconds_since(ended.started_at, now) - ended_s if ended.started_at else 0.0

@@ -433,7 +433,7 @@ class PodWorker:
             running = {c.name: c.id for c in state.observed.containers if c.phase is Phase.RUNNING}
             self._moved = peers.moved(state.pod, running, self._peers, self._deps.snapshot)
             for name in tuple(self._moved):
-                if restart_rule(state.pod.metadata.annotations, name) != "always":
+                if restart_rule(state.pod.metadata.annotations, name) == "no":
                     message = f"Container {name} may need a restart: {self._moved.pop(name)}"
                     self._event("Warning", "DependencyMoved", message)
 

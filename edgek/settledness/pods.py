@@ -64,6 +64,7 @@ def _has_crashed(pod: Pod, prev: Pod) -> bool:
         c.restart_count > before.get(c.name, c.restart_count)
         and (ended := c.last_state.terminated) is not None
         and ended.reason not in NOT_A_CRASH
+        and bool(ended.finished_at or not ended.started_at)  # Otherwise its host lost power.
         for c in podstate.container_statuses(pod)
     )
 

@@ -58,12 +58,12 @@ class HistoryBench(Bench):
         self.cache.present(NodeLiveness(away, cut_off=Away(self.now) if cut_off else None))
         self.transitions.absences.look(self.now)
 
-    def start_again(self, pod, restarts, *, ran_s=3, reason="Error", waiting=None):
+    def start_again(self, pod, restarts, *, ran_s=3, reason="Error", waiting=None, timed=True):
         """The pod's container has just exited, and runs again unless it is `waiting`."""
         at = times.from_epoch(self.now)
         started = times.from_epoch(self.now - ran_s)
         ended = ContainerStateTerminated(
-            exit_code=3, reason=reason, started_at=started, finished_at=at
+            exit_code=3, reason=reason, started_at=started, finished_at=at if timed else None
         )
         state = ContainerState(running=ContainerStateRunning(started_at=at))
         status = ContainerStatus(

@@ -66,8 +66,8 @@ def adopt(
         for project, others in run.neighbours.items():
             if names := [other.name for other in others if other.project not in run.steps]:
                 _write(
-                    f"Warning: {project} shares a network with {', '.join(names)}, which Docker "
-                    "keeps. They will reach each other only at published ports, and not by name.\n"
+                    f"Warning: {project} shares a network with {', '.join(names)}, which will not "
+                    "move. They will reach each other only at published ports, not by name.\n"
                 )
         verb = "Give back" if undo else "Take over"
         if run.steps and not dry_run:
@@ -162,7 +162,7 @@ class _Run:
             _write(f"{project} is already adopted.\n")
 
     def plan_undo(
-        self, project: str, _every: Sequence[Container], records: Mapping[str, Record]
+        self, project: str, every: Sequence[Container], records: Mapping[str, Record]
     ) -> None:
         old = records[project]
         doubts = list(go_back.doubts(old))
@@ -177,6 +177,10 @@ class _Run:
             self._go_back(old)
 
         self.steps[project] = step
+        networks = {name for each in every if each.project == project for name in each.networks}
+        adopted = {name for name, each in records.items() if each.state == ADOPTED} - {project}
+        others = (each for each in every if each.project in adopted)
+        self.neighbours[project] = [each for each in others if networks & each.networks]
 
     def _made(
         self, project: str, every: Sequence[Container], records: Mapping[str, Record]

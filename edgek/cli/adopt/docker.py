@@ -65,6 +65,15 @@ class Container:
         retries = policy["MaximumRetryCount"]
         return (policy["Name"] or "no") + f":{retries}" * bool(retries)
 
+    @property
+    def folders(self) -> list[str]:
+        return sorted(mount["Source"] for mount in self.mounts("bind").values())
+
+    @property
+    def networks(self) -> set[str]:
+        """The networks in which containers know each other by name."""
+        return {*self.doc["NetworkSettings"]["Networks"]} - {"bridge", "host", "none"}
+
     def paths(self, key: str) -> list[str]:
         return [os.path.join(self.folder, each) for each in self.label(key).split(",") if each]
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import shutil
 import subprocess
 import tempfile
 import time
@@ -29,7 +30,7 @@ from edgek.cli.manifests import projects
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import archives, move
-from edgek.cli.volumes.places import Place
+from edgek.cli.volumes.places import BASE, Place
 from edgek.compose.draft import SERVICE, dns_name
 from edgek.compose.host import ADOPTED_IMAGES, Held
 from edgek.document import Doc
@@ -37,6 +38,7 @@ from edgek.install.record import remove
 from edgek.runtime import image_names
 from edgek.storage import archive, programs
 from edgek.util import atomic
+from edgek.util.humanize import binary_size
 
 Say = Callable[[str], None]
 
@@ -50,6 +52,11 @@ def edgek_has_data(record: Record) -> bool:
 def doubts(record: Record) -> Iterator[str]:
     """Yield what a person has to accept first. Raises Failure if the project cannot go back."""
     found = _containers(record)
+    for each in (c for c in found if c.folders != record.folders.get(c.service, c.folders)):
+        now, before = (
+            ", ".join(f) or "nothing" for f in (each.folders, record.folders[each.service])
+        )
+        yield f"{each.name} now mounts {now}, and no longer {before}."
     if not edgek_has_data(record):
         return
     _check_hosts(record.namespace)
@@ -66,6 +73,12 @@ def doubts(record: Record) -> Iterator[str]:
     for name, claim in claims.items():
         if name not in record.claims and FOLDER not in (claim["metadata"].get("annotations") or {}):
             yield f"The claim {name} has no volume in Docker, so its data stays in edgek."
+    if record.claims:
+        report = cluster.get(f"{BASE}/status?namespace={record.namespace}")["items"]
+        need = sum(item["usedBytes"] or 0 for item in report if item["claim"] in record.claims)
+        place = _volume(record, min(record.claims), found).parent
+        if need > (free := shutil.disk_usage(place).free):
+            yield f"Its volumes need {binary_size(need)}, but {place} has {binary_size(free)}."
     if record.state != GOING_BACK and (changed := _changed_images(record, found, workloads)):
         yield (
             f"Docker's image of {', '.join(changed)} may not be the one that last wrote the data. "

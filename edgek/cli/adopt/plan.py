@@ -82,6 +82,7 @@ def make(
     found, old = [each for each in every if each.project == project], records.get(project)
     record = Record(project, dns_name(name), found[0].folder)
     record.policies = {each.id: each.policy for each in found}
+    record.folders = {each.service: each.folders for each in found}
     running = {each.service for each in found if each.is_running}
     if old and old.state != IN_DOCKER:  # An interrupted attempt has stopped them.
         record.policies |= {id: old.policies[id] for id in record.policies if id in old.policies}
@@ -141,7 +142,7 @@ def _check_containers(plan: Plan, every: Sequence[Container]) -> None:
         hint = f"mend it or its `healthcheck`, or add `--without {each.service}`"
         raise Failure(f"{each.service} is {each.health} in Docker, so it would not be ready", hint)
     volumes = {mount["Name"] for each in kept for mount in each.mounts("volume").values()}
-    networks = {name for each in kept for name in each.doc["NetworkSettings"]["Networks"]}
+    networks = {name for each in kept for name in each.networks}
     for other in (c for c in every if c.project != project):
         if not other.is_running and other.policy != "always":
             continue
@@ -151,8 +152,7 @@ def _check_containers(plan: Plan, every: Sequence[Container]) -> None:
         joined = other.doc["HostConfig"]["NetworkMode"].removeprefix("container:")
         if other.label("project") == project or any(joined in (c.id, c.name) for c in kept):
             raise Failure(f"the container {other.name} depends on it", "stop that first")
-        common = networks & {*other.doc["NetworkSettings"]["Networks"]} - {"bridge", "host", "none"}
-        plan.neighbours += [other] * bool(common)
+        plan.neighbours += [other] * bool(networks & other.networks)
     for service in plan.source.left_out:
         stops = "is stopped, and" if service in plan.record.running else "does not run, so it"
         plan.notes.append(f"{service} {stops} is left out. Its own volumes are not copied.")

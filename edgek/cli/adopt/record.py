@@ -37,6 +37,7 @@ class Record:
     policies: dict[str, str] = Factory(dict)  # by the id of each container
     started: dict[str, str] = Factory(dict)  # by id, when Docker last started it
     running: list[str] = Factory(list)  # the services that Docker ran
+    folders: dict[str, list[str]] = Factory(dict)  # by service, the host's paths that it mounts
     claims: dict[str, list[str]] = Factory(dict)  # a service and a path of each claim's volume
     images: dict[str, list[str]] = Factory(dict)  # by service: Docker's id, edgek's name and id
 

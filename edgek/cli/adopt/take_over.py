@@ -139,7 +139,8 @@ def _copy(volume: Volume, claim: Place) -> None:
         except archive.Refused as refused:
             raise Failure(str(refused)) from None
     if done["op"] == "error":
-        raise Failure(done["message"], done["hint"])
+        remedy = f"give the files in {volume.path} owners below 65536"
+        raise Failure(done["message"].replace("choose another with --chown", remedy), done["hint"])
 
 
 def await_ready(record: Record, timeout_s: float) -> tuple[float, list[str]]:

@@ -95,11 +95,12 @@ async def test_a_dependent_restarts_once_if_the_address_changes(
         assert await count() == restarts
 
 
-async def test_a_dependent_that_may_not_restart_gets_an_event(tmp_path, autojump_clock):
+@pytest.mark.parametrize(("rule", "restarts"), [("no", 0), ("unset", 1), ("on-failure", 1)])
+async def test_only_restart_no_gets_an_event_instead(tmp_path, autojump_clock, rule, restarts):
     async with running_rig(tmp_path) as rig:
         await run(rig, "api-1", "api")
         doc = pod_document("front", dnsConfig=AS_DOCKER)
-        marks = {DEPENDS_ON: "main:api=started", RESTART: "main=no"}
+        marks = {DEPENDS_ON: "main:api=started", RESTART: f"main={rule}"}
         doc["metadata"] |= {"labels": {COMPOSE_SERVICE: "front"}, "annotations": marks}
         rig.create(doc)
         await rig.until_phase("front", "Running")
@@ -107,6 +108,6 @@ async def test_a_dependent_that_may_not_restart_gets_an_event(tmp_path, autojump
         await remove(rig, "api-1")
         await trio.sleep(60)
         (front,) = rig.status("front").container_statuses
-        assert (front.restart_count, bool(front.state.running)) == (0, True)
-        (message,) = rig.events("DependencyMoved")
-        assert "main may need a restart: api" in message
+        assert (front.restart_count, bool(front.state.running)) == (restarts, True)
+        told = ["main may need a restart: api" in text for text in rig.events("DependencyMoved")]
+        assert told == [True] * (1 - restarts)

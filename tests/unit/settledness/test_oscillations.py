@@ -146,6 +146,14 @@ def test_three_crashes_need_a_long_quiet_time_or_a_dismissal(bench):
     assert bench.summary().state == SETTLED
 
 
+def test_a_run_that_has_no_end_was_cut_short_by_its_host(bench):
+    for restarts in (1, 2, 3):
+        bench.advance(13)
+        bench.start_again(bench.live()[0], restarts, reason="Completed", timed=False)
+    bench.settle()
+    assert bench.summary().state == SETTLED
+
+
 @pytest.mark.parametrize(("ran_s", "reason"), [(5, "ContainerStatusUnknown"), (86400, "Error")])
 def test_restarts_after_power_cuts_or_long_runs_are_no_crash_loop(bench, ran_s, reason):
     bench.start_again(bench.live()[0], 7, ran_s=ran_s, reason=reason)

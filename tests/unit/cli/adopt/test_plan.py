@@ -12,7 +12,7 @@ from edgek.api.files.documents import Written
 from edgek.cli.adopt import cluster, docker, plan, record
 from edgek.cli.adopt.docker import LABEL, Container
 from edgek.cli.failure import Failure
-from edgek.cli.manifests import compose
+from edgek.cli.manifests import compose, survey
 from edgek.compose.host import Host
 
 FIXTURE = Path(__file__).parents[4] / "fixtures" / "adopted"
@@ -212,6 +212,12 @@ def test_a_stored_record_is_read_whole(monkeypatch, tmp_path):
         (tmp_path / "wiki.json").write_text(text)
         with pytest.raises(Failure, match=said):
             record.read_all()
+
+
+def test_an_editor_cannot_name_another_image_as_the_adopted_one():
+    assert survey._is_own(f"redis:7@sha256:{'a' * 64} docker.io/library/redis:7-{'1' * 12}")
+    assert not survey._is_own(f"redis:7 docker.io/library/gitea:7-{'1' * 12}")
+    assert not survey._is_own("redis:7 docker.io/library/redis:6")
 
 
 def test_sudo_does_not_move_a_mount_from_the_home_to_roots(tmp_path, monkeypatch):
