@@ -16,9 +16,9 @@ GROUPS = {
     "Start": "install adopt clusters",
     "Concepts": "concepts settledness failures security",
     "Guides": """
-        workloads statefulsets daemonsets updates jobs containers images manifests compose
-        from-docker python-apps git autoscaling quotas grants folders devices shares monitoring
-        volumes volume-files moving-volumes
+        workloads statefulsets daemonsets updates image-updates jobs containers images manifests
+        compose from-docker python-apps git autoscaling quotas grants folders devices shares
+        monitoring volumes volume-files moving-volumes
         protecting-data snapshots replicas backup offsite host-state recovery
         networking ingress gateway annotations logins certificates firewalls lan
         remote-access kubernetes-clients helm roles service-accounts
