@@ -27,7 +27,6 @@ from edgek.compose.host import FILE, SPECIAL, Host
 from edgek.compose.translate import translate
 from edgek.document import Doc
 from edgek.errors import FieldError, Invalid
-from edgek.install.grants import folder, ledger
 from edgek.install.system import STATE, InstallError
 from edgek.mounts import folders
 from edgek.runtime import image_names
@@ -179,6 +178,8 @@ def _name_images(plan: Plan, images: Mapping[str, Doc]) -> None:
 
 def _find_grants(plan: Plan, configs: Mapping[str, Doc]) -> list[Doc]:
     """Return the objects as they will be once the grants are given."""
+    from edgek.install.grants import ledger  # It loads only on Linux.
+
     host, warnings = cluster.host(plan.record.namespace), [*plan.source.project.warnings]
     declared = {i.name: [*(configs[i.id].get("Volumes") or ())] for i in plan.images.values()}
     host.volumes_of = lambda image, _pull: declared[image]
@@ -218,6 +219,8 @@ def _external(plan: Plan) -> Iterator[str]:
 
 
 def _add_folder_grant(plan: Plan, path: Path, *, is_needed: bool) -> None:
+    from edgek.install.grants import folder, ledger
+
     granted = [entry.grant for entry in ledger.recorded() if not entry.pending]
     command = folders.command(path, keep_owners=True)
     try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Iterable, Iterator
 from itertools import chain
@@ -183,6 +182,8 @@ def _as_they_start(
     client: Client, namespace: str, selector: str, query: dict[str, str]
 ) -> Iterator[Iterator[bytes]]:
     """Yield the log of each run of a container, without end. Later runs are printed whole."""
+    import json  # A plain `logs` starts faster without it.
+
     path = f"{kinds.find('pods').path(namespace)}?{urlencode({'labelSelector': selector})}"
     seen: set[tuple[str, str, int]] = set()
 

@@ -16,7 +16,16 @@ from edgek.util.humanize import binary_size, counted
 Part = Any
 HEAD_WIDTH = 12
 CLOCK_BEHIND_S = 60  # Smaller differences are normal.
-_SHOWN = ("node", "version", "settled", "unsettled", "unsettledCount", "causes", "cache")
+_SHOWN = (
+    "node",
+    "version",
+    "settled",
+    "unsettled",
+    "unsettledCount",
+    "causes",
+    "cache",
+    "featureLevel",
+)
 # While these parts have only their one line of counters, they make room for the causes.
 _ROUTINE = ("store", "network", "controllers", "api", "filedrop")
 _NOUNS = {"Unsettled": "problem", "Warning": "warning", "Settling": "change"}

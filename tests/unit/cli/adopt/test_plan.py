@@ -75,7 +75,7 @@ def site(tmp_path, monkeypatch):
     monkeypatch.setattr(plan, "local_node", lambda: "pi")
     monkeypatch.setattr(plan, "_add_folder_grant", lambda *_, **__: None)
     monkeypatch.setattr(plan, "STATE", tmp_path)
-    monkeypatch.setattr(plan.ledger, "lacks_docker", lambda: False)
+    monkeypatch.setattr("edgek.install.grants.ledger.lacks_docker", lambda: False)
     return site
 
 
