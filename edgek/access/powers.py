@@ -25,7 +25,7 @@ from edgek.api.kinds.persistentvolumeclaim import FOLDER, PersistentVolumeClaim
 from edgek.api.kinds.service import NETWORKS, held_addresses, requested_addresses, sharing_key
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.api.kinds.workloadpolicy import RESTORE, WorkloadPolicy
+from edgek.api.kinds.workloadpolicy import APPLY, RESTORE, WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
 from edgek.api.podspec import references, sysctls
@@ -133,14 +133,25 @@ def _of_policy(policy: WorkloadPolicy, rights: Rights) -> Powers:
         yield "spec.lan", "it puts a pod on the LAN, past every firewall"
     if policy.spec.rollback:
         yield from _of_selected("spec.rollback", policy, rights)
-        any_claim = ObjectKey("PersistentVolumeClaim", policy.key.namespace, "")
-        files = Access.to("update", any_claim, "files")
-        if policy.spec.rollback.data == RESTORE and not rights.allows(files):
-            yield "spec.rollback.data", f"it replaces the data of claims, and you may not {files}"
+        if policy.spec.rollback.data == RESTORE:
+            yield from _of_restoring("spec.rollback.data", policy, rights)
+    if policy.spec.images:
+        yield from _of_selected("spec.images", policy, rights)
+        if policy.spec.images.follow == APPLY:
+            yield from _of_restoring("spec.images.follow", policy, rights)
+    if policy.spec.together:
+        yield from _of_selected("spec.together", policy, rights)
+        yield from _of_restoring("spec.together", policy, rights)
     if policy.spec.restart_on_change:
         yield from _of_selected("spec.restartOnChange", policy, rights)
     if policy.spec.rebalance:
         yield from _of_selected("spec.rebalance", policy, rights)
+
+
+def _of_restoring(at: str, policy: WorkloadPolicy, rights: Rights) -> Powers:
+    any_claim = ObjectKey("PersistentVolumeClaim", policy.key.namespace, "")
+    if not rights.allows(files := Access.to("update", any_claim, "files")):
+        yield at, f"it replaces the data of claims, and you may not {files}"
 
 
 def _of_selected(at: str, policy: WorkloadPolicy, rights: Rights) -> Powers:
@@ -154,6 +165,9 @@ def _of_selected(at: str, policy: WorkloadPolicy, rights: Rights) -> Powers:
             if policy.selects(cls.KIND, workload.template().metadata.labels):
                 for path, reason in of_object(workload, rights):
                     yield at, f"it selects {workload.key}, which has {path}: {reason}"
+                change = Access.to("patch", workload.key)
+                if at in ("spec.images", "spec.together") and not rights.allows(change):
+                    yield at, f"it selects {workload.key}, and you may not {change}"
 
 
 def _of_sharing(service: Service, snapshot: Snapshot) -> Powers:

@@ -67,6 +67,9 @@ KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
         "spec.rebalance": 3,
         "spec.rebalance=false": 3,
         "spec.unprotected": 4,
+        "spec.images": 4,
+        "spec.together": 4,
+        "spec.together=false": 4,
     },
 }
 # By kind, the annotations that an older agent stores but does not honour. Those of "Pod" also count

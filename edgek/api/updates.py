@@ -13,7 +13,7 @@ from typing import Any, TypeVar, cast
 import orjson
 from attrs import asdict, evolve, fields_dict, frozen
 
-from edgek.api import records, restarts
+from edgek.api import digests, records, restarts
 from edgek.api.codec import structure_lenient, unstructure_part
 from edgek.api.meta import Object
 from edgek.api.pod import Pod, PodTemplateSpec
@@ -74,21 +74,26 @@ def merged(annotations: Mapping[str, str]) -> Update | None:
 
 def wanted(workload: Workload) -> PodTemplateSpec:
     """Return the template that the workload asks for, whether or not it was rolled back."""
-    return restarts.stamped(workload).template()
+    return stamped(workload).template()
+
+
+def stamped(obj: T) -> T:
+    """Return the object with the stamps of its records in its template."""
+    return digests.stamped(restarts.stamped(obj))
 
 
 def as_run(obj: T) -> T:
     """Return the object as its controller acts on it: after a rollback, with the good template."""
     update = update_of(obj)
     if update is None or update.state != ROLLED_BACK or update.good is None:
-        return restarts.stamped(obj)
+        return stamped(obj)
     return with_template(obj, update.good)
 
 
 def with_template(obj: T, template: PodTemplateSpec) -> T:
     """Return a workload that wants exactly this earlier template, which has its own stamp."""
     workload: Any = obj
-    of_spec = (CHANGE_CAUSE, restarts.PREFIX)
+    of_spec = (CHANGE_CAUSE, restarts.PREFIX, digests.PREFIX)
     kept = {k: v for k, v in obj.metadata.annotations.items() if not k.startswith(of_spec)}
     spec = evolve(workload.spec, template=template)
     return cast("T", evolve(workload, metadata=evolve(obj.metadata, annotations=kept), spec=spec))

@@ -529,7 +529,7 @@ def _partition_state(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
             detail.append(f"lan {policy.spec.lan.address}")
         detail += (
             w
-            for w in ("rollback", "restartOnChange", "rebalance")
+            for w in ("rollback", "restartOnChange", "rebalance", "images", "together")
             if getattr(policy.spec, SETTINGS[w])
         )
         yield f"WorkloadPolicy {policy.metadata.name} applies: {', '.join(detail)}"

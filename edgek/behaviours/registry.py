@@ -18,8 +18,8 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
-from edgek.api.restarts import is_concerned, stamped
-from edgek.api.updates import as_run, update_of
+from edgek.api.restarts import is_concerned
+from edgek.api.updates import as_run, stamped, update_of
 from edgek.api.workload import MOVED_FROM, Workload
 from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot

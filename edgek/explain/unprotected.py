@@ -20,6 +20,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.storage import places
 from edgek.controllers.storage.places import FOLDER, IMAGE, SHARE, Place
 from edgek.controllers.storage.replicas import replicas_of
@@ -131,6 +132,7 @@ def _replicas(own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
 
 def _undo(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
     """A claim that cannot be restored holds the update back, and `rollback.py` says so then."""
-    if isinstance(obj, Workload) and restoring(obj, snapshot):
+    asks = isinstance(obj, Workload) and policy_for(obj, "rollback", snapshot)
+    if asks and isinstance(obj, Workload) and restoring(obj, snapshot):
         for place in (place for place in own if place.claim is None):
             yield place, "would not be restored by a rollback", _AS_CLAIM

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
+from edgek.api import digests
 from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.grant import LOGS
 from edgek.api.ingress import Ingress, IngressClass
@@ -35,6 +36,7 @@ from edgek.api.podspec import references
 from edgek.api.podspec.hostports import taken
 from edgek.api.podspec.state import is_terminal
 from edgek.api.policies import WorkloadPolicy
+from edgek.api.workload import WORKLOADS
 from edgek.cache.cache import Cache
 from edgek.config import Config
 from edgek.errors import EdgekError, RuntimeFailed, RuntimeUnavailable
@@ -516,10 +518,13 @@ class _PodManager:
             log.warning("images.folder_not_watched path=%s error=%s", path, error)
 
     async def _await_rollbacks(self) -> None:
-        """Keep the last good images, once a policy asks for rollbacks."""
-        deps = self._deps
-        with deps.cache.changes((WorkloadPolicy,)) as changes:
-            while not any(policy.spec.rollback for policy in deps.snapshot.list(WorkloadPolicy)):
+        """Keep the last good images, once a policy or an update asks for that."""
+        deps, kinds = self._deps, [cls for cls in WORKLOADS.values() if cls.REVISIONED]
+        with deps.cache.changes((WorkloadPolicy, *kinds)) as changes:
+            while not (
+                any(p.spec.rollback or p.spec.images for p in deps.snapshot.list(WorkloadPolicy))
+                or any(digests.has_record(w) for cls in kinds for w in deps.snapshot.list(cls))
+            ):
                 await changes.wait()
         from edgek.pods.updates import kept
 

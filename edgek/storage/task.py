@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from edgek.api import digests
 from edgek.api.kinds.node import Node, NodeStorage
 from edgek.api.kinds.persistentvolume import STOPPED, UPDATES_PREFIX, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -21,6 +22,7 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import RESTORE, WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.updates import update_of
 from edgek.cache import claims
 from edgek.mounts.model import Mount
 from edgek.mounts.prepare import Source
@@ -78,9 +80,18 @@ class Storage:
         found = [claim for claim in claims.claims_of(pod, snapshot).values() if claim]
         policies = snapshot.list(WorkloadPolicy, pod.key.namespace) if found else ()
         volumes = (volume for claim in found for volume in claims.volumes_of(claim, snapshot))
-        return any(p.spec.rollback and p.spec.rollback.data == RESTORE for p in policies) or any(
+        asked = any(p.spec.rollback and p.spec.rollback.data == RESTORE for p in policies)
+        if asked or (found and self._may_be_updated(pod)):
+            return True
+        return any(
             name.startswith(UPDATES_PREFIX) for v in volumes for name in v.metadata.annotations
         )
+
+    def _may_be_updated(self, pod: Pod) -> bool:
+        """An update of images needs no policy. A stamped pod can arrive before its record."""
+        top = self._topmost(pod)
+        is_tracked = update_of(top) is not None or digests.has_record(top)
+        return is_tracked or digests.STAMP in pod.metadata.annotations
 
     async def sources(
         self, pod: Pod, protected: Callable[[], Awaitable[Protected]], *, first: bool

@@ -77,15 +77,15 @@ def _name_problem(name: str) -> str | None:
     return subdomain_problem(name)
 
 
-def validate_schedule(found: Findings, text: str, zone: str | None) -> None:
+def validate_schedule(found: Findings, text: str, zone: str | None, at: str = "spec") -> None:
     try:
         schedule.parse(text)
     except ValueError as error:
-        found.check("spec.schedule", str(error), text)
+        found.check(f"{at}.schedule", str(error), text)
     try:
         schedule.time_zone(zone)
     except ValueError as error:
-        found.check("spec.timeZone", str(error), zone)
+        found.check(f"{at}.timeZone", str(error), zone)
 
 
 def _validate(found: Findings, cron: CronJob) -> None:

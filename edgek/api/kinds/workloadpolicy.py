@@ -12,6 +12,7 @@ from ipaddress import IPv4Address, IPv4Interface
 from attrs import field, frozen
 
 from edgek.api.duration import Duration
+from edgek.api.kinds.cronjob import validate_schedule
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, selector, show, subdomain_problem
 from edgek.api.meta import LabelSelector, Object, StrMap
@@ -22,6 +23,8 @@ ON_PARTITION = ("run", "stop", "witness")
 NEWEST_FIRST = "NewestFirst"
 RESTORE, KEEP = "Restore", "Keep"
 KEEP_SNAPSHOTS = 3
+PIN, TELL, APPLY = "Pin", "Tell", "Apply"
+CHECK_SCHEDULE = "0 4 * * *"
 LOST_AFTER_MS_MAX = 30 * 24 * 3_600_000  # 30 days
 LAN_ADDRESS = "edgek.dev/LanAddress"  # a pod's condition
 LAN_COMMAND = "sudo edgek host lan INTERFACE"
@@ -35,6 +38,8 @@ SETTINGS = {
     "restartOnChange": "restart_on_change",
     "rebalance": "rebalance",
     "unprotected": "unprotected",
+    "images": "images",
+    "together": "together",
 }
 # Controllers add labels with these endings to pods. Admission cannot see them in a template.
 _GENERATED = ("-hash", "pod-name", "-index", "job-name", "controller-uid")
@@ -81,6 +86,18 @@ class PolicyRollback:
 
 
 @frozen(kw_only=True)
+class PolicyImages:
+    """Keeps each image tag at one digest, which only an update changes."""
+
+    # With Pin, nothing else happens. With Tell, edgek also checks the tags on the schedule and
+    # reports newer images, and with Apply it updates to them. It is required.
+    follow: str | None = None
+    schedule: str | None = None  # In the syntax of a CronJob. The default is "0 4 * * *".
+    time_zone: str | None = None  # Of the schedule. The default is UTC.
+    min_age: Duration | None = None  # How long edgek must have known an image to apply it.
+
+
+@frozen(kw_only=True)
 class WorkloadPolicySpec:
     """Selects pods and sets what happens to them."""
 
@@ -101,6 +118,9 @@ class WorkloadPolicySpec:
     # The places with data that need no backup, replica or rollback, as `edgek data` names them. A
     # path includes what is below it. The lists of all policies that select a pod add up.
     unprotected: tuple[str, ...] | None = None
+    images: PolicyImages | None = None  # For Deployments, StatefulSets and DaemonSets.
+    # Whether these workloads update as one, whenever one of them can be rolled back.
+    together: bool | None = None
 
 
 @frozen(kw_only=True)
@@ -148,7 +168,7 @@ def _validate(found: Findings, policy: WorkloadPolicy) -> None:
     if all(getattr(spec, name) is None for name in SETTINGS.values()):
         found.missing("spec.lostAfter", f"one of {', '.join(SETTINGS)} is required")
     kind = WORKLOADS.get(spec.targets.kind or "")
-    for wire in ("rollback", "restartOnChange"):
+    for wire in ("rollback", "restartOnChange", "images", "together"):
         is_set = getattr(spec, SETTINGS[wire]) is not None
         if is_set and spec.targets.kind and not (kind and kind.REVISIONED):
             found.forbidden(
@@ -167,6 +187,20 @@ def _validate(found: Findings, policy: WorkloadPolicy) -> None:
         _validate_rollback(found, spec.rollback)
     if spec.lan is not None:
         _validate_lan(found, spec.lan, spec.targets.selector or LabelSelector())
+    if spec.images is not None:
+        _validate_images(found, spec.images)
+
+
+def _validate_images(found: Findings, images: PolicyImages) -> None:
+    if images.follow is None:
+        found.missing("spec.images.follow", "required field is missing; try Pin, Tell or Apply")
+    found.one_of("spec.images.follow", images.follow, (PIN, TELL, APPLY))
+    schedule = CHECK_SCHEDULE if images.schedule is None else images.schedule
+    validate_schedule(found, schedule, images.time_zone, "spec.images")
+    if images.min_age is not None and images.min_age.ms > LOST_AFTER_MS_MAX:
+        found.bad("spec.images.minAge", f"expected at most 720h, got {images.min_age}")
+    if images.follow == PIN and images != PolicyImages(follow=PIN):
+        found.forbidden("spec.images", "Pin checks no tag, so it takes no other field", "use Tell")
 
 
 def _validate_rollback(found: Findings, rollback: PolicyRollback) -> None:

@@ -17,12 +17,16 @@ from __future__ import annotations
 
 import math
 
+from edgek.api import digests
+from edgek.api.duration import Duration
+from edgek.api.kinds.workloadpolicy import RESTORE, PolicyRollback
 from edgek.api.machinery import times
 from edgek.api.meta import LabelSelector
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.selectors import matches
+from edgek.api.updates import PROBATION, ROLLED_BACK, update_of
 from edgek.api.workload import OnNodeLost, Workload, on_node_lost
 from edgek.cache import node_liveness
 from edgek.cache.claims import keeps_data_on_node
@@ -36,6 +40,7 @@ LOST_AFTER_S = 1.0
 CUT_OFF = "CutOff"  # the reason of a container that waits or stopped because its node is cut off
 STOP = "stop"
 WITNESS = "witness"
+SAFE_UPDATE = PolicyRollback(probation=Duration.parse("1m"), data=RESTORE)
 _MOVES = "the pod stops when its lease expires, then moves to a node that reaches most voters"
 
 
@@ -177,6 +182,20 @@ def policy_for(workload: Workload, setting: str, snapshot: Snapshot) -> Workload
         and policy.selects(kind, workload.template().metadata.labels)
     )
     return min(found, key=_age, default=None)
+
+
+def rollback_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
+    """Return the policy's rule, or else SAFE_UPDATE for an update of its images. That also covers
+    a later template while those images have not passed a probation."""
+    if policy := policy_for(workload, "rollback", snapshot):
+        return policy.spec.rollback
+    if not digests.has_record(workload):
+        return None
+    update, record = update_of(workload), digests.record_of(workload)
+    good = update.good if update and update.state in (PROBATION, ROLLED_BACK) else None
+    before, now = digests.run_by(good, record) if good else {}, digests.every(workload)
+    is_unproven = any(before[image] != now[image] for image in before.keys() & now.keys())
+    return SAFE_UPDATE if is_unproven or digests.is_taken(workload) else None
 
 
 def is_rebalanced(workload: Workload, snapshot: Snapshot) -> bool:

@@ -40,7 +40,7 @@ from edgek.api.workload import Workload
 from edgek.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.partition.policy import rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
@@ -82,11 +82,10 @@ def under(rule: PolicyRollback, update: Update) -> Update:
 
 def rule_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
     """Return the policy's settings. With OnDelete, the controller could not replace failed pods."""
-    policy = policy_for(workload, "rollback", snapshot)
     by_hand = not isinstance(workload, Deployment) and (
         workload.spec.update_strategy.type == ON_DELETE
     )
-    return None if policy is None or by_hand else policy.spec.rollback
+    return None if by_hand else rollback_of(workload, snapshot)
 
 
 def is_current(update: Update, workload: Workload) -> bool:

@@ -20,7 +20,7 @@ from edgek.api.workload import Workload
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.cache.update_marks import marks_of, written_by
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.partition.policy import rollback_of
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folders
 from edgek.store.api import Write
@@ -35,8 +35,7 @@ def restoring(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
         stops = workload.spec.strategy is not None and workload.spec.strategy.type == "Recreate"
     else:
         stops = isinstance(workload, StatefulSet) and workload.spec.update_strategy.type == ROLLING
-    policy = policy_for(workload, "rollback", snapshot) if stops else None
-    rules = policy.spec.rollback if policy is not None else None
+    rules = rollback_of(workload, snapshot) if stops else None
     return rules if rules is not None and rules.data == RESTORE else None
 
 

@@ -15,7 +15,7 @@ from edgek.api.updates import OFF, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.home import Gate
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.partition.policy import policy_for, rollback_of
 from edgek.controllers.runtime.types import Controller, Result
 
 
@@ -62,4 +62,4 @@ def _is_tracked(workload: Workload, snapshot: Snapshot) -> bool:
     if workload.metadata.deletion_timestamp is not None:
         return False
     update = update_of(workload)
-    return bool((update and update.state != OFF) or policy_for(workload, "rollback", snapshot))
+    return bool((update and update.state != OFF) or rollback_of(workload, snapshot))

@@ -1,0 +1,145 @@
+"""The record of the digests that a workload's image tags stand for. The spec keeps the tags.
+
+A tag's first digest is only in the record, so recording it changes no template. The digest of an
+update is also stamped on the template as the controllers read it, which makes a new revision. A pod
+runs the digest in its stamp, or else the first one. An earlier template thus keeps its own images.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import lru_cache
+from hashlib import blake2b
+from typing import Any, TypeVar, cast
+
+import orjson
+from attrs import asdict, evolve, field, fields_dict, frozen
+
+from edgek.api import records, restarts
+from edgek.api.codec import unstructure_part
+from edgek.api.meta import Object
+from edgek.api.pod import Pod, PodTemplateSpec
+from edgek.api.workload import Workload
+
+PREFIX = f"{records.PREFIX}digests-"  # followed by a hash of the writing node's name
+STAMP = "edgek.dev/image-digests"  # an annotation of the pods: "IMAGE=DIGEST ..."
+UNDO = "edgek.dev/undo-images"  # the record's count, and then the stamp to go back to
+RESTARTED = "kubectl.kubernetes.io/restartedAt"
+
+T = TypeVar("T", bound=Object)
+
+
+@frozen(kw_only=True)
+class Digests:
+    count: int = 0  # of the updates
+    serial: int = 0  # Every write raises it.
+    # By `keys_of`: every digest of the image that a pod first ran. Podman does not say which one
+    # is the index's, and a copy from another host has one that no registry knows.
+    first: dict[str, list[str]] = field(factory=dict)
+    taken: dict[str, str] = field(factory=dict)  # by `keys_of`: the digest of the last update
+    template: str = ""  # the hash of the template that the last update was made for
+    ids: dict[str, str] = field(factory=dict)  # "ARCHITECTURE DIGEST" -> the image's id
+    proven: dict[str, list[str]] = field(factory=dict)  # by image: the last two that ran well
+
+
+def record_of(workload: Object) -> Digests:
+    """After a partition, the record of the side with more updates counts."""
+    said = workload.metadata.annotations
+    texts = sorted(text for key, text in said.items() if key.startswith(PREFIX))
+    last = max(map(_read, texts), key=lambda r: (r.count, r.serial), default=_read("{}"))
+    count, _, stamp = said.get(UNDO, "").partition(" ")
+    if not (texts and count == str(last.count) and isinstance(workload, Workload)):
+        return last
+    keys = keys_of(workload.template())
+    others = {key: digest for key, digest in last.taken.items() if key not in keys.values()}
+    back = {keys[image]: digest for image, digest in _entries(stamp).items() if image in keys}
+    return evolve(last, count=last.count + 1, taken=others | back)
+
+
+def has_record(workload: Object) -> bool:
+    return any(key.startswith(PREFIX) for key in workload.metadata.annotations)
+
+
+def keys_of(template: Pod | PodTemplateSpec) -> dict[str, str]:
+    """Return the record's key for each image that is named by a tag and may be pulled. With the
+    pull policy Always, `rollout restart` makes a new key, so that the tag is fetched again."""
+    at = template.metadata.annotations.get(RESTARTED, "")
+    containers = (*template.spec.init_containers, *template.spec.containers)
+    always = {c.image for c in containers if at and c.image_pull_policy == "Always"}
+    images = (c.image for c in containers if c.image and c.image_pull_policy != "Never")
+    return {i: f"{i} {at}" if i in always else i for i in images if "@" not in i}
+
+
+def run_by(template: Pod | PodTemplateSpec, record: Digests) -> dict[str, list[str]]:
+    """Return the digests of each image of a pod or a stamped template, if it has any."""
+    stamp = _entries(template.metadata.annotations.get(STAMP, ""))
+    keys = keys_of(template).items()
+    found = {i: [stamp[i]] if i in stamp else record.first.get(key, []) for i, key in keys}
+    return {image: digests for image, digests in found.items() if digests}
+
+
+def every(workload: Workload) -> dict[str, list[str]]:
+    """Return all digests of each image that the wanted template runs. None of them is newer."""
+    return run_by(stamped(workload).template(), record_of(workload))
+
+
+def of(workload: Workload) -> Mapping[str, str]:
+    """Return the digest, as "sha256:...", of each image that the wanted template runs."""
+    return {image: digests[0] for image, digests in every(workload).items()}
+
+
+def taken(workload: Workload, digests: Mapping[str, str], node: str) -> Workload:
+    """Return the workload with a record whose wanted template runs these digests."""
+    old, keys = record_of(workload), keys_of(workload.template())
+    new = {keys[image]: digest for image, digest in digests.items() if image in keys}
+    record = evolve(old, count=old.count + 1, taken=old.taken | new, template=_hash(workload))
+    return with_record(workload, record, node)
+
+
+def is_taken(workload: Workload) -> bool:
+    """Return whether the wanted template comes from an update, or from a restart that fetches a
+    tag again, and has not changed since."""
+    record = record_of(workload)
+    known = {*record.first, *record.taken}
+    images = {key.partition(" ")[0] for key in known}
+    keys = keys_of(workload.template()).items() if known else ()
+    if any(key != image and key not in known and image in images for image, key in keys):
+        return True
+    return bool(record.template) and record.template == _hash(workload)
+
+
+def with_record(workload: Workload, record: Digests, node: str) -> Workload:
+    template = _hash(workload) if is_taken(workload) else record.template
+    text = orjson.dumps(asdict(evolve(record, serial=record.serial + 1, template=template)))
+    own = {PREFIX + blake2b(node.encode(), digest_size=5).hexdigest(): text.decode()}
+    meta = evolve(workload.metadata, annotations={**workload.metadata.annotations, **own})
+    return evolve(workload, metadata=meta)
+
+
+def stamped(obj: T) -> T:
+    """Return the object with the digests of its updates, if any, in its template."""
+    if not isinstance(obj, Workload) or not (found := record_of(obj).taken):
+        return obj
+    workload: Any = obj
+    template = obj.template()
+    keys = sorted(keys_of(template).items())
+    if not (stamp := " ".join(f"{image}={found[key]}" for image, key in keys if key in found)):
+        return obj
+    meta = evolve(template.metadata, annotations={**template.metadata.annotations, STAMP: stamp})
+    spec = evolve(obj.spec, template=evolve(template, metadata=meta))
+    return cast("T", evolve(workload, spec=spec))
+
+
+def _entries(stamp: str) -> dict[str, str]:
+    pairs = (entry.partition("=") for entry in stamp.split())
+    return {image: digest for image, _, digest in pairs if digest.startswith("sha256:")}
+
+
+def _hash(workload: Workload) -> str:
+    template = unstructure_part(restarts.stamped(workload).template())
+    return blake2b(orjson.dumps(template, option=orjson.OPT_SORT_KEYS), digest_size=8).hexdigest()
+
+
+@lru_cache(256)
+def _read(text: str) -> Digests:
+    return Digests(**{k: v for k, v in orjson.loads(text).items() if k in fields_dict(Digests)})
