@@ -35,7 +35,7 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.workload import WORKLOADS
 from edgek.errors import EdgekError, FieldError
 from edgek.store.api import Create, Delete, Write
-from edgek.util.revisions import RESTORE_DATA
+from edgek.util.revisions import RESTORE_DATA, RESTORE_IMAGES
 
 Step = Callable[[Request], Request]
 # A change of a quota's status wakes the workloads that wait for room. They also retry this often,
@@ -156,6 +156,15 @@ def undo_with_data(request: Request) -> Request:
     return undo.record(request)
 
 
+def undo_images(request: Request) -> Request:
+    """Turns a request for an earlier revision's digests into a record."""
+    if request.delete or RESTORE_IMAGES not in (request.doc["metadata"].get("annotations") or ()):
+        return request
+    from edgek.admission import undo
+
+    return undo.record_images(request)
+
+
 def limit_range(request: Request) -> Request:
     """Applies the namespace's LimitRanges to a pod or a claim."""
     key = request.key
@@ -203,6 +212,7 @@ STEPS: tuple[Step, ...] = (
     backups.include_folders,  # It must see whether the writer stated a home node.
     home.record,
     undo_with_data,
+    undo_images,
     autoscaled.keep_scale,
     autoscaled.warn_of_undoing,
     one_pod_on_lan,

@@ -1,4 +1,4 @@
-"""Checks the request of `edgek rollout undo --with-data`, and makes it a record."""
+"""Checks what `edgek rollout undo` asks for beside the template, and makes it a record."""
 
 from __future__ import annotations
 
@@ -8,14 +8,16 @@ from attrs import evolve
 
 from edgek.access.authorizer import Access
 from edgek.admission.request import Denied, Request
+from edgek.api import digests
 from edgek.api.apps import Deployment
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import ObjectKey
 from edgek.api.updates import OFF, update_of
+from edgek.api.workload import Workload
 from edgek.cache import update_marks
 from edgek.errors import FieldError
-from edgek.util.revisions import RESTORE_DATA
+from edgek.util.revisions import RESTORE_DATA, RESTORE_IMAGES
 
 
 def record(request: Request) -> Request:
@@ -41,6 +43,21 @@ def record(request: Request) -> Request:
             _deny(request, why)
         names |= {taken.name} if taken else set()
     stated[update_marks.RESTORE_RECORD] = " ".join((revision, str(update.number), *sorted(names)))
+    doc = {**request.doc, "metadata": {**request.doc["metadata"], "annotations": stated}}
+    return evolve(request, doc=doc, validated=None)
+
+
+def record_images(request: Request) -> Request:
+    workload, stated = request.typed(), dict(request.doc["metadata"]["annotations"])
+    stamp = stated.pop(RESTORE_IMAGES)
+    if (
+        request.config
+        and not request.apply
+        and isinstance(workload, Workload)
+        and digests.has_record(workload)
+    ):
+        said = digests.undone(workload, stamp, request.config.node_name).metadata.annotations
+        stated |= {key: text for key, text in said.items() if key.startswith(digests.PREFIX)}
     doc = {**request.doc, "metadata": {**request.doc["metadata"], "annotations": stated}}
     return evolve(request, doc=doc, validated=None)
 

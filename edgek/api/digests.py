@@ -7,6 +7,7 @@ runs the digest in its stamp, or else the first one. An earlier template thus ke
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from functools import lru_cache
 from hashlib import blake2b
@@ -23,7 +24,7 @@ from edgek.api.workload import Workload
 
 PREFIX = f"{records.PREFIX}digests-"  # followed by a hash of the writing node's name
 STAMP = "edgek.dev/image-digests"  # an annotation of the pods: "IMAGE=DIGEST ..."
-UNDO = "edgek.dev/undo-images"  # the record's count, and then the stamp to go back to
+FIRST = "edgek.dev/first-digests"  # on a workload, as a stamp: what it ran before `edgek adopt`
 RESTARTED = "kubectl.kubernetes.io/restartedAt"
 
 T = TypeVar("T", bound=Object)
@@ -47,17 +48,13 @@ def record_of(workload: Object) -> Digests:
     said = workload.metadata.annotations
     texts = sorted(text for key, text in said.items() if key.startswith(PREFIX))
     last = max(map(_read, texts), key=lambda r: (r.count, r.serial), default=_read("{}"))
-    count, _, stamp = said.get(UNDO, "").partition(" ")
-    if not (texts and count == str(last.count) and isinstance(workload, Workload)):
+    if texts or FIRST not in said:
         return last
-    keys = keys_of(workload.template())
-    others = {key: digest for key, digest in last.taken.items() if key not in keys.values()}
-    back = {keys[image]: digest for image, digest in _entries(stamp).items() if image in keys}
-    return evolve(last, count=last.count + 1, taken=others | back)
+    return Digests(first={image: [digest] for image, digest in _entries(said[FIRST]).items()})
 
 
 def has_record(workload: Object) -> bool:
-    return any(key.startswith(PREFIX) for key in workload.metadata.annotations)
+    return any(key.startswith((PREFIX, FIRST)) for key in workload.metadata.annotations)
 
 
 def keys_of(template: Pod | PodTemplateSpec) -> dict[str, str]:
@@ -96,6 +93,17 @@ def taken(workload: Workload, digests: Mapping[str, str], node: str) -> Workload
     return with_record(workload, record, node)
 
 
+def undone(workload: Workload, stamp: str, node: str) -> Workload:
+    """Return the workload with the digests of the earlier revision that had this stamp."""
+    old, keys = record_of(workload), keys_of(workload.template())
+    others = {key: digest for key, digest in old.taken.items() if key not in keys.values()}
+    back = {keys[image]: digest for image, digest in _entries(stamp).items() if image in keys}
+    if others | back == old.taken:
+        return workload
+    record = evolve(old, count=old.count + 1, taken=others | back, template=_hash(workload))
+    return with_record(workload, record, node)
+
+
 def is_taken(workload: Workload) -> bool:
     """Return whether the wanted template comes from an update, or from a restart that fetches a
     tag again, and has not changed since."""
@@ -131,8 +139,7 @@ def stamped(obj: T) -> T:
 
 
 def _entries(stamp: str) -> dict[str, str]:
-    pairs = (entry.partition("=") for entry in stamp.split())
-    return {image: digest for image, _, digest in pairs if digest.startswith("sha256:")}
+    return dict(re.findall(r"(?<!\S)([^\s=]+)=(sha256:\w+)", stamp))
 
 
 def _hash(workload: Workload) -> str:

@@ -12,6 +12,7 @@ from typing import Any
 
 from attrs import evolve, frozen
 
+from edgek.api import digests
 from edgek.api.core import Event
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.volumereplica import VolumeReplica
@@ -215,6 +216,9 @@ def explain(obj: Object, snapshot: Snapshot, now: float) -> tuple[str, ...]:
         from edgek.explain import restarts
 
         lines = (*lines, *restarts.why(obj, snapshot))
+    if isinstance(obj, Workload) and digests.has_record(obj):
+        kept = digests.run_by(as_run(obj).template(), digests.record_of(obj)).items()
+        lines = (*lines, *(f"the image {image} is kept at {found[0]}" for image, found in kept))
     if isinstance(obj, Workload) and is_rebalanced(obj, snapshot):
         from edgek.controllers.workloads import rebalancing
 

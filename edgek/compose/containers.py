@@ -9,7 +9,6 @@ from signal import Signals
 from edgek.api.podspec import options
 from edgek.api.podspec.validation_security import capability
 from edgek.compose.draft import Draft, Node, Unit
-from edgek.compose.host import ADOPTED_IMAGES
 from edgek.compose.variables import SECRET_NAME
 from edgek.document import Doc
 from edgek.mounts.expansion import literal
@@ -28,11 +27,7 @@ _AMOUNTS = {
 
 def describe(draft: Draft, unit: Unit) -> None:
     service, container = unit.node, unit.container
-    image = draft.site.host.image(unit.name, written := service["image"].value)
-    draft.put(container, "image", service["image"], image)
-    if image != written and service["pull_policy"].value == "always":
-        hint = f"to fetch tags again, run `edgek delete -n {draft.namespace} cm/{ADOPTED_IMAGES}`"
-        draft.warn(service["pull_policy"], "the service keeps the image that Docker ran", hint)
+    draft.put(container, "image", service["image"])
     # The default for `latest` is Always, with which any restart could upgrade a database.
     container["imagePullPolicy"] = _PULL.get(service["pull_policy"].value, "IfNotPresent")
     entrypoint, command = service["entrypoint"], service["command"]

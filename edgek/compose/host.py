@@ -14,8 +14,6 @@ from edgek.mounts.folders import is_personal
 
 SOURCE = "edgek.dev/compose-source"  # on a folder's claim: the path as the Compose file means it
 IMAGE_VOLUME = "edgek.dev/compose-image-volume"  # on the claim for a VOLUME: "SERVICE:PATH"
-# A ConfigMap of `edgek adopt`. For a service, it has the image as written and the one that runs.
-ADOPTED_IMAGES = "adopted-images"
 DIRECTORY, FILE, SPECIAL, UNSEEN = "directory", "file", "special", "unseen"
 
 
@@ -50,12 +48,6 @@ class Host:
     volumes_of: Callable[[str, bool], Sequence[str] | None] = lambda _image, _pull: None
     image_claims: dict[str, list[str]] = Factory(dict)  # by service, the VOLUMEs that have claims
     unkept: Collection[tuple[str, str, str]] = ()  # service, image and VOLUME of running containers
-    adopted: Mapping[str, Sequence[str]] = Factory(dict)  # the data of ADOPTED_IMAGES
-
-    def image(self, service: str, written: str) -> str:
-        """An adopted service keeps the image that Docker ran until its file names another."""
-        pair = self.adopted.get(service, ())
-        return pair[1] if len(pair) == 2 and pair[0] == written else written
 
     def keeps_owners(self, path: str) -> bool:
         return any(map(Path(path).is_relative_to, self.granted))

@@ -58,6 +58,10 @@ def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[
     for unit in draft.units.values():
         if unit.owner == unit.key:
             _finish(draft, unit)
+    if site.host.as_docker:
+        pods = {"matchExpressions": [{"key": SERVICE, "operator": "Exists"}]}
+        spec = {"targets": {"kind": "Deployment", "selector": pods}, "images": {"follow": "Pin"}}
+        draft.add("edgek.dev/v1", "WorkloadPolicy", "images", root, spec=spec | {"together": True})
     if draft.errors:
         raise invalid(draft.errors, project.file)
     order = {kind: n for n, kind in enumerate((*_FIRST, *["Service"] * site.host.as_docker))}

@@ -19,7 +19,7 @@ import trio
 from edgek.api.core import ContainerImage
 from edgek.config import Config
 from edgek.errors import RuntimeFailed, Unavailable
-from edgek.images.gc import GcPolicy, ImageHistory, used_percent
+from edgek.images.gc import GcPolicy, ImageHistory, is_pinned, used_percent
 from edgek.images.imported import Imported
 from edgek.node.disk import Room, read_room
 from edgek.node.health import HealthRegistry
@@ -73,6 +73,7 @@ class ImageCollector:
         self._read = read
         self._imported = imported or Imported(config.state_dir)
         self._history = ImageHistory()
+        self._refused: set[str] = set()  # the ids that `discard` could not remove
         self.sharing: Spares | None = None
         self.removed: Callable[[set[str]], Awaitable[None]] | None = None  # gets the ids
         self.images: tuple[StoredImage, ...] | None = None  # the last listing
@@ -134,6 +135,15 @@ class ImageCollector:
             message = f"The disk is {used:.0f}% full, and no more images can be removed"
             self._event("Warning", "FreeDiskSpaceFailed", message)
         return used < self._rules.high_percent
+
+    async def discard(self, image: StoredImage) -> None:
+        """Remove an image that an update has superseded, however much space is free."""
+        if image.id in self._refused or image.id in self._in_use():
+            return
+        if not is_pinned(image, self._rules.pinned) and await self._remove(image):
+            await self.refresh()
+        elif self._listed:
+            self._refused.add(image.id)
 
     async def _remove(self, image: StoredImage) -> bool:
         """Remove an image by name. Removal by id would need force, which removes containers."""

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 
 from attrs import frozen
 
+from edgek.api import digests
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image
 from edgek.api.kinds.node import HeldImage
@@ -113,6 +114,8 @@ class Holdings:
             replica.status.node == me and replica.spec.claim_name in pod.claim_names()
             for replica in self._snapshot.list(VolumeReplica, pod.key.namespace)
         )
+        owner = workload_of(pod, self._snapshot) or pod
+        record = digests.record_of(workload_of(owner, self._snapshot) or owner)
         for container in (*pod.spec.init_containers, *pod.spec.containers):
             reference = container.image or ""
             copy: Copy | None
@@ -122,6 +125,12 @@ class Holdings:
                 able = [n for n in others if images.chosen(named, self._of(n)) is image]
             else:
                 held = self.pulled(reference, own).get(home.metadata.name)
+                if found := digests.run_by(pod, record).get(reference):  # The tag may differ.
+                    id, reference = (
+                        record.ids.get(f"{own} {found[0]}", ""),
+                        f"{reference}@{found[0]}",
+                    )
+                    held = self.by_id.get(id, {}).get(home.metadata.name)
                 copy = Copy(held.id, held.size_bytes, reference) if held else None
                 able = [n for n in others if self._of(n) == own]
             if copy and (has_replica or me in self._first(1, copy.id, able)):

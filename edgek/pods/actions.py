@@ -18,7 +18,7 @@ import trio
 from attrs import evolve, frozen
 
 from edgek.access import accounts
-from edgek.api import restarts
+from edgek.api import digests, restarts
 from edgek.api.container import Container, EphemeralContainer
 from edgek.api.core import Secret, Service
 from edgek.api.grant import HOST_NETWORK, PRIVILEGED
@@ -266,7 +266,11 @@ class ActionRunner:
 
         first = action.target not in state.failures and not state.observed.containers
         image, top = None, top_workload(state.pod, self._deps.snapshot)
-        if top is not None and GOOD_IMAGES + OWN in top.metadata.annotations:
+        if digests.STAMP in state.pod.metadata.annotations or (top and digests.has_record(top)):
+            from edgek.pods.updates import pinned
+
+            image = await pinned.ensure(state.pod, top, action.image, self._deps, event, known)
+        if image is None and top is not None and GOOD_IMAGES + OWN in top.metadata.annotations:
             from edgek.pods.updates import kept
 
             image = await kept.ensure(state.pod, action, self._deps, event, known)

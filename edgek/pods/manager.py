@@ -68,6 +68,7 @@ from edgek.pods.eviction.evictor import Evictor
 from edgek.pods.interface import Pods
 from edgek.pods.logs.rotation import LogKeeper
 from edgek.pods.plan import RestartBackoff
+from edgek.pods.state import PodState
 from edgek.pods.usage import Gauge
 from edgek.pods.volume_users import VolumeUsers
 from edgek.pods.worker import PodWorker, stub
@@ -526,10 +527,15 @@ class _PodManager:
                 or any(digests.has_record(w) for cls in kinds for w in deps.snapshot.list(cls))
             ):
                 await changes.wait()
-        from edgek.pods.updates import kept
+        from edgek.images import superseded
+        from edgek.pods.updates import kept, pinned
 
-        self._kept_images = partial(kept.in_use, deps.snapshot)
-        await kept.run(deps, lambda: (worker.state for worker in self._pods.workers.values()))
+        def states() -> Iterator[PodState]:
+            return (worker.state for worker in self._pods.workers.values())
+
+        self._kept_images = lambda: (*kept.in_use(deps.snapshot), *superseded.in_use(deps.snapshot))
+        self._nursery.start_soon(pinned.run, deps, self._collector, states)
+        await kept.run(deps, states)
 
     def _images_in_use(self) -> Iterator[str]:
         yield from self._kept_images()

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 HUB = "docker.io"
 LOCAL = "localhost/"  # Podman puts this before the name of what it builds
+BY_DIGEST = "by-digest.invalid/"  # followed by a digest: see `storable`
 NAME_CHARS_MAX = 255
 _PART = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
 _TAGGED = re.compile(rf"[A-Za-z0-9.-]+(?::\d+)?(?:/{_PART})+:\w[\w.-]{{0,127}}", re.ASCII)
@@ -56,7 +57,7 @@ def with_digest(name: str, digests: Sequence[str]) -> str:
 def storable(name: str) -> str:
     """The name for a copy from a peer. Podman gives a name with a digest only to what it pulls
     from that registry, so such a copy is named after the digest, in a domain that cannot exist."""
-    return f"by-digest.invalid/{name.partition('@')[2]}" if "@" in name else full(name)
+    return BY_DIGEST + name.partition("@")[2] if "@" in name else full(name)
 
 
 def is_tagged(name: str) -> bool:

@@ -14,6 +14,8 @@ REVISION = "deployment.kubernetes.io/revision"
 CAUSE = "kubernetes.io/change-cause"
 HASH = "pod-template-hash"
 STAMP = "edgek.dev/config-version"  # as in `api/restarts.py`; no spec has it
+DIGESTS = "edgek.dev/image-digests"  # as in `api/digests.py`; no spec has it
+RESTORE_IMAGES = "edgek.dev/restore-images"  # asks for the digests of a stamp: `admission/undo.py`
 RESTORE_DATA = "edgek.dev/restore-data"  # asks for the data of this revision: `admission/undo.py`
 BOOKKEEPING = frozenset((
     REVISION, "deployment.kubernetes.io/revision-history",
@@ -45,14 +47,31 @@ def template(revision: Document) -> dict[str, Any]:
     meta = found.get("metadata") or {}
     if "data" not in revision:
         meta.get("labels", {}).pop(HASH, None)
-    if meta.get("annotations", {}).pop(STAMP, None) and not meta["annotations"]:
+    stamps = [meta.get("annotations", {}).pop(key, None) for key in (STAMP, DIGESTS)]
+    if any(stamps) and not meta["annotations"]:
         del meta["annotations"]
     return found
+
+
+def is_wanted(workload: Document, revision: Document, newest: Document) -> bool:
+    """Whether the workload has the revision's template, and `newest` the same digests."""
+    is_same = template(revision) == workload["spec"]["template"]
+    return is_same and digests(revision) == digests(newest)
+
+
+def digests(revision: Document) -> str:
+    meta = revision.get("data", revision)["spec"]["template"].get("metadata") or {}
+    return str((meta.get("annotations") or {}).get(DIGESTS, ""))
 
 
 def undo_patch(workload: Document, revision: Document, *, data: bool = False) -> list[Document]:
     """The JSON patch that takes the workload back to the revision."""
     notes, meta = _notes(workload["metadata"], revision), revision["metadata"]
+    if any(
+        key.startswith("record.edgek.dev/digests-")
+        for key in workload["metadata"].get("annotations") or ()
+    ):
+        notes[RESTORE_IMAGES] = digests(revision)
     if data:
         notes[RESTORE_DATA] = meta["name"] if "data" in revision else meta["labels"][HASH]
     return [

@@ -15,10 +15,15 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
+from typing import cast
 
+from edgek.api import digests
+from edgek.api.codec import structure_lenient
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.kinds.persistentvolume import NODE
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_CLASS
+from edgek.api.updates import as_run
+from edgek.api.workload import Workload
 from edgek.cli.adopt import cluster, docker
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.record import ADOPTING, GOING_BACK, IN_DOCKER, STARTING_DOCKER, Record
@@ -32,7 +37,7 @@ from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import archives, move
 from edgek.cli.volumes.places import BASE, Place
 from edgek.compose.draft import SERVICE, dns_name
-from edgek.compose.host import ADOPTED_IMAGES, Held
+from edgek.compose.host import Held
 from edgek.document import Doc
 from edgek.install.record import remove
 from edgek.runtime import image_names
@@ -87,7 +92,14 @@ def doubts(record: Record) -> Iterator[str]:
 
 
 def _changed_images(record: Record, found: Sequence[Container], docs: Sequence[Doc]) -> list[str]:
-    names = {each["name"]: each["image"] for each, _ in cluster.containers_of(docs)}
+    names = {}  # by container: the name under which adopting would have imported its image
+    for doc in docs:
+        workload = cast("Workload", structure_lenient(doc))
+        pinned = digests.run_by(as_run(workload).template(), digests.record_of(workload))
+        for each, _ in cluster.containers_of([doc]):
+            image = each["image"]
+            digest = pinned.get(image, [image.partition("@")[2]])[0]
+            names[each["name"]] = image_names.BY_DIGEST + digest if digest else image
     known = {(image["name"], image["id"]) for image in cluster.images()}
     return [
         service
@@ -174,8 +186,9 @@ def release(record: Record, say: Say) -> None:
         names = {*record.claims, *(held.name for held in cluster.host(name).folders.values())}
         replicas = cluster.every("VolumeReplica", name).values()
         going = [replica for replica in replicas if replica["spec"]["claimName"] in names]
-        for kind, chosen in (("PersistentVolumeClaim", names), ("ConfigMap", {ADOPTED_IMAGES})):
-            going += (doc for key, doc in cluster.every(kind, name).items() if key in chosen)
+        going += (
+            c for key, c in cluster.every("PersistentVolumeClaim", name).items() if key in names
+        )
         for volume in cluster.every("PersistentVolume").values():
             owner = volume["spec"].get("claimRef") or {}
             is_folder = volume["spec"].get("storageClassName") == FOLDER_CLASS

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from attrs import Factory, define
 
+from edgek.api.digests import FIRST
 from edgek.api.grant import host_command
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
 from edgek.cli.adopt import cluster, docker, source
@@ -30,6 +31,7 @@ from edgek.errors import FieldError, Invalid
 from edgek.install.system import STATE, InstallError
 from edgek.mounts import folders
 from edgek.runtime import image_names
+from edgek.runtime.image_names import BY_DIGEST, repository, storable
 from edgek.sources.tree import Tree
 from edgek.util.humanize import binary_size
 
@@ -51,6 +53,7 @@ class Image(NamedTuple):
     written: str
     name: str  # in edgek
     size_bytes: int
+    volumes: Sequence[str] = ()  # its VOLUMEs
 
 
 @define
@@ -67,10 +70,17 @@ class Plan:
     doubts: list[str] = Factory(list)  # A person has to accept these.
 
     def objects(self, host: Host, warnings: list[FieldError] | None = None) -> list[Doc]:
-        host.adopted = {dns_name(s): (i.written, i.name) for s, i in self.images.items()}
-        project = self.source.project
+        project, ran = self.source.project, {dns_name(s): i for s, i in self.images.items()}
+        declared = {image.written: image.volumes for image in ran.values()}
+        host.volumes_of = lambda image, _pull: declared[image]
         site = Site(Tree(), project.folder, local_node(), host)
-        return [it.value for it in translate(project, site, [] if warnings is None else warnings)]
+        docs = [it.value for it in translate(project, site, [] if warnings is None else warnings)]
+        for doc in docs:
+            own = (ran[container["name"]] for container, _ in cluster.containers_of([doc]))
+            pinned = (i for i in own if i.name != i.written and "@" not in i.written)
+            if first := [f"{i.written}={i.name.removeprefix(BY_DIGEST)}" for i in pinned]:
+                doc["metadata"].setdefault("annotations", {})[FIRST] = " ".join(first)
+        return docs
 
 
 def make(
@@ -99,7 +109,7 @@ def make(
         plan = Plan(record, found, source.read(newest, found, running, configs, name, without))
         _check_containers(plan, every)
         _name_images(plan, images)
-        _find_volumes(plan, _find_grants(plan, configs))
+        _find_volumes(plan, _find_grants(plan))
     except Invalid as invalid:
         raise Failure("\n".join(map(str, invalid.errors)) or invalid.message) from None
     for service, doc in plan.source.project.doc["services"].items():
@@ -160,29 +170,33 @@ def _check_containers(plan: Plan, every: Sequence[Container]) -> None:
 
 
 def _name_images(plan: Plan, images: Mapping[str, Doc]) -> None:
-    """A built image keeps its name, so that the next build can replace it. A pulled one gets a name
-    of its own, because an imported name hides the registry's tag from every project."""
+    """A built image keeps its name, so that the next build can replace it. A pulled one is named
+    after its digest, because an imported name hides the registry's tag from every project."""
+    has_records = cluster.host(plan.record.namespace).as_docker
     project, taken = plan.source.project, {(i["name"], i["id"]) for i in cluster.images()}
     for container in plan.source.containers:
         image, service = images[container.doc["Image"]], container.service
         written = project.doc["services"][service]["image"]
         name = image_names.full(written.partition("@")[0])
-        is_pulled = "@" in written or (image["RepoDigests"] and service not in project.built)
-        if is_pulled or any(other == name and id != image["Id"] for other, id in taken):
-            own = f"{name}-{image['Id'].removeprefix('sha256:')[:12]}"
-            plan.images[service] = Image(image["Id"], written, own, image["Size"])
-        else:
-            plan.images[service] = Image(image["Id"], written, written, image["Size"])
-            taken.add((name, image["Id"]))
+        may_pin = has_records and project.doc["services"][service].get("pull_policy") != "never"
+        known = image["RepoDigests"] if may_pin and service not in project.built else ()
+        same = (d for d in known or () if repository(d) == repository(name))
+        own = next((storable(d) for d in (written, *same) if "@" in d), written)
+        if own == written and any(other == name and id != image["Id"] for other, id in taken):
+            if not may_pin:
+                hint = f"give the image of {service} another name, or run `edgek image rm {name}`"
+                raise Failure(f"edgek has another image with the name {name}", hint)
+            own = BY_DIGEST + image["Id"]
+        volumes = [*((image["Config"] or {}).get("Volumes") or ())]
+        plan.images[service] = Image(image["Id"], written, own, image["Size"], volumes)
+        taken.add((image_names.full(own), image["Id"]))
 
 
-def _find_grants(plan: Plan, configs: Mapping[str, Doc]) -> list[Doc]:
+def _find_grants(plan: Plan) -> list[Doc]:
     """Return the objects as they will be once the grants are given."""
     from edgek.install.grants import ledger  # It loads only on Linux.
 
     host, warnings = cluster.host(plan.record.namespace), [*plan.source.project.warnings]
-    declared = {i.name: [*(configs[i.id].get("Volumes") or ())] for i in plan.images.values()}
-    host.volumes_of = lambda image, _pull: declared[image]
     lacks = cluster.apply(plan.objects(host), dryRun=True, plan=True)["lacks"]
     needed = list(host.lacking)
     for path, writes in sorted(_binds(plan)):

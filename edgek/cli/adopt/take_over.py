@@ -22,8 +22,6 @@ from edgek.cli.manifests.compose import local_node
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import session, snapshots
 from edgek.cli.volumes.places import Place
-from edgek.compose.draft import dns_name
-from edgek.compose.host import ADOPTED_IMAGES
 from edgek.document import Doc
 from edgek.runtime import image_names
 from edgek.storage import archive
@@ -55,13 +53,8 @@ def prepare(plan: Plan, state: str, say: Say) -> list[Doc]:
     mounted = {v.get("persistentVolumeClaim", {}).get("claimName") for v in _volumes(docs)}
     if unused := plan.volumes.keys() - mounted:
         raise Failure(f"no service would mount the claim {min(unused)}", "run this command again")
-    data = {
-        dns_name(s): f"{i.written} {i.name}" for s, i in plan.images.items() if i.name != i.written
-    }
-    metadata = {"name": ADOPTED_IMAGES, "namespace": record.namespace}
-    kept = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data}
     claims = [d for d in docs if d["kind"] == "PersistentVolumeClaim"]
-    cluster.apply([docs[0], kept, *(d for d in claims if d["metadata"]["name"] in plan.volumes)])
+    cluster.apply([docs[0], *(d for d in claims if d["metadata"]["name"] in plan.volumes)])
     return docs
 
 

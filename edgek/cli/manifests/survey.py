@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import posixpath
-import re
 import shlex
 import sys
 from collections.abc import Iterator, Mapping
@@ -20,10 +19,9 @@ from edgek.api.kinds.pod import UNKEPT, VOLUMES_KEPT
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure, printable
-from edgek.compose.host import ADOPTED_IMAGES, IMAGE_VOLUME, SOURCE, Held, Host
+from edgek.compose.host import IMAGE_VOLUME, SOURCE, Held, Host
 from edgek.document import Doc
 from edgek.mounts import folders
-from edgek.runtime import image_names
 
 FOLDER_LEVEL = levels.ANNOTATIONS["PersistentVolumeClaim"][FOLDER]
 
@@ -48,8 +46,6 @@ def host(client: Client, node: str, project: str, *, pulls: bool) -> Host:
     for mark in filter(None, (_marks(claim).get(IMAGE_VOLUME) for claim in every_claim)):
         service, _, path = mark.partition(":")
         found.image_claims.setdefault(service, []).append(path)
-    kept = every("ConfigMap", ADOPTED_IMAGES).get(ADOPTED_IMAGES, {}).get("data", {})
-    found.adopted = {service: text.split() for service, text in kept.items() if _is_own(text)}
     found.claims = {claim["metadata"]["name"] for claim in every_claim}
     pods = every("Pod").values()
     found.runs, found.unkept = bool(pods), {each for pod in pods for each in _unkept(pod)}
@@ -65,14 +61,6 @@ def host(client: Client, node: str, project: str, *, pulls: bool) -> Host:
     # An editor cannot list the Members. An older agent does not answer this.
     found.as_docker = client.get("/apis/edgek.dev/v1/status").get("featureLevel", 0) >= 4
     return found
-
-
-def _is_own(text: str) -> bool:
-    """An editor may write the ConfigMap, but must not choose another image for a pod that only an
-    administrator may change."""
-    written, _, name = text.partition(" ")
-    tag = image_names.full(written.partition("@")[0])
-    return bool(re.fullmatch(f"{re.escape(tag)}-[0-9a-f]{{12}}", name))
 
 
 def _marks(doc: Doc) -> dict[str, str]:

@@ -142,12 +142,12 @@ def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: st
         to_revision, earlier = known[-2]
     else:
         earlier = _numbered(known, to_revision, target)
-    template = revisions.template(earlier)
     if doc["spec"].get("paused"):
         raise Failure(
             f"{target} is paused", f"edgek rollout resume {target.at(namespace)}, then undo"
         )
-    if template == doc["spec"]["template"]:
+    is_rejected = runs and any(revisions.digests(each) for _, each in known)
+    if revisions.is_wanted(doc, earlier, known[-1][1]) and not is_rejected:
         same = f"{target} already has the template of revision {to_revision}"
         if with_data:
             raise Failure(same, "to take only its data back, use `edgek volume restore`")

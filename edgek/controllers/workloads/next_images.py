@@ -1,7 +1,8 @@
 """Keeps an outdated pod running until its node has the images of the new template. Pure.
 
 The controller writes a request on the pod, and the node answers there (`pods/updates/prefetch.py`).
-A request is the template's hash, followed by entries like `secret=NAME` and `PULL_POLICY=IMAGE`.
+A request is the template's hash, followed by entries like `secret=NAME`, `PULL_POLICY=IMAGE`
+and `Recorded=IMAGE@DIGEST`.
 """
 
 from __future__ import annotations
@@ -9,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from edgek.access.accounts import pull_secret_names
-from edgek.api import levels
+from edgek.api import digests, levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.meta import ObjectKey
-from edgek.api.pod import Pod
+from edgek.api.meta import Object, ObjectKey
+from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.pinning import pinned
 from edgek.api.updates import ROLLED_BACK, update_of
@@ -66,13 +67,19 @@ def _request(workload: Workload, old: Pod, snapshot: Snapshot) -> str | None:
     older = levels.lacking(LEVEL, snapshot.list(Member))
     if node.metadata.name in older or not admits(new, node):
         return None
-    images = dict.fromkeys(_lacking(old, new))
+    images = dict.fromkeys(
+        _lacking(old, workload.template(), snapshot.find(workload.key) or workload)
+    )
     secrets = (f"secret={name}" for name in pull_secret_names(new, snapshot))
     return " ".join((template_hash(workload.template()), *secrets, *images)) if images else None
 
 
-def _lacking(old: Pod, new: Pod) -> Iterator[str]:
-    has = {container.image for container in old.spec.every_container}
+def _lacking(old: Pod, new: PodTemplateSpec, stored: Object) -> Iterator[str]:
+    has, record = {c.image for c in old.spec.every_container}, digests.record_of(stored)
+    before, after = digests.run_by(old, record), digests.run_by(new, record)
     for container in new.spec.every_container:
-        if container.image not in has or container.image_pull_policy == "Always":
+        if found := after.get(image := container.image or ""):
+            if found != before.get(image) and found not in record.first.values():
+                yield f"Recorded={image}@{found[0]}"
+        elif container.image not in has or container.image_pull_policy == "Always":
             yield f"{container.image_pull_policy or 'IfNotPresent'}={container.image}"

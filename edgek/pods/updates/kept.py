@@ -93,10 +93,7 @@ async def ensure(
     if not (update := _update_from(top, pod, deps.snapshot)) or update.state == PASSED:
         return None
     (id, digest), images = noted, deps.images
-    found = await deps.runtime.image(id)
-    if found is None and (sharing := images.sharing()):
-        found = await sharing.take(Copy(id, 0, f"{repository(reference)}@sha256:{id}"), event)
-    if found is not None and await images.allows(found, reference, known):
+    if found := await by_id(id, f"{repository(reference)}@sha256:{id}", deps, event, known):
         event("Normal", "Pulled", f'Using the last good image of "{reference}": {id[:12]}')
         return found
     policy = "Never" if check.policy == "Never" else "IfNotPresent"
@@ -106,6 +103,16 @@ async def ensure(
                 return found
     message = f'no reachable host or registry has the last good image of "{reference}", {id[:12]}'
     raise ImageUnavailable("ErrImagePull", f"{message} (hint: bring back its host, or import it)")
+
+
+async def by_id(
+    id: str, name: str, deps: Dependencies, event: EmitEvent, known: Sequence[Credentials]
+) -> Image | None:
+    """Return the image from this host or another, if the pod may use it under this name."""
+    found = await deps.runtime.image(id)
+    if found is None and (sharing := deps.images.sharing()):
+        found = await sharing.take(Copy(id, 0, name), event)
+    return found if found and await deps.images.allows(found, name, known) else None
 
 
 def _update_from(top: Workload, pod: Pod, snapshot: Snapshot) -> Update | None:

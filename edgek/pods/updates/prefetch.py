@@ -16,6 +16,7 @@ from edgek.images.manager import EmitEvent
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.state import PodState
 from edgek.runtime.credentials import credentials_for
+from edgek.runtime.image_names import with_digest
 from edgek.util.backoff import backoff_s
 
 ERROR_CHARS_MAX = 2000
@@ -49,6 +50,8 @@ async def _fetch(
     """Return the first error, or ""."""
     secrets = [deps.secret(state.key.namespace, name) for kind, name in entries if kind == "secret"]
     for policy, reference in entries:
+        if policy == "Recorded" and "@" in reference:
+            policy, reference = "IfNotPresent", with_digest(reference, ())
         if policy in ("Always", "IfNotPresent", "Never") and reference:
             known = credentials_for(reference, filter(None, secrets))
             try:

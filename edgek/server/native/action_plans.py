@@ -40,9 +40,9 @@ def _undo(context: Context, key: ObjectKey, doc: Document) -> list[dict[str, Any
     context.require("list", ObjectKey(kind, key.namespace, ""))
     holders = context.store.list(kind, key.namespace).docs
     found = []
-    for number, holder in revisions.numbered(doc, holders):
+    for number, holder in (known := revisions.numbered(doc, holders)):
         template = revisions.template(holder)
-        same = template == doc["spec"]["template"]
+        same = revisions.is_wanted(doc, holder, known[-1][1])
         found.append({
             "revision": number,
             "cause": (holder["metadata"].get("annotations") or {}).get(revisions.CAUSE, ""),

@@ -226,7 +226,10 @@ async def test_a_rollback_gives_an_editor_no_powers():
 
 @pytest.mark.parametrize(
     ("kind", "field"),
-    [("Deployment", "rebalance"), ("ReplicaSet", "rebalance"), ("Deployment", "restartOnChange")],
+    [
+        ("ReplicaSet", "rebalance"),
+        *(("Deployment", f) for f in ("rebalance", "restartOnChange", "together")),
+    ],
 )
 async def test_an_editor_cannot_have_a_protected_workload_moved_or_restarted(kind, field):
     policy = doc("WorkloadPolicy", spec={"targets": {"selector": {}}, field: True})
@@ -251,6 +254,12 @@ async def test_a_policy_restores_data_only_for_those_who_may_write_files():
         await it.put(role, binding("pat", "policies", of="Role"))
         await it.refuses("pat", policy("Restore"), "persistentvolumeclaims/files")
         assert (await it.create("pat", policy("Keep"))).status == 201
+        follows = {"targets": {"selector": {}}, "images": {"follow": "Apply"}}
+        await it.refuses("pat", doc("WorkloadPolicy", spec=follows), "persistentvolumeclaims/files")
+        await it.put(workload("Deployment", "web"))
+        pins = doc("WorkloadPolicy", spec=follows | {"images": {"follow": "Pin"}})
+        await it.refuses("pat", pins, "you may not patch")
+        assert (await it.create("ed", pins)).status == 201
         assert (await it.create("ed", policy("Restore"))).status == 201
 
 

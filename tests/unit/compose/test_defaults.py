@@ -3,6 +3,7 @@
 import pytest
 
 from edgek.api import levels
+from edgek.api.codec import structure_lenient
 from edgek.compose.draft import Site
 from edgek.compose.host import Host
 from edgek.compose.loading import load
@@ -33,6 +34,15 @@ def test_beside_an_older_member_they_change_nothing():
     assert docs == objects("hostname: mail, tmpfs: [/a], configs: [c]", "text", [])
     assert max(levels.needed(doc["kind"], doc) for doc in docs) < 4
     assert [w.path for w in warnings] == ["services.web.domainname", "services.web.dns_opt"]
+
+
+def test_a_project_keeps_its_tags_and_updates_as_one():
+    result = web("scale: 2")
+    policy = structure_lenient(result.docs["WorkloadPolicy/images"])
+    labels = result.docs["Deployment/web"]["spec"]["template"]["metadata"]["labels"]
+    assert (policy.spec.images.follow, policy.spec.together) == ("Pin", True)
+    assert [policy.selects(kind, labels) for kind in ("Deployment", "Job")] == [True, False]
+    assert not policy.selects("Deployment", {"app": "beside"})
 
 
 def test_containers_have_dockers_names():

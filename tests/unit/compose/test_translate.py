@@ -77,6 +77,7 @@ def test_a_plain_service_may_run_anywhere_and_is_open_only_to_its_network():
     result = web("volumes: ['/etc/localtime:/etc/localtime:ro']")
     assert list(result.docs) == [
         "Namespace/my-app", "NetworkPolicy/network-default", "Service/web", "Deployment/web",
+        "WorkloadPolicy/images",
     ]  # fmt: skip
     assert {doc["metadata"]["labels"][PROJECT] for doc in result.docs.values()} == {"my-app"}
     assert not {"nodeName", "affinity"} & result.pod().keys()

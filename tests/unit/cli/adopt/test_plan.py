@@ -8,11 +8,13 @@ from pathlib import Path
 import pytest
 from attrs import asdict
 
+from edgek.api import digests
+from edgek.api.codec import structure_lenient
 from edgek.api.files.documents import Written
 from edgek.cli.adopt import cluster, docker, plan, record
 from edgek.cli.adopt.docker import LABEL, Container
 from edgek.cli.failure import Failure
-from edgek.cli.manifests import compose, survey
+from edgek.cli.manifests import compose
 from edgek.compose.host import Host
 
 FIXTURE = Path(__file__).parents[4] / "fixtures" / "adopted"
@@ -173,18 +175,15 @@ def test_the_printed_command_has_the_variables_that_the_files_use(site, monkeypa
     assert made.source.command == f'sudo HOME={home} TOKEN="$TOKEN" edgek apply -f {site.folder}'
 
 
-def test_a_pulled_image_gets_its_own_name_until_the_file_names_another(site):
-    site.digests = ["app@sha256:0"]
+def test_a_pulled_image_keeps_its_tag_and_is_imported_under_its_digest(site):
+    site.digests = ["other.example/app@sha256:9", "app@sha256:0"]
     site.runs("a")
-    site.runs("b", image=NEW)
     site.runs("c", Image="shop-c")
-    made = site.plan("services: {a: {image: app}, b: {image: app}, c: {build: .}}")
-    host = Host()
-    assert [c["image"] for c, _ in cluster.containers_of(made.objects(host))] == [
-        f"docker.io/library/app:latest-{'1' * 12}", f"docker.io/library/app:latest-{'2' * 12}",
-        "shop-c",
-    ]  # fmt: skip
-    assert host.image("a", "app:2") == "app:2"
+    made = site.plan("services: {a: {image: app}, c: {build: .}}")
+    docs = [doc for doc in made.objects(Host()) if doc["kind"] == "Deployment"]
+    assert [c["image"] for c, _ in cluster.containers_of(docs)] == ["app", "shop-c"]
+    assert [i.name for i in made.images.values()] == ["by-digest.invalid/sha256:0", "shop-c"]
+    assert [digests.of(structure_lenient(doc)) for doc in docs] == [{"app": "sha256:0"}, {}]
 
 
 def test_a_built_image_does_not_replace_another_of_its_name(site):
@@ -212,12 +211,6 @@ def test_a_stored_record_is_read_whole(monkeypatch, tmp_path):
         (tmp_path / "wiki.json").write_text(text)
         with pytest.raises(Failure, match=said):
             record.read_all()
-
-
-def test_an_editor_cannot_name_another_image_as_the_adopted_one():
-    assert survey._is_own(f"redis:7@sha256:{'a' * 64} docker.io/library/redis:7-{'1' * 12}")
-    assert not survey._is_own(f"redis:7 docker.io/library/gitea:7-{'1' * 12}")
-    assert not survey._is_own("redis:7 docker.io/library/redis:6")
 
 
 def test_sudo_does_not_move_a_mount_from_the_home_to_roots(tmp_path, monkeypatch):

@@ -1,0 +1,66 @@
+"""Decides what a node adds to a workload's record of digests (`api/digests.py`). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from attrs import evolve
+
+from edgek.api import digests
+from edgek.api.digests import Digests
+from edgek.api.pod import Pod
+from edgek.api.podspec import state as podstate
+from edgek.api.updates import OFF, PASSED, update_of, wanted
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.workloads.probation import pods_of
+
+OLD_MAX = 10  # entries that no template needs any more: for an undo, and to remove their images
+Ran = Mapping[str, tuple[str, Sequence[str]]]  # by image as written: its id and its digests
+
+
+def noted(
+    workload: Workload, pod: Pod, ran: Ran, snapshot: Snapshot, node: str, architecture: str
+) -> Workload:
+    """Return the workload with what this pod has shown. A tag that was never updated is released
+    when no policy keeps it any more."""
+    old, said = digests.record_of(workload), workload.metadata.annotations
+    if not (old.count or digests.FIRST in said or policy_for(workload, "images", snapshot)):
+        rest = {key: text for key, text in said.items() if not key.startswith(digests.PREFIX)}
+        return evolve(workload, metadata=evolve(workload.metadata, annotations=rest))
+    first, ids, proven = dict(old.first), dict(old.ids), dict(old.proven)
+    pinned, update = digests.run_by(pod, old), update_of(workload)
+    current, others = pods_of(workload, snapshot)
+    is_proven = podstate.is_ready(pod) and (update is None or update.state in (PASSED, OFF))
+    is_proven = is_proven and any(each.key == pod.key for each in current)
+    for image, key in digests.keys_of(pod).items():
+        id, found = ran.get(image, ("", ()))
+        if found and image not in pinned:
+            pinned[image] = first[key] = list(found)
+        if set(found).isdisjoint(pinned.get(image, ())):
+            continue
+        digest = pinned[image][0]
+        ids.setdefault(f"{architecture} {digest}", id)
+        is_start = image not in proven and pinned[image] == first.get(key)
+        if (is_proven or is_start) and proven.get(image, [""])[-1] != digest:
+            proven[image] = [*proven.get(image, ())[-1:], digest]
+    new = evolve(old, first=first, ids=ids, proven=proven)
+    good = (update.good,) if update and update.good else ()
+    templates = (wanted(workload), *good, pod, *current, *others)
+    new = _pruned(new, {key for each in templates for key in digests.keys_of(each).values()})
+    return workload if new == old else digests.with_record(workload, new, node)
+
+
+def _pruned(record: Digests, keys: set[str]) -> Digests:
+    """Forget the images that nothing names any more, so that they are resolved anew."""
+    images = {key.partition(" ")[0] for key in keys}
+    spare = (k for k in {**record.first, **record.taken} if k.partition(" ")[0] in images)
+    keys = keys | {*[key for key in spare if key not in keys][-OLD_MAX:]}
+    first = {key: found for key, found in record.first.items() if key in keys}
+    taken = {key: digest for key, digest in record.taken.items() if key in keys}
+    proven = {image: last for image, last in record.proven.items() if image in images}
+    used = {*taken.values(), *(d for each in (*first.values(), *proven.values()) for d in each)}
+    dropped = [key for key in record.ids if key.partition(" ")[2] not in used][:-OLD_MAX]
+    ids = {key: id for key, id in record.ids.items() if key not in dropped}
+    return evolve(record, first=first, taken=taken, proven=proven, ids=ids)

@@ -1,0 +1,71 @@
+"""Tidies a host's images after updates (`api/digests.py`).
+
+An update pulls by digest, which leaves the tag on the old image. The tag is moved once the update
+has passed, so that a workload which is deleted and created again does not start an older version on
+its data. The image before that one is kept, and earlier and failed ones are removed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from edgek.api import digests
+from edgek.api.updates import as_run, update_of, wanted
+from edgek.api.workload import WORKLOADS, Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.images.architectures import OWN
+from edgek.images.gc_task import ImageCollector
+from edgek.images.imported import Imported
+from edgek.runtime.image_names import BY_DIGEST, full, meanings
+from edgek.runtime.interface import Runtime
+
+KINDS = tuple(cls for cls in WORKLOADS.values() if cls.REVISIONED)
+
+
+def in_use(snapshot: Snapshot) -> Iterator[str]:
+    """Yield the ids of the images that the workloads run, want, or would be rolled back to."""
+    for workload, record in _records(snapshot):
+        update = update_of(workload)
+        good = (update.good,) if update and update.good else ()
+        for template in (wanted(workload), as_run(workload).template(), *good):
+            found = digests.run_by(template, record).values()
+            yield from filter(None, (record.ids.get(f"{OWN} {each[0]}") for each in found))
+
+
+class Tidier:
+    """Each move is made once, so that two workloads cannot fight over a tag."""
+
+    def __init__(
+        self, snapshot: Snapshot, runtime: Runtime, collector: ImageCollector, imported: Imported
+    ) -> None:
+        self._snapshot, self._runtime = snapshot, runtime
+        self._collector, self._imported = collector, imported
+        self._moved: set[tuple[str, str, str]] = set()
+
+    async def tidy(self) -> None:
+        stored = {image.id: image for image in self._collector.images or ()}
+        holders = {name: image for image in stored.values() for name in image.names}
+        needed, known, spared = set(in_use(self._snapshot)), set[str](), set[str]()
+        for _, record in tuple(_records(self._snapshot)):
+            known.update(ran := set(record.ids.values()))
+            for image, last in record.proven.items():
+                spared.update(ids := [record.ids.get(f"{OWN} {digest}", "") for digest in last])
+                new, old = stored.get(ids[-1]), holders.get(name := full(image))
+                if not new or new is old or set(meanings(image)) & set(self._imported.names):
+                    continue
+                is_left = old is None or (old.id in ran and old.id not in needed)
+                move = (name, old.id if old else "", new.id)
+                if (is_left or (old and old.created < new.created)) and move not in self._moved:
+                    self._moved.add(move)
+                    await self._runtime.tag(new.id, name)
+                    await self._collector.refresh()
+                    return await self.tidy()
+        for id in (known - needed - spared) & stored.keys():
+            if all("@" in name or name.startswith(BY_DIGEST) for name in stored[id].names):
+                await self._collector.discard(stored[id])
+        return None
+
+
+def _records(snapshot: Snapshot) -> Iterator[tuple[Workload, digests.Digests]]:
+    every = (workload for cls in KINDS for workload in snapshot.list(cls))
+    return ((each, digests.record_of(each)) for each in every if digests.has_record(each))

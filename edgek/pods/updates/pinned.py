@@ -1,0 +1,126 @@
+"""Starts pods from the digests that their workload records, and reports what they first ran.
+
+An image keeps its id when it is copied between hosts, but not its digest, so the id is tried first.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
+
+import trio
+
+from edgek.api import digests
+from edgek.api.core import Node
+from edgek.api.kinds.image import Image as SharedImage
+from edgek.api.meta import Object, ObjectKey
+from edgek.api.pod import Pod
+from edgek.api.policies import WorkloadPolicy
+from edgek.api.workload import Workload
+from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.runtime.writes import edit
+from edgek.controllers.workloads import pins
+from edgek.errors import Conflict, EdgekError
+from edgek.explain.findings import top_workload
+from edgek.images.architectures import OWN
+from edgek.images.gc_task import ImageCollector
+from edgek.images.manager import EmitEvent, ImageUnavailable
+from edgek.images.spares import Holdings
+from edgek.images.superseded import KINDS, Tidier
+from edgek.pods.dependencies import Dependencies
+from edgek.pods.state import PodState
+from edgek.pods.updates import kept
+from edgek.runtime.credentials import Credentials
+from edgek.runtime.image_names import BY_DIGEST, LOCAL, meanings, repository
+from edgek.runtime.model import Image, StoredImage
+
+log = logging.getLogger(__name__)
+
+
+async def ensure(
+    pod: Pod, top: Object | None, reference: str, deps: Dependencies, event: EmitEvent,
+    known: Sequence[Credentials],
+) -> Image | None:  # fmt: skip
+    """Return the recorded image, or None if the name decides. Raises ImageUnavailable."""
+    record = digests.record_of(top or pod)
+    found = digests.run_by(pod, record).get(reference, [])
+    if found and _is_imported(adopted := BY_DIGEST + found[0], deps):
+        with suppress(ImageUnavailable):  # It may be for another architecture.
+            return await deps.images.ensure(adopted, "Never", event)
+    if not found or _is_imported(reference, deps):
+        return None
+    names = [f"{repository(reference)}@{digest}" for digest in found]
+    id, errors = record.ids.get(f"{OWN} {found[0]}"), []
+    if id and (image := await kept.by_id(id, names[0], deps, event, known)):
+        event("Normal", "Pulled", f'Using the recorded image of "{reference}": {found[0]}')
+        return image
+    for name in names:
+        try:
+            return await deps.images.ensure(name, "IfNotPresent", event, known)
+        except ImageUnavailable as error:
+            errors.append(error.message)
+    raise ImageUnavailable("ErrImagePull", f'"{reference}" is kept at {found[0]}: {errors[0]}')
+
+
+async def run(
+    deps: Dependencies, collector: ImageCollector, states: Callable[[], Iterable[PodState]]
+) -> None:
+    """Keep the records of this node's pods, and this host's images, until cancelled."""
+    tidier = Tidier(deps.snapshot, deps.runtime, collector, deps.images.imported)
+    with deps.cache.changes((Pod, WorkloadPolicy, Node, *KINDS)) as changes:
+        keys: Collection[ObjectKey] = ()  # If it is empty, every pod is looked at.
+        while True:
+            try:
+                for state in tuple(states()):
+                    with suppress(Conflict):  # The change that caused it starts another round.
+                        await _note(state, keys, deps, collector)
+                await tidier.tidy()
+                keys = await changes.wait()
+                keys = () if any(key.kind == WorkloadPolicy.KIND for key in keys) else keys
+            except EdgekError as error:
+                log.warning("images.digests_not_noted error=%s", error)
+                keys = ()
+                await trio.sleep(kept.RETRY_S)
+
+
+async def _note(
+    state: PodState, changed: Collection[ObjectKey], deps: Dependencies, collector: ImageCollector
+) -> None:
+    snapshot = deps.snapshot
+    pod = snapshot.get(Pod, state.key.namespace, state.key.name)
+    top = top_workload(pod, snapshot) if pod else None
+    if not (pod and isinstance(top, Workload) and top.REVISIONED):
+        return
+    if changed and pod.key not in changed and top.key not in changed:
+        return
+    if not (digests.has_record(top) or policy_for(top, "images", snapshot)):
+        return
+    stored = collector.images if collector.images is not None else await collector.refresh()
+    newest = (state.observed.newest(c.name) for c in pod.spec.every_container)
+    ran = {c.image: (c.image_id, _digests(c.image, c.image_id, stored, deps)) for c in newest if c}
+    new = pins.noted(top, pod, ran, snapshot, deps.config.node_name, OWN)
+    if writes := edit(top, new, expected=True):
+        await deps.store.commit(writes)
+
+
+def _digests(
+    reference: str, id: str, stored: Sequence[StoredImage], deps: Dependencies
+) -> list[str]:
+    """Return the digests by which any host knows the image, or none if it was built or imported."""
+    own = [name for image in stored if image.id == id for name in image.names]
+    found = [name.removeprefix(BY_DIGEST) for name in own if name.startswith(BY_DIGEST)]
+    built = {name for name in meanings(reference) if name.startswith(LOCAL)}
+    if _is_imported(reference, deps) or any(built.intersection(each.names) for each in stored):
+        return []
+    holders = [held.names for held in Holdings(deps.snapshot).by_id[id].values()]
+    # A host that pulled the image has more digests than one that copied it.
+    for names in sorted((deps.runtime.digests(id), *holders), key=lambda n: -str(n).count("@")):
+        parts = (name.partition("@") for name in names)
+        found += (d for at, _, d in parts if d and at in ("", repository(reference)))
+    return [] if reference.startswith(LOCAL) else list(dict.fromkeys(found))
+
+
+def _is_imported(reference: str, deps: Dependencies) -> bool:
+    is_here = not set(meanings(reference)).isdisjoint(deps.images.imported.names)
+    return is_here or bool(deps.snapshot.indexed(SharedImage, "reference", reference))

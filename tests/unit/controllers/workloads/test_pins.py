@@ -1,0 +1,118 @@
+"""A recorded digest restarts nothing, and a taken one is a revision with a probation."""
+
+import pytest
+import yaml
+from attrs import evolve
+
+from edgek.admission import chain
+from edgek.admission.request import Request
+from edgek.api import digests
+from edgek.api.codec import structure_lenient, unstructure
+from edgek.api.updates import PASSED, PROBATION, ROLLED_BACK, wanted
+from edgek.behaviours.registry import explain
+from edgek.controllers.partition.policy import SAFE_UPDATE, rollback_of
+from edgek.controllers.runtime.writes import edit
+from edgek.controllers.workloads import pins
+from edgek.util import revisions
+from tests.support.rollbackkit import Rollouts, version
+from tests.support.storagekit import manifest
+
+pytestmark = pytest.mark.slow
+
+ONE, TWO = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
+PIN = {"targets": {"selector": {}}, "images": {"follow": "Pin"}}
+
+
+def note(bench, digest):
+    (pod,) = bench.live()
+    ran = {pod.spec.containers[0].image: (digest[-64:], [digest])}
+    bench.commit(*edit(bench.web, pins.noted(bench.web, pod, ran, bench.snapshot, "n1", "amd64")))
+    bench.run_all()
+
+
+def pinned():
+    bench = Rollouts(policy=manifest("WorkloadPolicy", "images", "edgek.dev/v1", spec=PIN))
+    note(bench, ONE)
+    return bench
+
+
+def take(bench):
+    bench.commit(*edit(bench.web, digests.taken(bench.web, {"img:1": TWO}, "n2")))
+    bench.settle()
+    return next(pod for pod in bench.live() if digests.STAMP in pod.metadata.annotations)
+
+
+def running(bench):
+    bench.run_all()
+    (pod,) = bench.live()
+    return digests.run_by(pod, digests.record_of(bench.web))
+
+
+def changed(**template):
+    doc = yaml.safe_load(version(1))
+    doc["spec"]["template"]["spec"]["containers"][0] |= template.pop("container", {})
+    doc["spec"]["template"]["metadata"] |= template
+    return yaml.safe_dump(doc)
+
+
+def test_the_first_digest_restarts_nothing_and_stays():
+    bench = pinned()
+    note(bench, TWO)
+    assert (digests.of(bench.web), len(bench.sets()), bench.update) == ({"img:1": ONE}, 1, None)
+    assert f"the image img:1 is kept at {ONE}" in explain(bench.web, bench.snapshot, bench.now)
+    restored = evolve(bench.web, metadata=evolve(bench.web.metadata, uid="another"))
+    assert digests.of(restored) == {"img:1": ONE}
+
+
+def test_a_bad_digest_is_rolled_back_with_no_rule_and_a_later_edit_is_guarded_too():
+    bench = pinned()
+    bench.crash(take(bench))
+    assert (bench.update.state, running(bench)) == (ROLLED_BACK, {"img:1": [ONE]})
+    assert digests.of(bench.web) == {"img:1": TWO}
+    bench.apply(changed(container={"args": ["other"]}))
+    bench.settle()
+    assert (bench.update.state, digests.is_taken(bench.web)) == (PROBATION, False)
+
+
+def test_a_passed_digest_outlasts_an_edit_and_an_undo_brings_back_the_first():
+    bench = pinned()
+    take(bench)
+    bench.run_all()
+    bench.advance(61)
+    assert bench.update.state == PASSED
+    doc = unstructure(bench.web)
+    (_, first), (_, last) = revisions.numbered(doc, map(unstructure, bench.sets()))
+    assert revisions.is_wanted(doc, last, last)
+    assert not revisions.is_wanted(doc, first, last)
+    notes = doc["metadata"]["annotations"] | revisions.undo_patch(doc, first)[1]["value"]
+    asked = doc | {"metadata": doc["metadata"] | {"annotations": notes}}
+    undone = chain.undo_images(Request(asked, doc, bench.snapshot, bench.config)).doc
+    assert revisions.RESTORE_IMAGES not in undone["metadata"]["annotations"]
+    assert digests.of(structure_lenient(undone)) == {"img:1": ONE}
+    assert wanted(structure_lenient(undone)) == bench.web.template()
+    bench.apply(changed(container={"args": ["other"]}))
+    assert running(bench) == {"img:1": [TWO]}
+    assert rollback_of(bench.web, bench.snapshot) is None
+
+
+def test_a_changed_image_is_resolved_anew():
+    bench = pinned()
+    for number, digest in ((2, ONE), (1, TWO)):
+        bench.apply(version(number))
+        assert running(bench) == {}
+        note(bench, digest)
+    assert digests.of(bench.web) == {"img:1": TWO}
+
+
+@pytest.mark.parametrize("policy", ["Always", "IfNotPresent"])
+def test_a_restart_fetches_the_tag_only_with_always_and_then_as_an_update(policy):
+    bench, container = pinned(), {"imagePullPolicy": policy}
+    bench.apply(changed(container=container))
+    assert running(bench) == {"img:1": [ONE]}
+    bench.apply(changed(container=container, annotations={digests.RESTARTED: "now"}))
+    bench.run_all()
+    note(bench, TWO)
+    expected = (TWO, SAFE_UPDATE) if policy == "Always" else (ONE, None)
+    assert (digests.of(bench.web)["img:1"], rollback_of(bench.web, bench.snapshot)) == expected
+    if policy == "Always":
+        assert digests.run_by(bench.update.good, digests.record_of(bench.web)) == {"img:1": [ONE]}
