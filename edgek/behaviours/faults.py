@@ -24,7 +24,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import DONE, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.workloads import probation
+from edgek.controllers.workloads import probation, published
 from edgek.explain import findings, remedies, services
 
 # Together they fit into an Event and into a line of a Notifier's message.
@@ -46,7 +46,8 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
     for pod in probation.pods_of(workload, snapshot)[0]:
         if pod.spec.node_name != me or not podstate.is_active(pod):
             continue
-        left_s, fault = _fault(pod, update.since, deadline_s, snapshot, now)
+        closed = published.fault(workload, pod)
+        left_s, fault = _fault(pod, closed, update.since, deadline_s, snapshot, now)
         if left_s == 0:
             text = f"on node {me}, {_plain(fault)[:FAULT_CHARS_MAX]}{_log_end(pod, host)}"
             marked = with_annotations(workload, {key: f"{update.number} {text}"})
@@ -56,9 +57,10 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
 
 
 def _fault(
-    pod: Pod, since: float, deadline_s: float, snapshot: Snapshot, now: float
+    pod: Pod, closed: str, since: float, deadline_s: float, snapshot: Snapshot, now: float
 ) -> tuple[float, str]:
-    """Return the seconds until the pod has failed by its template's fault, and that fault."""
+    """Return the seconds until the pod has failed by its template's fault, and that fault.
+    `closed` says that its published ports stand in for a health check, and do not answer."""
     verdict, statuses = settled(pod, snapshot, now), podstate.container_statuses(pod)
     stuck = any(map(_can_never_start, statuses))
     if not _host_works(pod, snapshot) or (
@@ -75,7 +77,7 @@ def _fault(
     unready = [c.name for c in statuses if c.state.running and not c.ready]
     messages = (c.state.waiting.message or "" for c in statuses if c.state.waiting)
     hooks = [m.removeprefix(podstate.IN_HOOK) for m in messages if m.startswith(podstate.IN_HOOK)]
-    if podstate.is_ready(pod) or not (stuck or unready or hooks):
+    if not closed and (podstate.is_ready(pod) or not (stuck or unready or hooks)):
         return math.inf, ""
     ready = podstate.ready_condition(pod)
     moments = [c.state.running.started_at for c in statuses if c.state.running]
@@ -83,7 +85,8 @@ def _fault(
     moments.append(ready.last_transition_time if ready else None)
     since = max(since, snapshot.presence.changed, snapshot.presence.clock_set)
     since = max([since, *map(times.to_epoch, filter(None, moments))])
-    what = verdict.reason if stuck or hooks else f"container {unready[0]} runs, but is not ready"
+    what = f"container {unready[0]} runs, but is not ready" if unready else closed
+    what = verdict.reason if stuck or hooks else what
     left_s = deadline_s - (now - since)  # A clock that was set back blames nothing.
     return max(0.0, left_s), f"a pod missed its deadline of {deadline_s:.0f}s: {what}"
 

@@ -1,0 +1,94 @@
+"""What `edgek update` and the dashboard say about a workload's images. The functions are pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from edgek.api import digests, offers
+from edgek.api.advice import command
+from edgek.api.meta import ObjectKey
+from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import HEALTHCHECK
+from edgek.api.updates import ROLLED_BACK, as_run, update_of
+from edgek.api.workload import Workload
+from edgek.behaviours.registry import settled
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.storage import places
+from edgek.controllers.workloads import probation, published, snapshots, taking
+from edgek.document import Document
+from edgek.printers.ages import human
+from edgek.util.humanize import binary_size
+
+RETURN_S = 120.0  # For this long, a rollback counts as under way until an old pod is ready.
+Problems = Mapping[tuple[ObjectKey, str], str]  # why the check of a workload's image failed
+
+
+def item(workload: Workload, snapshot: Snapshot, now: float, problems: Problems | None) -> Document:
+    """Without `problems`, those of the last scheduled check are shown."""
+    key, known, newer = workload.key, offers.known(workload), offers.of(workload)
+    runs = digests.run_by(as_run(workload).template(), digests.record_of(workload))
+    failed = {i: d for i, d in digests.of(workload).items() if d not in runs.get(i, ())}
+    images, notes = [], list[str]()
+    for image in digests.keys_of(workload.template()):
+        offer = known.get(image, offers.Offer())
+        problem = offer.problem if problems is None else problems.get((key, image), "")
+        if problem := problem if workload.desired() else "":
+            notes.append(f"{image} could not be checked: {problem}")
+        own = runs.get(image) or [offer.over]
+        versions = {offer.over: offer.was, offer.digest: offer.version}
+        running = next(filter(None, map(versions.get, own)), _short(own[0]))
+        entry: Document = {"image": image, "running": running, "problem": problem}
+        if image in newer or (image in failed and failed[image] == offer.digest):
+            entry |= {
+                "offered": offer.version or _short(offer.digest), "digest": offer.digest,
+                "age": human(max(0, int(now - offer.seen))), "seen": offer.seen,
+                "size": binary_size(offer.size) if offer.size else "", "sizeBytes": offer.size,
+            }  # fmt: skip
+        images.append(entry)
+    state, message = _progress(workload, snapshot, now)
+    update = update_of(workload)
+    if not state and newer:
+        message = taking.hindrance(workload, snapshot)
+        state = "Skipped" if message else "Offered"
+        notes += () if message else _cautions(workload, snapshot)
+    elif not state and update and update.state == ROLLED_BACK and digests.is_taken(workload):
+        state, message = "RolledBack", f"it was rolled back: {update.fault}"
+        retry = command("rollout retry", key)
+        notes.append(f"that image is not tried again until its tag moves, or you run `{retry}`")
+    return {
+        "namespace": key.namespace, "kind": key.kind, "name": key.name, "state": state or "Current",
+        "message": message, "notes": notes, "images": images,
+    }  # fmt: skip
+
+
+def _progress(workload: Workload, snapshot: Snapshot, now: float) -> tuple[str, str]:
+    """Return Updating, or Waiting if a person must act, and a sentence. Otherwise return ""s."""
+    if not digests.is_taken(workload):
+        return "", ""
+    update = update_of(workload)
+    if state := taking.under_way(workload, snapshot):
+        if problem := snapshots.problem(workload, snapshot):
+            return "Waiting", "; ".join(problem)
+        return "Updating", settled(workload, snapshot, now).reason or state
+    if update and update.state == ROLLED_BACK and now < update.since + RETURN_S:
+        old = probation.pods_of(workload, snapshot)[1]
+        if not any(podstate.is_active(pod) and podstate.is_ready(pod) for pod in old):
+            return "Updating", "the update has failed, and the last good version is starting"
+    return "", ""
+
+
+def _cautions(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
+    """Yield what an update of this workload cannot notice or undo."""
+    template = workload.template()
+    containers = template.spec.containers
+    if not any(c.readiness_probe or c.liveness_probe or c.startup_probe for c in containers):
+        unless = "unless its image has one, " * (HEALTHCHECK in template.metadata.annotations)
+        ports = " and its published TCP ports" * bool(published.probed(template))
+        yield f"{unless}it has no health check, so an update is judged only by its exits{ports}"
+    for place in places.of(snapshot, workload):
+        if place.claim is None and not place.waived:
+            yield f"a rollback cannot restore {place.title()}; see `edgek help protecting-data`"
+
+
+def _short(digest: str) -> str:
+    return digest.partition(":")[2][:12]

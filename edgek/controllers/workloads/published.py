@@ -1,0 +1,29 @@
+"""In an update of its images, a service without a health check is judged by its published ports.
+
+One open port is enough, since images publish ports of features that are off. The pod's node reads
+its sockets (`pods/probes/listening.py`). The functions are pure.
+"""
+
+from __future__ import annotations
+
+from edgek.api import digests
+from edgek.api.pod import Pod, PodTemplateSpec
+from edgek.api.podspec.hostports import as_docker, host_ports
+from edgek.api.workload import Workload
+from edgek.controllers.networking.backends import sockets_of
+
+
+def probed(template: Pod | PodTemplateSpec) -> set[int]:
+    """Return the container ports that stand in for a health check."""
+    pod = Pod(metadata=template.metadata, spec=template.spec)
+    if not as_docker(pod) or any(c.readiness_probe for c in pod.spec.containers):
+        return set()
+    return {port.container_port for port in host_ports(pod) if port.protocol == "TCP"}
+
+
+def fault(workload: Workload, pod: Pod) -> str:
+    """Return a sentence if none of those ports is open, and otherwise ""."""
+    closed = set(sockets_of(pod).closed)
+    if not (closed and (ports := probed(pod)) and ports <= closed and digests.is_taken(workload)):
+        return ""
+    return f"nothing listens on its published port {', '.join(map(str, sorted(ports)))}"

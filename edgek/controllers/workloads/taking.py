@@ -1,0 +1,119 @@
+"""Takes the newer images of some workloads in one commit, or says why not. The functions are pure.
+
+Only the record of digests is written. The controllers do the rest, as for any new template.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from attrs import field, frozen
+
+from edgek.api import digests, levels, offers
+from edgek.api.advice import command
+from edgek.api.apps import Deployment
+from edgek.api.cluster import Member
+from edgek.api.kinds.workloadpolicy import KEEP
+from edgek.api.meta import ObjectKey
+from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.updates import update_of
+from edgek.api.workload import WORKLOADS, Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.runtime.types import Notice
+from edgek.controllers.runtime.writes import edit
+from edgek.controllers.workloads import probation, snapshots
+from edgek.store.api import Write
+
+LEVEL = 4
+
+
+@frozen
+class Taking:
+    writes: tuple[Write, ...] = ()  # They fail if one of the workloads has changed meanwhile.
+    notices: tuple[Notice, ...] = ()  # one for each workload that is updated
+    refusal: str = ""  # why nothing is taken
+    skipped: Mapping[ObjectKey, str] = field(factory=dict)  # why these are left out
+
+
+def take(
+    workloads: Iterable[Workload],
+    snapshot: Snapshot,
+    node: str,
+    is_due: Callable[[offers.Offer], bool] = lambda _: True,
+) -> Taking:
+    """Take the offers that are due. Annotations that the caller has added to a workload that is
+    updated are written too."""
+    if older := levels.lacking(LEVEL, snapshot.list(Member)):
+        return Taking(refusal=f"upgrade edgek on {', '.join(older)} first")
+    writes, notices, skipped = list[Write](), list[Notice](), dict[ObjectKey, str]()
+    for workload in workloads:
+        due = {image: offer for image, offer in offers.of(workload).items() if is_due(offer)}
+        if not due:
+            continue
+        for other in project_of(workload, snapshot):
+            if state := under_way(other, snapshot):
+                why = command("why", other.key)
+                return Taking(refusal=f"another update is under way ({state}); see `{why}`")
+        if reason := hindrance(workload, snapshot):
+            skipped[workload.key] = reason
+            continue
+        new = digests.taken(workload, {image: offer.digest for image, offer in due.items()}, node)
+        writes += edit(snapshot.find(workload.key) or workload, new, expected=True)
+        what = ", ".join(f"{image} to {o.version or o.digest[:19]}" for image, o in due.items())
+        notices.append(Notice(workload, "Normal", "Updating", f"Updating {what}"))
+    refusal = "" if writes else "; ".join(f"{key}: {why}" for key, why in skipped.items())
+    return Taking(tuple(writes), tuple(notices), refusal, skipped)
+
+
+def candidates(snapshot: Snapshot, namespace: str | None) -> Iterator[Workload]:
+    """Yield the workloads that can be updated."""
+    for cls in (cls for cls in WORKLOADS.values() if cls.REVISIONED):
+        yield from (w for w in snapshot.list(cls, namespace) if not w.metadata.deletion_timestamp)
+
+
+def project_of(workload: Workload, snapshot: Snapshot) -> list[Workload]:
+    """Return the workload and all others of its Compose project or its group."""
+
+    def ties(each: Workload) -> set[object]:
+        project = each.metadata.labels.get(COMPOSE_PROJECT)
+        return {each.key, _group(each, snapshot), project} - {None}
+
+    own = ties(workload)
+    return [each for each in candidates(snapshot, workload.key.namespace) if own & ties(each)]
+
+
+def under_way(workload: Workload, snapshot: Snapshot) -> str:
+    """Return the state of an update that could still be undone, or ""."""
+    update = update_of(workload)
+    if not (workload.desired() and probation.rule_of(workload, snapshot)):
+        return ""
+    if update is None or not probation.is_current(update, workload):
+        return "it begins" if digests.is_taken(workload) else ""
+    return "it is on probation" if update.is_open and update.good else ""
+
+
+def hindrance(workload: Workload, snapshot: Snapshot) -> str:
+    """Return why an update of this workload could not be judged or undone, with the remedy."""
+    if workload.SCALES and not workload.desired():
+        return f"it is stopped; run `{command('start', workload.key)}` first"
+    if isinstance(workload, Deployment) and workload.spec.paused:
+        return f"it is paused; run `{command('rollout resume', workload.key)}` first"
+    new, update = digests.taken(workload, {}, ""), update_of(workload)
+    if (rule := probation.rule_of(new, snapshot)) is None:
+        return "its update strategy is OnDelete, so nothing could undo the update"
+    if not probation.has_claims(workload) or rule.data == KEEP or _group(workload, snapshot):
+        return ""  # A group checks its data itself, and waits if it could not restore it.
+    waive = "to update it without a snapshot, give it a policy with `rollback: {data: Keep}`"
+    if not snapshots.restoring(new, snapshot):
+        return f"restoring its data needs the strategy Recreate and `data: Restore`; {waive}"
+    pods = (pod for some in probation.pods_of(workload, snapshot) for pod in some)
+    if not (update and update.good) and not any(map(podstate.is_ready, pods)):
+        return f"it is not ready, so there is no good version to go back to; {waive}"
+    return ""
+
+
+def _group(workload: Workload, snapshot: Snapshot) -> ObjectKey | None:
+    policy = policy_for(workload, "together", snapshot)
+    return policy.key if policy and policy.spec.together else None
