@@ -33,6 +33,7 @@ from edgek.agent.report import Report
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.levels import LEVEL
 from edgek.api.meta import ObjectKey
+from edgek.api.policies import WorkloadPolicy
 from edgek.api.registry import KINDS
 from edgek.behaviours import registry as behaviours
 from edgek.behaviours.base import Host
@@ -103,6 +104,7 @@ if TYPE_CHECKING:
     from edgek.certificates.task import Jobs
     from edgek.images.peers.transfers import Transfers
     from edgek.images.store import ImageStore
+    from edgek.images.tags.checks import Checker
     from edgek.notifications.task import Sender
     from edgek.runtime.interface import Runtime
     from edgek.storage.volumes.volumes import NodeVolumes
@@ -183,6 +185,7 @@ async def _agent(config: Config, who: Identity) -> None:
                     workers.start_soon(agent.run_notifiers, store)
                     workers.start_soon(agent.run_autoscaling)
                     workers.start_soon(agent.run_git_sources, store)
+                    workers.start_soon(agent.run_tag_checks)
                     workers.start_soon(agent.run_backup_schedules, store)
                 if config.backup_schedule:
                     from edgek.backup import periodic
@@ -203,6 +206,7 @@ class _Agent:
     peers: Peers
     image_transfers: OnDemand[Transfers]
     autoscaling: OnDemand[Loops]
+    tags: OnDemand[Checker]
     leases: Leases
     report: Report
     context: Context
@@ -270,6 +274,7 @@ class _Agent:
         self.pod_io, self.peers = NodePodIO(config, zygote, cache), peers
         self.image_transfers = transfers.of_images(config, peers, membership, self._runtime)
         self.autoscaling = OnDemand(partial(self._build_loops, store))
+        self.tags = OnDemand(partial(self._build_checker, store))
         self.leases = leases = Leases(config, trust, peers, cache, membership, health)
         admin = ClusterAdmin(
             config, trust, store, membership, peers, leases,
@@ -287,8 +292,9 @@ class _Agent:
         )  # fmt: skip
         if not config.witness:
             context = evolve(
-                context, images=self._images, volumes=self._volumes, autoscaling=self._loops
-            )
+                context, images=self._images, volumes=self._volumes, autoscaling=self._loops,
+                tags=self.tags.get,
+            )  # fmt: skip
         self.context = context
         api = await infra.start(server.run, context)
         handlers: dict[str, Handler] = {
@@ -390,6 +396,22 @@ class _Agent:
         from edgek.gitsource.task import Sources
 
         await Sources(self.config, store, self.cache, Repositories(self.config), time.time).run()
+
+    async def run_tag_checks(self) -> None:
+        with self.cache.changes((WorkloadPolicy,)) as changes:
+            while not any(
+                map(WorkloadPolicy.follows_tags, self.cache.snapshot.list(WorkloadPolicy))
+            ):
+                await changes.wait()
+        from edgek.images.tags.task import Task
+
+        await Task(self.tags.get(), self.who.cluster_id).run()
+
+    def _build_checker(self, store: LmdbStore) -> Checker:
+        from edgek.images.tags.checks import Checker
+        from edgek.images.tags.registry import Registries
+
+        return Checker(self.cache, store, self.config.node_name, Registries(), time.time)
 
     async def run_backup_schedules(self, store: LmdbStore) -> None:
         await self.cache.wait_for_any((KINDS.by_name["BackupSchedule"].cls,))

@@ -37,7 +37,7 @@ def item(workload: Workload, snapshot: Snapshot, now: float, problems: Problems 
         own = runs.get(image) or [offer.over]
         versions = {offer.over: offer.was, offer.digest: offer.version}
         running = next(filter(None, map(versions.get, own)), _short(own[0]))
-        entry: Document = {"image": image, "running": running, "problem": problem}
+        entry: dict[str, object] = {"image": image, "running": running, "problem": problem}
         if image in newer or (image in failed and failed[image] == offer.digest):
             entry |= {
                 "offered": offer.version or _short(offer.digest), "digest": offer.digest,

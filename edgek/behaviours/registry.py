@@ -17,6 +17,7 @@ from edgek.api.core import Event
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey
+from edgek.api.offers import known as known_offers
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
 from edgek.api.restarts import is_concerned
@@ -150,6 +151,10 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
         from edgek.explain import restarts
 
         verdict = restarts.settled(obj, snapshot, verdict)
+    if isinstance(obj, Workload) and known_offers(obj):
+        from edgek.explain import offers
+
+        verdict = offers.settled(obj, snapshot, verdict)
     if verdict.state == SETTLED and _may_want_protection(obj, snapshot):
         from edgek.explain import unprotected
 

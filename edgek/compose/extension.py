@@ -21,6 +21,7 @@ _PROJECT = {
     "nodeName": str,
     "nodeSelector": {"*": str},
     "replica": {"interval": str, "nodeName": str},
+    "update": object,  # `following.py` checks it.
 }
 _ROUTE = {"port": int, "tls": bool, "issuer": str, "login": str}
 _SERVICE = {"host": str, **_ROUTE, "claims": {"*": Quantity}, "data": {"*": bool}, **_PROJECT}
@@ -58,7 +59,7 @@ def _check(draft: Draft, at: Node, form: Any) -> None:
             Quantity.parse(str(value))
         except ValueError:
             draft.refuse(at, "expected a size such as 20Gi")
-    elif not (
+    elif form is not object and not (
         str(value).lower() in _WORDS if form is bool else type(value) in (form, str) and value != ""
     ):
         draft.refuse(at, f"expected {_EXPECTED[form]}")

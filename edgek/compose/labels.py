@@ -15,7 +15,7 @@ import attrs
 from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX
 from edgek.api.kinds.middleware import Middleware, MiddlewareSpec
 from edgek.api.machinery import fields
-from edgek.compose import routers
+from edgek.compose import following, routers
 from edgek.compose.draft import Draft, Node, Unit, dns_name
 from edgek.document import Doc
 
@@ -76,7 +76,8 @@ def _groups(draft: Draft, unit: Unit) -> dict[tuple[str, str], _Group]:
     labels: dict[str, Node] = {}
     for key, at in (*unit.node["labels"].items(), *unit.node["deploy"]["labels"].items()):
         if not key.lower().startswith("traefik."):
-            draft.warn(unit.node, "labels other than Traefik's have no effect")
+            if key not in (following.ENABLE, following.MONITOR_ONLY):
+                draft.warn(unit.node, "labels other than Traefik's have no effect")
         elif labels.setdefault(key.lower(), at).value != at.value:
             draft.refuse(at, "this label is given twice", "remove one")
     enable = labels.pop("traefik.enable", None)

@@ -7,11 +7,12 @@ import re
 from edgek.compose.loading import DISABLED
 
 _OPTIONAL = "it also works without this mount, if you remove that"
+_UPDATES = "(`edgek help image-updates`)"
 # By a pattern for the image's name, what does the tool's job. The first match counts.
 _INSTEAD = {
     "socket-proxy|dockerproxy": "the tools behind it cannot see edgek's containers",
-    "watchtower|ouroboros": "to update, set `pull_policy: always` and run `edgek rollout restart`",
-    r"diun|whats-up-docker|\bwud\b": "edgek does not report new images; change a tag to update",
+    "watchtower|ouroboros": f"`x-edgek: {{update: apply}}` updates a project {_UPDATES}",
+    r"diun|whats-up-docker|\bwud\b": f"`x-edgek: {{update: tell}}` reports new images {_UPDATES}",
     "portainer|dockge|yacht|komodo": "`edgek dashboard` shows the containers",
     "traefik": "edgek's own proxy reads Traefik's labels (`edgek help compose`)",
     "nginx-proxy|docker-gen|caddy|acme-companion": "edgek has a proxy (`edgek help ingress`)",

@@ -16,6 +16,7 @@ from edgek.compose import (
     containers,
     extension,
     folders,
+    following,
     image_volumes,
     lifetime,
     networks,
@@ -62,6 +63,7 @@ def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[
         pods = {"matchExpressions": [{"key": SERVICE, "operator": "Exists"}]}
         spec = {"targets": {"kind": "Deployment", "selector": pods}, "images": {"follow": "Pin"}}
         draft.add("edgek.dev/v1", "WorkloadPolicy", "images", root, spec=spec | {"together": True})
+    following.extend(draft)
     if draft.errors:
         raise invalid(draft.errors, project.file)
     order = {kind: n for n, kind in enumerate((*_FIRST, *["Service"] * site.host.as_docker))}

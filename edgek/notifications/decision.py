@@ -23,8 +23,17 @@ from edgek.api.kinds.notifier import Notifier, NotifierSpec
 from edgek.controllers.runtime.naming import short_hash
 from edgek.explain.causes import Cause
 from edgek.explain.settled import SETTLING
-from edgek.notifications.messages import Message
-from edgek.notifications.record import RESOLVED, UNNAMED, UNSETTLED, WARNING, Record, Told, merge
+from edgek.notifications.messages import REASON_BYTES_MAX, Message
+from edgek.notifications.record import (
+    RESOLVED,
+    UNNAMED,
+    UNSETTLED,
+    UPDATED,
+    WARNING,
+    Record,
+    Told,
+    merge,
+)
 from edgek.util.backoff import backoff_s
 
 GAP_S = 20.0  # between two messages
@@ -92,10 +101,11 @@ class Decider:
         present = self._present = {
             cause.id: cause
             for cause in causes
-            if cause.state != SETTLING and cause.key.kind != Notifier.KIND
+            if cause.state not in (SETTLING, UPDATED) and cause.key.kind != Notifier.KIND
             if cause.id in told or _concerns(cause, spec.namespaces)
         }
-        waiting = self._waiting | present if owner else {}
+        updates = {c.id: c for c in causes if c.state == UPDATED and _concerns(c, spec.namespaces)}
+        waiting = self._waiting | present | updates if owner else {}
         self._waiting = {id_: c for id_, c in waiting.items() if id_ not in self.record.causes}
         self._observed = (self._observed & told.keys()) | present.keys()
         if any(cause.recurring for cause in present.values()):
@@ -157,7 +167,8 @@ class Decider:
             at=record.at if news else wall,
             causes=tuple(self._present.values()),
             new=frozenset(news.keys() - resolved.keys()),
-            resolved=resolved,
+            resolved={id_: told for id_, told in resolved.items() if not told.update},
+            updated=[told for told in resolved.values() if told.update],
         )
 
     def delivered(self, now: float) -> None:
@@ -221,10 +232,12 @@ class Decider:
                 was, relapses = causes.pop(id_, None), 0
                 if was and was.resolved_at is not None and abs(wall - was.resolved_at) < RELAPSE_S:
                     relapses = min(was.relapses + 1, len(CALM_S) - 1)
+                size = REASON_BYTES_MAX if cause.state == UPDATED else REASON_CHARS_MAX
                 causes[id_] = Told(
                     warning=cause.state == WARNING,
+                    update=cause.state == UPDATED,
                     key=tuple(cause.key),
-                    reason=cause.reason[:REASON_CHARS_MAX].encode(errors="replace").decode(),
+                    reason=cause.reason[:size].encode(errors="replace").decode(),
                     recurring=cause.recurring,
                     relapses=relapses,
                     resolved_at=None if id_ in self._present else wall,
@@ -238,7 +251,9 @@ class Decider:
         """A cause that is away but not yet resolved counts, because its return is no news."""
         if any(told.open and not told.warning for told in causes.values()):
             return UNSETTLED
-        ended = any(not told.warning for told in resolved.values())
+        if {told.update for told in resolved.values()} == {True}:
+            return UPDATED
+        ended = any(not (told.warning or told.update) for told in resolved.values())
         return WARNING if self._present and not ended else RESOLVED
 
 

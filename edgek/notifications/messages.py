@@ -19,7 +19,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.explain.causes import Cause
 from edgek.explain.settled import NAMED_MAX, named
-from edgek.notifications.record import RESOLVED, TEST, UNSETTLED, WARNING, Told
+from edgek.notifications.record import RESOLVED, TEST, UNSETTLED, UPDATED, WARNING, Told
 
 LISTED_MAX = 20  # Further causes are only counted.
 REASON_BYTES_MAX = 1000
@@ -27,22 +27,24 @@ REASON_BYTES_MAX = 1000
 LIST_BYTES_MAX = 3600
 # Lines are cut to the first of these lengths at which the list fits. At the last, it always does.
 LINE_BYTES = (REASON_BYTES_MAX, 300, 160)
+_TAGS = {RESOLVED: "white_check_mark", UPDATED: "arrow_up", TEST: "bell"}  # ntfy's icons
 _JSON = {"Content-Type": "application/json"}
 
 
 @frozen(kw_only=True)
 class Message:
     id: str  # the same in every retry
-    state: str  # UNSETTLED, WARNING, RESOLVED or TEST
+    state: str  # UNSETTLED, WARNING, RESOLVED, UPDATED or TEST
     node: str
     at: float
     causes: Sequence[Cause] = ()  # all that there are now, with the warnings
     new: frozenset[str] = frozenset()  # the ids of those that are news
     resolved: Mapping[str, Told] = field(factory=dict)
+    updated: Sequence[Told] = ()  # the projects that have new images
 
     @property
     def is_reminder(self) -> bool:
-        return bool(self.causes) and not self.new and not self.resolved
+        return bool(self.causes) and not (self.new or self.resolved or self.updated)
 
 
 @frozen
@@ -82,6 +84,7 @@ def render(spec: NotifierSpec, message: Message) -> Post:
         "warningCount": len(warnings),
         "resolved": resolved[:LISTED_MAX],
         "resolvedCount": len(message.resolved),
+        **({"updated": [_line(_update(it)) for it in message.updated]} if message.updated else {}),
     }
     return Post(_JSON, orjson.dumps(document))
 
@@ -107,6 +110,7 @@ def title_of(spec: NotifierSpec, message: Message) -> str:
         UNSETTLED: "is Unsettled" if new else "is still Unsettled",
         WARNING: "has a warning" if new else "still has a warning",
         RESOLVED: "is no longer Unsettled",
+        UPDATED: "has updated images",
         TEST: "sends a test",
     }[WARNING if new == {WARNING} else message.state]
     if message.state == RESOLVED and {told.warning for told in message.resolved.values()} == {True}:
@@ -133,6 +137,7 @@ def _listed(message: Message, size: int) -> Iterator[str]:
     resolved = map(str, message.resolved.values())
     sections = {
         "New:": [_item(cause, size, details) for cause in new],
+        "Updated:": [f"- {_line(_update(told), size)}" for told in message.updated],
         "Resolved:": [f"- {_line(text, size)}" for text in resolved if text],
         "Still open:": [_item(cause, size, details and message.is_reminder) for cause in known],
     }
@@ -141,8 +146,12 @@ def _listed(message: Message, size: int) -> Iterator[str]:
         if items := items[: LISTED_MAX - shown]:
             shown += len(items)
             yield from (heading, *items)
-    if more := len(message.causes) + len(message.resolved) - shown:
+    if more := len(message.causes) + len(message.resolved) + len(message.updated) - shown:
         yield f"- and {more} more; see edgek status"
+
+
+def _update(told: Told) -> str:
+    return f"namespace {ObjectKey(*told.key).namespace}: {told.reason}" if told.key else "a project"
 
 
 def _item(cause: Cause, size: int, details: bool) -> str:
@@ -177,6 +186,6 @@ def _ntfy(receiver: NtfyReceiver, message: Message, title: str, text: str) -> Po
         "Content-Type": "text/plain; charset=utf-8",
         "X-Title": title,
         "X-Priority": str(receiver.priority or 4) if urgent else "3",
-        "X-Tags": {RESOLVED: "white_check_mark", TEST: "bell"}.get(message.state, "warning"),
+        "X-Tags": _TAGS.get(message.state, "warning"),
     }
     return Post(headers, text.encode())

@@ -23,6 +23,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.store.api import Write
 
 UNSETTLED, WARNING, RESOLVED, TEST = "Unsettled", "Warning", "Resolved", "Test"
+UPDATED = "Updated"  # the state of news that is told once, and has no end
 UNNAMED = "-"  # the id of whatever a message of 2026.12.1 was about
 
 
@@ -34,6 +35,7 @@ class Told:
     key: tuple[str, ...] = ()  # kind, namespace and name
     reason: str = ""
     recurring: bool = False  # It is an oscillation, which only a history shows.
+    update: bool = False  # It is no problem, and counts as resolved from the start.
     relapses: int = 0  # how often in a row it soon came back
     resolved_at: float | None = None  # wall time
     pending: bool = False  # It is the news of a message that may not have arrived.
@@ -84,7 +86,7 @@ def write(notifier: Notifier, record: Record, node: str) -> tuple[Write, ...]:
 def encode(record: Record) -> str:
     doc = asdict(record, filter=lambda _, value: value not in (None, "", ()))
     for told in doc["causes"].values():  # There can be thousands, so the defaults are left out.
-        for name in ("warning", "recurring", "relapses", "pending"):
+        for name in ("warning", "recurring", "update", "relapses", "pending"):
             if not told[name]:
                 del told[name]
     faults = [told for told in record.open.values() if not told.warning]

@@ -8,15 +8,18 @@ from __future__ import annotations
 import logging
 import math
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
 import trio
 from attrs import define, field
 
+from edgek.api import offers
 from edgek.api.core import Secret
 from edgek.api.kinds.notifier import Notifier, NotifierSpec
 from edgek.api.meta import Object
+from edgek.api.policies import WorkloadPolicy
+from edgek.api.workload import Workload
 from edgek.cache.cache import Cache
 from edgek.errors import EdgekError
 from edgek.explain.causes import Cause
@@ -100,9 +103,12 @@ class Sender:
             with trio.move_on_after(RECHECK_S if self._overdue else math.inf):
                 await self._wake.wait()
 
-    def _observe(self, obj: Object, _prev: Object | None) -> None:
-        if isinstance(obj, Notifier) or (
-            isinstance(obj, Secret) and any(status.users(obj, self._cache.snapshot))
+    def _observe(self, obj: Object, prev: Object | None) -> None:
+        is_updated = isinstance(obj, Workload) and _updates(obj) > _updates(prev)
+        if (
+            is_updated
+            or isinstance(obj, Notifier)
+            or (isinstance(obj, Secret) and any(status.users(obj, self._cache.snapshot)))
         ):
             self._wake.set()
 
@@ -119,8 +125,9 @@ class Sender:
         now = trio.current_time()
         summary = self._summary()
         rest_s = REST_FACTOR * (trio.current_time() - now)
+        causes = (*summary.causes, *self._news())
         wake_at = min(
-            self._attend(notifier, self._entries[uid], summary.causes, nursery)
+            self._attend(notifier, self._entries[uid], causes, nursery)
             for uid, notifier in notifiers.items()
         )
         if self._announced != _ids(summary):  # The monitor may never see what was seen here.
@@ -130,6 +137,13 @@ class Sender:
         if self._announced and any(each.spec.namespaces for each in notifiers.values()):
             return min(wake_at, now + SPREAD_S)
         return wake_at
+
+    def _news(self) -> Iterable[Cause]:
+        if not any(each.follows_tags() for each in self._cache.snapshot.list(WorkloadPolicy)):
+            return ()
+        from edgek.notifications import updates
+
+        return updates.news(self._cache.snapshot, self._clock())
 
     def _attend(
         self, notifier: Notifier, entry: _Entry, causes: Sequence[Cause], nursery: trio.Nursery
@@ -232,6 +246,12 @@ class Sender:
             entry.store_at = trio.current_time() + STORE_RETRY_S
         else:
             await self._cache.wait_revision(written.revision)
+
+
+def _updates(obj: Object | None) -> float:
+    """Return when its images were last updated."""
+    entries = offers.known(obj).values() if isinstance(obj, Workload) else ()
+    return max((it.since for it in entries if it.state == offers.UPDATED), default=0.0)
 
 
 def _ids(summary: Summary) -> set[str]:

@@ -31,6 +31,7 @@ from edgek.store.api import Document, Revision, Store
 if TYPE_CHECKING:
     from edgek.access.authorizer import Rights
     from edgek.images.store import ImageStore
+    from edgek.images.tags.checks import Checker
     from edgek.security.authority import Authority
     from edgek.storage.replicas.task import Replicas
     from edgek.storage.volumes.volumes import NodeVolumes
@@ -82,6 +83,7 @@ class Context:
     images: Callable[[], Awaitable[ImageStore]] | None = None
     volumes: Callable[[], Awaitable[NodeVolumes]] | None = None
     autoscaling: Callable[[], Awaitable[Autoscaling]] | None = None
+    tags: Callable[[], Checker] | None = None  # A witness has none.
     replicas: Callable[[], Replicas | None] = lambda: None  # None until there is a VolumeReplica
     port_obstacle: Callable[[Pod], str] = lambda _: ""  # why a new pod would wait on this node
     port: Port | None = None  # None if this agent has no TLS port

@@ -115,5 +115,6 @@ class Webhook:
             if self.status is None:
                 await trio.sleep_forever()
             answer = h11.Response(status_code=self.status, headers=self.headers)
-            events = (answer, h11.Data(data=head.target), h11.EndOfMessage())
+            said = [] if head.method == b"HEAD" else [h11.Data(data=head.target)]
+            events = (answer, *said, h11.EndOfMessage())
             await stream.send_all(b"".join(map(http.send, events)))

@@ -105,7 +105,7 @@ class NotifierSpec:
 class NotifierMessage:
     """The latest message, which may still wait for its delivery."""
 
-    state: str  # Unsettled, Warning, or Resolved when that is over.
+    state: str  # Unsettled, Warning, Resolved when that is over, or Updated.
     time: datetime  # When it was first tried.
     node: str  # The node that sends it.
     delivered: bool  # Whether the receiver has accepted it.

@@ -141,6 +141,9 @@ class WorkloadPolicy(Object):
         selector = self.spec.targets.selector or LabelSelector()
         return self.spec.lan is not None and matches(selector, labels)
 
+    def follows_tags(self) -> bool:
+        return self.spec.images is not None and self.spec.images.follow != PIN
+
     def mac(self) -> str:
         """Return the MAC address on the LAN. DHCP reservations rely on this never changing."""
         name = f"{self.key.namespace}/{self.key.name}".encode()

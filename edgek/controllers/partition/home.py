@@ -136,6 +136,12 @@ def may_be_stale(obj: Object, snapshot: Snapshot) -> bool:
     return bool(presence.back or presence.starting) or _may_be_replaced(obj, snapshot)
 
 
+def prevails(snapshot: Snapshot) -> bool:
+    """Return whether this node is up to date, and on the one side of a partition that may act."""
+    is_current = not (snapshot.presence.back or snapshot.presence.starting)
+    return is_current and (_has_majority(snapshot) or _wins_tie(snapshot))
+
+
 def waiting(obj: Object, snapshot: Snapshot) -> str:
     """Explain why no node that is reachable from here can decide about the object, or return ""."""
     holder = holder_of(obj, snapshot)

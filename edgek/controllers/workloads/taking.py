@@ -76,7 +76,7 @@ def candidates(snapshot: Snapshot, namespace: str | None) -> Iterator[Workload]:
 def project_of(workload: Workload, snapshot: Snapshot) -> list[Workload]:
     """Return the workload and all others of its Compose project or its group."""
 
-    def ties(each: Workload) -> set[object]:
+    def ties(each: Workload) -> set[ObjectKey | str | None]:
         project = each.metadata.labels.get(COMPOSE_PROJECT)
         return {each.key, _group(each, snapshot), project} - {None}
 

@@ -35,7 +35,8 @@ def test_the_others_do_not_wait_for_a_service_that_is_left_out(tmp_path, by_over
 @pytest.mark.parametrize(
     ("image", "instead"),
     [
-        ("containrrr/watchtower:1.7", "rollout restart"),
+        ("containrrr/watchtower:1.7", "update: apply"),
+        ("crazymax/diun", "update: tell"),
         ("portainer/portainer-ce", "edgek dashboard"),
         ("traefik:v3", "reads Traefik's labels"),
         ("amir20/dozzle", "edgek logs"),

@@ -18,6 +18,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.records import PREFIX
 from edgek.notifications import record as records
 from edgek.notifications.decision import CALM_S, GAP_S, HANDOVER_S, RELEARN_S, Decider, Moment
+from edgek.notifications.messages import text_of
 from edgek.notifications.record import Record
 from tests.simulation.seeds import seeds
 from tests.support import release
@@ -506,3 +507,21 @@ def test_a_cause_is_not_resolved_while_its_pods_are_replaced(outcome, said, star
     world.run(30)
     assert world.said == said
     assert not world.nodes["a"].awaits_a_change()
+
+
+@pytest.mark.parametrize(("others", "said"), [((), "Updated"), (BAD, "Unsettled")])
+def test_an_update_is_told_once_and_is_never_resolved(others, said):
+    world = World()
+    world.verdict(others)
+    world.run(60)
+    before, done = len(world.messages), cause("images", "web (1 to 2)", state="Updated")
+    world._receive = lambda message, _: world.messages.append(message)
+    world.verdict((*others, done))
+    world.run(60)
+    del world.nodes["a"]
+    world.run(60)
+    world.verdict(others)
+    world.run(600, step_s=10)
+    (message,) = world.messages[before:]
+    assert (message.state, message.is_reminder) == (said, False)
+    assert text_of(message).startswith("Updated:\n- namespace default: web (1 to 2)\n")

@@ -1,0 +1,39 @@
+"""The warnings of a project that follows its tags. They are one for all its workloads."""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from edgek.api import offers
+from edgek.api.advice import namespace_flag
+from edgek.api.kinds.workloadpolicy import TELL
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.workloads import following
+from edgek.explain.settled import Caution, Settled
+
+
+def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled:
+    warnings = []
+    for key, project in following.projects(snapshot, workload.key.namespace).items():
+        waiting = [
+            (member.key, image, offer)
+            for member, rule in project
+            for image, offer in offers.of(member).items()
+            if rule.follow == TELL or (offer.refusal and not offer.state)
+        ]
+        if any(member == workload.key for member, _, _ in waiting):
+            names = " ".join(dict.fromkeys(f"{k.kind.lower()}/{k.name}" for k, _, _ in waiting))
+            text = f"newer images are offered: {following.listed(it[1:] for it in waiting)}"
+            if why := "; ".join(sorted({it.refusal for _, _, it in waiting if it.refusal})):
+                text += f"; not taken unattended: {why}"
+            warnings.append(Caution(text, f"run `edgek update {names}{namespace_flag(key)}`", key))
+        failed = [
+            (w.key, *it) for w, _ in project for it in offers.known(w).items() if it[1].problem
+        ]
+        if any(member == workload.key for member, _, _ in failed):
+            problems = "; ".join(sorted({f"{image}: {it.problem}" for _, image, it in failed}))
+            again = f"edgek update -n {key.namespace} --dry-run"
+            remedy = f"what runs is not affected; to check again now, run `{again}`"
+            warnings.append(Caution(f"its tags cannot be checked: {problems}", remedy, key))
+    return evolve(verdict, warnings=(*verdict.warnings, *warnings))

@@ -1,0 +1,153 @@
+"""Checks the tags of some workloads, and records what is new.
+
+Workloads that share a tag and its credentials share the request. Each registry gets one request at
+a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+
+import trio
+from attrs import define, evolve
+
+from edgek.access.accounts import pull_secret_names
+from edgek.api import digests, levels, offers
+from edgek.api.cluster import Member
+from edgek.api.core import Node, Secret
+from edgek.api.kinds.image import Image
+from edgek.api.meta import ObjectKey
+from edgek.api.offers import Offer
+from edgek.api.pod import Pod
+from edgek.api.podspec import state as podstate
+from edgek.api.workload import Workload
+from edgek.cache.cache import Cache
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.workloads import following, probation
+from edgek.errors import EdgekError, Unsupported
+from edgek.images.architectures import OWN
+from edgek.images.tags.registry import Registries, Tag
+from edgek.runtime import image_names
+from edgek.runtime.credentials import Credentials, credentials_for
+from edgek.scheduling.images import architecture
+from edgek.store.api import Store, Write
+
+
+@define
+class Use:
+    """One image of one workload, and what the check has found."""
+
+    workload: Workload
+    image: str
+    old: Sequence[str]  # its digests
+    news: Offer | None = None  # It replaces the entry in the record.
+    error: EdgekError | None = None
+
+
+_Tags = dict[tuple[str, tuple[Credentials, ...]], list[Use]]  # by full name and credentials
+
+
+class Checker:
+    def __init__(
+        self, cache: Cache, store: Store, node: str, registries: Registries,
+        wall: Callable[[], float],
+    ) -> None:  # fmt: skip
+        self.cache, self.node, self.wall = cache, node, wall
+        self._store, self._registries = store, registries
+
+    async def check(self, workloads: Iterable[Workload]) -> dict[tuple[ObjectKey, str], str]:
+        """Record the offers, and return the problems by workload and image. Raises EdgekError."""
+        uses = await self.ask(workloads, scheduled=False)
+        found = ((it, it.error if it.old else "no pod has pulled it yet") for it in uses)
+        return {(it.workload.key, it.image): str(problem) for it, problem in found if problem}
+
+    async def ask(self, workloads: Iterable[Workload], *, scheduled: bool) -> list[Use]:
+        """Only a scheduled check records a problem, because only that is sure to be repeated."""
+        snapshot, now = self.cache.snapshot, self.wall() // 1
+        if older := levels.lacking(4, snapshot.list(Member), self.node):
+            raise Unsupported(
+                "image updates need feature level 4", hint=f"upgrade {', '.join(older)}"
+            )
+        found = {workload.key: _uses(workload, snapshot) for workload in workloads}
+        uses, by_registry = [use for each in found.values() for use in each], dict[str, _Tags]()
+        for use in (use for use in uses if use.old):
+            name = image_names.full(use.image)
+            tags = by_registry.setdefault(name.partition("/")[0], {})
+            tags.setdefault((name, _logins(use, snapshot)), []).append(use)
+        async with trio.open_nursery() as nursery:
+            for tags in by_registry.values():
+                nursery.start_soon(self._ask_registry, tags, now)
+        writes: list[Write] = []
+        for key, own in found.items():
+            if isinstance(workload := self.cache.snapshot.find(key), Workload):
+                entries = {use.image: _entry(use, workload, scheduled) for use in own}
+                writes += following.record(workload, entries, self.node)
+        await self.commit(writes)
+        return uses
+
+    async def commit(self, writes: Sequence[Write]) -> None:
+        if writes:
+            await self._store.commit(writes)
+            await self.cache.wait_revision(self._store.revision())
+
+    async def _ask_registry(self, tags: _Tags, now: float) -> None:
+        down: dict[str, str] = {}
+        for (name, logins), uses in tags.items():
+            try:
+                tag = await self._registries.look(name, logins, down)
+                entries = [offers.known(use.workload).get(use.image, Offer()) for use in uses]
+                seen = min((it.seen for it in entries if it.digest == tag.digest), default=now)
+                for use, entry in zip(uses, entries, strict=True):
+                    use.news = await self._news(tag, use, entry, seen)
+            except EdgekError as error:
+                for use in uses:
+                    use.error = error
+
+    async def _news(self, tag: Tag, use: Use, entry: Offer, seen: float) -> Offer | None:
+        if entry.digest == tag.digest and {entry.over, entry.digest}.intersection(use.old):
+            return None
+        if tag.digest in use.old:
+            return Offer()
+        hosts = {architecture(node) for node in self.cache.snapshot.list(Node)} - {""} or {OWN}
+        known = digests.record_of(use.workload).ids.items()
+        ids = {id_.removeprefix("sha256:") for key, id_ in known if key.split()[-1] in use.old}
+        was = {entry.over: entry.was, entry.digest: entry.version}.get(use.old[0], "")
+        return evolve(await tag.compare(use.old, ids, hosts), seen=seen, was=was)
+
+
+def _uses(workload: Workload, snapshot: Snapshot) -> list[Use]:
+    """An imported or built image is left out, because no pull would ask a registry for it."""
+    pinned, found = digests.every(workload), []
+    for image in digests.keys_of(workload.template()):
+        if not (image.startswith(image_names.LOCAL) or snapshot.indexed(Image, "reference", image)):
+            old = pinned.get(image) or _pulled(workload, image, snapshot)
+            found.append(Use(workload, image, old))
+    return found
+
+
+def _pulled(workload: Workload, image: str, snapshot: Snapshot) -> list[str]:
+    """Return the digest that its oldest pod runs, for a workload without a record of digests."""
+    new, old = probation.pods_of(workload, snapshot)
+    for pod in sorted((*new, *old), key=podstate.created_at):
+        names = {each.name for each in pod.spec.every_container if each.image == image}
+        for status in podstate.container_statuses(pod):
+            repository, _, digest = (status.image_id or "").partition("@")
+            if status.name in names and repository == image_names.repository(image):
+                return [digest]
+    return []
+
+
+def _logins(use: Use, snapshot: Snapshot) -> tuple[Credentials, ...]:
+    meta = use.workload.metadata
+    names = pull_secret_names(Pod(metadata=meta, spec=use.workload.template().spec), snapshot)
+    secrets = (snapshot.get(Secret, meta.namespace or "", name) for name in names)
+    return credentials_for(use.image, filter(None, secrets))
+
+
+def _entry(use: Use, workload: Workload, scheduled: bool) -> Offer:
+    entry = offers.known(workload).get(use.image, Offer())
+    if use.error is None:
+        return evolve(use.news or entry, problem="")
+    # The details in parentheses may vary during one outage, and each change would be a write.
+    lasts = entry.problem.partition(" (")[0] == use.error.message.partition(" (")[0]
+    return evolve(entry, problem=use.error.message) if scheduled and not lasts else entry

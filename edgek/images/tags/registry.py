@@ -1,0 +1,282 @@
+"""Asks a registry where a tag points, at the hosts and with the credentials of a pull.
+
+Messages never quote an answer, and their words stay the same while a problem lasts.
+
+Source: the OCI distribution and image specifications; the token protocol of Docker's registry;
+docker_image_src.go of containers/image, which gives a mirror on another host no credentials.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import re
+import time
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from email.utils import parsedate_to_datetime
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode, urljoin, urlsplit
+
+import orjson
+import trio
+from attrs import evolve
+
+from edgek.api.offers import Offer
+from edgek.errors import EdgekError
+from edgek.images.tags.places import Place, places
+from edgek.runtime.credentials import Credentials
+from edgek.scheduling.images import runs
+from edgek.util.http_client import HTTPError, Response, fetch
+
+TIMEOUT_S = 15.0  # of one request
+BYTES_MAX = 4 << 20  # of one answer, as Podman allows for a manifest
+REDIRECTS_MAX = 3
+WAIT_S, WAIT_MAX_S = 600.0, 86400.0  # after a 429 that names no time, and the longest obeyed
+_ACCEPT = (
+    "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, "
+    "application/vnd.docker.distribution.manifest.list.v2+json, "
+    "application/vnd.docker.distribution.manifest.v2+json"
+)
+_DIGEST = re.compile("sha256:[0-9a-f]{64}")
+_VERSION = "org.opencontainers.image.version"
+_MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
+
+Platforms = dict[str, list[str]]  # by architecture, the digests that a host would choose from
+
+
+class Passing(EdgekError):
+    """A limit or an outage, which is waited out for at least `wait_s`."""
+
+    def __init__(self, message: str, wait_s: float = 0.0) -> None:
+        super().__init__(message)
+        self.wait_s = wait_s
+
+
+class Registries:
+    """What this node remembers of registries, which saves requests. `own` is as for `places`."""
+
+    def __init__(self, own: Path | None = None) -> None:
+        self._own = own or Path.home() / ".config" / "containers"
+        self.plain: set[str] = set()  # the insecure hosts that have answered without TLS
+        self.challenges: dict[str, str] = {}  # by host
+        self.limited: dict[tuple[str, Credentials | None], float] = {}  # until when, monotonic
+
+    async def look(self, name: str, logins: Sequence[Credentials], down: dict[str, str]) -> Tag:
+        """`down` collects the outages of one check, by host. Raises EdgekError."""
+        found = await trio.to_thread.run_sync(places, name, self._own)
+        own, tags = name.partition("/")[0], []
+        for place in found:
+            tried: Sequence[Credentials | None] = logins if place.host == own else ()
+            tags += [Tag(self, place, login, down) for login in tried or [None]]
+        for tag in tags[:-1]:
+            with suppress(EdgekError):
+                return await tag.resolve()
+        return await tags[-1].resolve()
+
+
+class Tag:
+    """One tag at one place, for one check. It fetches each document at most once."""
+
+    def __init__(
+        self, shared: Registries, place: Place, login: Credentials | None, down: dict[str, str]
+    ) -> None:
+        self.digest = ""
+        self._shared, self._place, self._login, self._down = shared, place, login, down
+        self._host, self._authorization = place.host, ""
+        self._documents: dict[str, bytes | EdgekError] = {}
+
+    async def resolve(self) -> Tag:
+        path = f"manifests/{self._place.tag}"
+        self.digest = (await self._ask("HEAD", path)).headers.get("docker-content-digest", "")
+        if not _DIGEST.fullmatch(self.digest):  # The header is optional for older registries.
+            body = (await self._ask("GET", path)).body
+            self.digest = f"sha256:{hashlib.sha256(body).hexdigest()}"
+            self._documents[self.digest] = body
+        return self
+
+    async def compare(self, old: Sequence[str], ids: set[str], hosts: Collection[str]) -> Offer:
+        """Describe the tag's image for a workload whose own has the digests `old` and one of these
+        ids, on hosts of these architectures. Raises EdgekError."""
+        same = Offer(digest=self.digest, over=old[0])
+        try:
+            manifest = await self._get("manifests", self.digest)
+            labels = [manifest.get("annotations")]
+            if "manifests" in manifest:
+                new = _platforms(manifest, hosts)
+                if not new or not await self._differs(new, old, hosts):
+                    return same
+                manifest = await self._get("manifests", new[min(new)][0])
+                labels.append(manifest.get("annotations"))
+            config, size = (
+                manifest["config"]["digest"],
+                sum(it["size"] for it in manifest["layers"]),
+            )
+            if config.removeprefix("sha256:") in ids:  # A copy from a peer has another digest.
+                return same
+            size = max(0, min(int(size), 1 << 50))
+        except _MALFORMED:
+            raise EdgekError(f"{self._host} has sent a manifest that is not valid") from None
+        with suppress(EdgekError, *_MALFORMED):
+            if not _version(labels):
+                labels.append((await self._get("blobs", config))["config"]["Labels"])
+        return evolve(same, is_new=True, size=size, version=_version(labels))
+
+    async def _differs(self, new: Platforms, old: Sequence[str], hosts: Collection[str]) -> bool:
+        if len(old) > 1 or any(old[0] in each for each in new.values()):  # One is a platform's.
+            return all(set(old).isdisjoint(each) for each in new.values())
+        try:
+            before = _platforms(await self._get("manifests", old[0]), hosts)
+        except Passing:
+            raise
+        except EdgekError:  # A registry may delete what has lost its tag.
+            return True
+        # An index that has lost an architecture is often still being pushed.
+        return new != before and before.keys() <= new.keys()
+
+    async def _get(self, kind: str, digest: str) -> Any:
+        if not _DIGEST.fullmatch(digest):
+            raise ValueError(digest)
+        if digest not in self._documents:
+            try:
+                self._documents[digest] = (await self._ask("GET", f"{kind}/{digest}")).body
+            except EdgekError as error:
+                self._documents[digest] = error
+        if isinstance(found := self._documents[digest], EdgekError):
+            raise found
+        return orjson.loads(found)
+
+    async def _ask(self, method: str, path: str) -> Response:
+        shared, host = self._shared, self._host
+        if host in self._down:
+            raise Passing(self._down[host])
+        if (left_s := shared.limited.get((host, self._login), 0) - trio.current_time()) > 0:
+            raise self._limit(left_s)
+        try:
+            used = shared.challenges.pop(host, "")  # It is forgotten if it leads nowhere.
+            if used and not self._authorization:
+                await self._log_in(used)
+            answer = await self._request(method, path)
+            asked = answer.headers.get("www-authenticate", used)
+            if answer.status == 401 and not (used and _realm(asked) == _realm(used)):
+                await self._log_in(used := asked)
+                answer = await self._request(method, path) if self._authorization else answer
+            shared.challenges[host] = used
+            return self._accepted(answer)
+        except HTTPError as error:
+            self._down[host] = f"{host} cannot be reached ({error.message})"
+            raise Passing(self._down[host]) from None
+        except _MALFORMED:
+            raise EdgekError(f"{host} has sent an answer that is not valid") from None
+
+    async def _request(self, method: str, path: str) -> Response:
+        place, plain = self._place, self._shared.plain
+        host = "registry-1.docker.io" if place.host == "docker.io" else place.host
+        url = f"://{host}/v2/{place.path}/{path}"
+        if not (place.insecure and host in plain):
+            try:
+                return await self._fetch(method, f"https{url}", self._authorization)
+            except HTTPError:
+                if not place.insecure:
+                    raise
+        plain.discard(host)
+        answer = await self._fetch(method, f"http{url}", self._authorization)
+        plain.add(host)
+        return answer
+
+    async def _fetch(self, method: str, url: str, authorization: str, form: str = "") -> Response:
+        """A redirect to another server takes no credentials along."""
+        first = urlsplit(url)[:2]
+        for _ in range(REDIRECTS_MAX + 1):
+            if not (url.startswith("https://") or self._place.insecure):
+                raise EdgekError(f"{self._host} refers to a server without TLS")
+            headers = {"Accept": _ACCEPT}
+            if authorization and urlsplit(url)[:2] == first:
+                headers["Authorization"] = authorization
+            if form:
+                headers["Content-Type"] = "application/x-www-form-urlencoded"
+            answer = await fetch(
+                method, url, timeout_s=TIMEOUT_S, headers=headers, body=form.encode(),
+                body_bytes_max=BYTES_MAX, tls=self._place.tls,
+            )  # fmt: skip
+            if form or answer.status not in (301, 302, 303, 307, 308):
+                break
+            url = urljoin(url, answer.headers["location"])
+        return answer
+
+    async def _log_in(self, challenge: str) -> None:
+        login, basic = self._login, ""
+        if login and login.username:
+            basic = (
+                f"Basic {base64.b64encode(f'{login.username}:{login.password}'.encode()).decode()}"
+            )
+        if not challenge.lower().startswith("bearer "):
+            self._authorization = basic
+            return
+        realm, service = _realm(challenge)
+        query = {"scope": f"repository:{self._place.path}:pull"}
+        query |= {"service": service} if service else {}
+        if login and login.token:
+            query |= {
+                "grant_type": "refresh_token",
+                "refresh_token": login.token,
+                "client_id": "edgek",
+            }
+            answer = await self._fetch("POST", realm, "", urlencode(query))
+        else:
+            answer = await self._fetch(
+                "GET", f"{realm}{'?&'['?' in realm]}{urlencode(query)}", basic
+            )
+        doc = orjson.loads(self._accepted(answer).body)
+        self._authorization = "Bearer " + (doc.get("token") or doc["access_token"])
+
+    def _accepted(self, answer: Response) -> Response:
+        host, status = self._host, answer.status
+        if status == 429:
+            wait_s = _retry_after_s(answer.headers.get("retry-after", ""))
+            self._shared.limited[host, self._login] = trio.current_time() + wait_s
+            raise self._limit(wait_s)
+        if status >= 500:
+            self._down[host] = f"{host} has an outage (HTTP {status})"
+            raise Passing(self._down[host])
+        if status in (401, 403):
+            who = "the pull Secret" if self._login else "a client without a pull Secret"
+            raise EdgekError(f"{host} refuses {who}, or has no such image (HTTP {status})")
+        if status != 200:
+            what = "has no such tag" if status == 404 else "gives an unexpected answer"
+            raise EdgekError(f"{host} {what} (HTTP {status})")
+        return answer
+
+    def _limit(self, wait_s: float) -> Passing:
+        return Passing(f"{self._host} limits the rate of requests (HTTP 429)", wait_s)
+
+
+def _realm(challenge: str) -> tuple[str, str]:
+    """Return the token server's URL, and the name that it has for the registry."""
+    stated = dict(re.findall(r'\b(realm|service)="([^"]*)"', challenge))
+    return stated.get("realm", ""), stated.get("service", "")
+
+
+def _retry_after_s(text: str) -> float:
+    try:
+        wait_s = (
+            int(text) if text.isdigit() else parsedate_to_datetime(text).timestamp() - time.time()
+        )
+    except (ValueError, OverflowError):
+        wait_s = WAIT_S
+    return max(1.0, min(wait_s, WAIT_MAX_S))
+
+
+def _platforms(index: Any, architectures: Collection[str]) -> Platforms:
+    built: Platforms = {}
+    for entry in index.get("manifests", ()):
+        if (platform := entry.get("platform", {})).get("os") == "linux":
+            built.setdefault(platform["architecture"], []).append(entry["digest"])
+    usable = ((host, name) for host in architectures for name in built if runs(host, name))
+    return {host: sorted(built.get(host, built[name])) for host, name in usable}
+
+
+def _version(labels: Sequence[Any]) -> str:
+    stated = (str(each.get(_VERSION, "")) for each in labels if isinstance(each, dict))
+    return next((text for text in stated if re.fullmatch(r"[\w.+~-]{1,40}", text, re.ASCII)), "")

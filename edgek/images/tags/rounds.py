@@ -1,0 +1,171 @@
+"""Decides when tags are checked and which project is updated. The module is pure.
+
+One node does all of it: the owner of the oldest policy that follows tags. No check is recorded. Its
+times follow from the schedule and the cluster's id, so every node knows them, and an agent that
+starts waits for the next one. An image is taken only after a check has confirmed it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from hashlib import blake2b
+
+from attrs import evolve
+
+from edgek.api import digests, offers, schedule
+from edgek.api.kinds.workloadpolicy import APPLY, CHECK_SCHEDULE, PolicyImages
+from edgek.api.meta import Object, ObjectKey
+from edgek.api.offers import TAKEN, UNDONE, UPDATED, Offer
+from edgek.api.updates import PASSED, ROLLED_BACK, update_of
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition import home
+from edgek.controllers.runtime.types import DONE, Notice, Result
+from edgek.controllers.workloads import following, probation, taking
+from edgek.controllers.workloads.following import Project
+from edgek.store.api import Write
+from edgek.util.backoff import backoff_s
+
+SPREAD_S = 900.0  # A cluster's checks are late by a fixed part of this.
+HANDOVER_S = 60.0  # A node that becomes the owner this soon after a check was due makes it.
+RETRY_S, RETRY_MAX_S = 60.0, 3600.0  # after a limit or an outage
+STUCK_S = 3600.0  # An update that takes this much longer than its probation holds up no other.
+RECHECK_S = 10.0  # while a project waits for its turn
+SLEEP_MAX_S = 900.0  # The clock may be set meanwhile.
+
+
+class Rounds:
+    """One node's view. Times are seconds since the epoch."""
+
+    def __init__(self, node: str, cluster: str) -> None:
+        self._node = node
+        self._share = int.from_bytes(blake2b(cluster.encode(), digest_size=2).digest()) / 65536
+        self._due: dict[tuple[ObjectKey, PolicyImages], float] = {}
+        self._failures: dict[ObjectKey, int] = {}  # of the workloads that await another try
+        self._confirmed: set[ObjectKey] = set()  # They were checked, and await their turn.
+        self._busy: dict[tuple[ObjectKey, int], float] = {}  # when each update counts as stuck
+
+    def due(self, snapshot: Snapshot, now: float) -> list[Workload]:
+        """Return the workloads that this node must check now. Call `checked` afterwards."""
+        projects = following.projects(snapshot)
+        followed = [each for project in projects.values() for each in project]
+        leads, old, found = _leads(projects, snapshot), self._due, []
+        times = {rule: self._next(rule, now) for rule in {rule for _, rule in followed}}
+        self._due = {}
+        for workload, rule in followed:
+            at = min(old.get((workload.key, rule), math.inf), times[rule])
+            if at <= now and leads:
+                found.append(workload)
+            is_over = at + (0 if leads else HANDOVER_S) <= now
+            self._due[workload.key, rule] = times[rule] if is_over else at
+        self._confirmed &= {workload.key for workload, _ in followed if leads}
+        return found
+
+    def checked(
+        self, keys: Iterable[ObjectKey], waits: Mapping[ObjectKey, float], now: float
+    ) -> None:
+        """`waits` has those that met a limit or an outage, with the least seconds to wait."""
+        for key in keys:
+            self._confirmed.add(key)
+            if key in waits:
+                self._failures[key] = self._failures.get(key, 0) + 1
+            else:
+                self._failures.pop(key, None)
+        for (key, rule), at in self._due.items():
+            if key in waits:
+                wait_s = max(waits[key], backoff_s(self._failures[key], RETRY_S, RETRY_MAX_S))
+                self._due[key, rule] = min(at, now + wait_s)
+
+    def wake_at(self, now: float) -> float:
+        times = (at if at > now else now + RECHECK_S for at in self._due.values())
+        pause_s = RECHECK_S if self._confirmed - self._failures.keys() else SLEEP_MAX_S
+        return min((now + pause_s, *times)) if self._due else math.inf
+
+    def act(self, snapshot: Snapshot, now: float) -> Result:
+        """Return one commit: what became of an update, or else the beginning of the next one."""
+        projects, is_busy = following.projects(snapshot), self._is_busy(snapshot, now)
+        if not _leads(projects, snapshot):
+            return DONE
+        for key, project in projects.items():
+            if (result := _outcome(snapshot.find(key), project, snapshot, self._node)).writes:
+                return result
+        for project in projects.values() if not is_busy and home.prevails(snapshot) else ():
+            keys = {workload.key for workload, _ in project}
+            if keys & self._confirmed and not keys & self._failures.keys():
+                if (result := self._take(project, snapshot, now)).writes:
+                    return result
+                self._confirmed -= keys
+        return DONE
+
+    def _take(self, project: Project, snapshot: Snapshot, now: float) -> Result:
+        """A digest that was taken once is not taken again, also after a person has undone it."""
+        due: dict[ObjectKey, dict[str, Offer]] = {}
+        for workload, rule in project:
+            if rule.follow == APPLY and workload.key in self._confirmed and workload.desired():
+                until = now - (rule.min_age.seconds if rule.min_age else 0)
+                due[workload.key] = {
+                    image: it
+                    for image, it in offers.of(workload).items()
+                    if not (it.state or it.problem) and it.seen <= until
+                }
+        members = [workload for workload, _ in project if due.get(workload.key)]
+        ripe = {offer for each in due.values() for offer in each.values()}
+        taken = taking.take(members, snapshot, self._node, ripe.__contains__)
+        writes = list(taken.writes)
+        for workload in members:
+            if why := taken.skipped.get(workload.key, taken.refusal):
+                refused = {
+                    image: evolve(it, refusal=why) for image, it in due[workload.key].items()
+                }
+                writes += following.record(workload, refused, self._node)
+        return Result(tuple(writes), taken.notices)
+
+    def _is_busy(self, snapshot: Snapshot, now: float) -> bool:
+        old, self._busy = self._busy, {}
+        for workload in filter(digests.is_taken, taking.candidates(snapshot, None)):
+            if taking.under_way(workload, snapshot):
+                rule = probation.rule_of(workload, snapshot)
+                limit_s = STUCK_S + (rule.probation.seconds if rule and rule.probation else 0)
+                attempt = workload.key, digests.record_of(workload).count
+                self._busy[attempt] = old.get(attempt, now + limit_s)
+        return any(now < until for until in self._busy.values())
+
+    def _next(self, rule: PolicyImages, now: float) -> float:
+        times = schedule.parse(rule.schedule or CHECK_SCHEDULE, schedule.time_zone(rule.time_zone))
+        late_s = self._share * (times.interval_s or SPREAD_S) // 1
+        if times.interval_s:
+            return ((now - late_s) // times.interval_s + 1) * times.interval_s + late_s
+        return times.next(now - late_s) + late_s
+
+
+def _leads(projects: Iterable[ObjectKey], snapshot: Snapshot) -> bool:
+    policies = filter(None, map(snapshot.find, projects))
+    first = min(policies, key=lambda p: (str(p.metadata.creation_timestamp), p.key), default=None)
+    return first is not None and snapshot.owns(first)
+
+
+def _outcome(policy: Object | None, project: Project, snapshot: Snapshot, node: str) -> Result:
+    """Record that offers were taken, and how that ended once it has for the whole project."""
+    writes, faults, ended = list[Write](), set[str](), list[tuple[str, Offer]]()
+    for workload, _ in project:
+        known, changes = offers.known(workload).items(), {}
+        for image, it in ((i, it) for i, it in known if it.is_new and it.state != UPDATED):
+            if digests.of(workload).get(image) != it.digest:
+                continue
+            changes[image], update = evolve(it, state=it.state or TAKEN), update_of(workload)
+            if update is None or not probation.is_current(update, workload):
+                continue
+            state = {PASSED: UPDATED, ROLLED_BACK: UNDONE}.get(update.state, it.state)
+            if state != it.state and not any(taking.under_way(w, snapshot) for w, _ in project):
+                changes[image] = evolve(it, state=state, since=update.since)
+                ended.append((image, changes[image]))
+                faults.add(update.fault)
+        writes += following.record(workload, changes, node)
+    notices = []
+    if policy and (what := following.listed(it for it in ended if it[1].state == UPDATED)):
+        notices.append(Notice(policy, "Normal", UPDATED, f"Updated {what}"))
+    if policy and (what := following.listed(it for it in ended if it[1].state == UNDONE)):
+        why = "; ".join(sorted(faults - {""}))
+        notices.append(Notice(policy, "Warning", UNDONE, f"Undid {what}: {why}"))
+    return Result(tuple(writes), tuple(notices))
