@@ -57,7 +57,7 @@ def item(workload: Workload, snapshot: Snapshot, now: float, problems: Problems 
         notes.append(f"that image is not tried again until its tag moves, or you run `{retry}`")
     return {
         "namespace": key.namespace, "kind": key.kind, "name": key.name, "state": state or "Current",
-        "message": message, "notes": notes, "images": images,
+        "message": message, "notes": notes, "images": images, "checked": problems is not None,
     }  # fmt: skip
 
 

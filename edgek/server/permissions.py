@@ -182,6 +182,7 @@ RULES: dict[str, Rule] = {
     "images": _images,
     "devices": _devices,
     "data": _for_each_object,
+    "updates": _for_each_object,
     "volumes": _volumes,
     "backup": _administrator,
     "rebalance": _administrator,

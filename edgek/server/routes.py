@@ -11,6 +11,7 @@
     /apis/edgek.dev/v1/{inspect,plan}/...               the dashboard's object view and actions
     /apis/edgek.dev/v1/{edit,drain}/...                 the dashboard's editor, and its drain
     /apis/edgek.dev/v1/rebalance                        one step of `edgek rebalance`
+    /apis/edgek.dev/v1/updates[/check|/take]            the newer images of workloads
     /apis/edgek.dev/v1/data                             the places where workloads keep data
     /apis/edgek.dev/v1/images                           this node's images
     /apis/edgek.dev/v1/volumes/...                      the files, status and trash of volumes
@@ -150,9 +151,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
             return Route("watches" if part == "watch" else "login", rest=rest)
         case ("images",) if path == IMAGES:
             _allow(method, ("GET", "HEAD", "POST", "DELETE"))
-        case ("rebalance",) | ("notify" | "drain", *_):
+        case ("rebalance",) | ("notify" | "drain", *_) | ("updates", "check" | "take"):
             _allow(method, ("POST",))
-        case ("devices" | "data",) | ("inspect" | "plan" | "autoscaling", *_):
+        case ("devices" | "data" | "updates",) | ("inspect" | "plan" | "autoscaling", *_):
             _allow(method, ("GET",))
         case ("loops", *_):
             _allow(method, ("GET", "HEAD"))

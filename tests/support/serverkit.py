@@ -346,6 +346,7 @@ async def serving(
     remote=None,
     volumes=None,
     port=None,
+    tags=None,
     node="n1",
     level=trio.lowlevel.checkpoint,
     now=time.time,
@@ -364,7 +365,7 @@ async def serving(
             await nursery.start(cache.run, store)
             context = Context(
                 made, store, cache, pod_io, status, level, now, cluster=cluster, remote=remote,
-                volumes=volumes, port=port,
+                volumes=volumes, port=port, tags=tags,
             )  # fmt: skip
             server = await nursery.start(task.run, context)
             world = World(made, store, cache, pod_io, server, nursery)

@@ -6,6 +6,7 @@ import { condition, isFinished, podState, progress, restarts } from "../pods.js"
 import { Prose, Remedy, useVerdicts } from "../verdicts.js";
 import { Logs } from "./object-logs.js";
 import { ProjectActions, hasEnded, isStopped, servicesOf } from "./project-actions.js";
+import { Updates } from "./updates.js";
 
 const PROJECT = "edgek.dev/compose-project", SERVICE = "edgek.dev/compose-service";
 const WORST_FIRST = ["Unsettled", "Settling", "Not listed", "Stopping", "Settled", "Stopped", "Completed", ""];
@@ -112,6 +113,7 @@ function Project({ project }) {
     ${faults.map(([object, { reason, remedy }]) => html`<div class="notice bad fault">
       <p><${ObjectLink} object=${object} />: <${Prose} text=${reason} /></p><${Remedy} text=${remedy} /></div>`)}
     <${Section} title="Services"><${Table} label="Services" rows=${project.workloads} columns=${columns} /><//>
+    <${Updates} key=${project.name} namespace=${project.name} workloads=${project.workloads} />
     <${Section} title="Logs"><${Logs} object=${{ metadata: { name: project.name, namespace: project.name } }} project=${project} /><//>`;
 }
 
@@ -119,6 +121,7 @@ export default function Projects({ params: [name] }) {
   const { projects, error } = useProjects(name);
   if (name && projects?.length) return html`<${Project} project=${projects[0]} />`;
   return html`<h1>${name || "Projects"}</h1>${!projects ? (error ? html`<${ErrorNote} error=${error} />` : html`<${Loading} />`)
-    : projects.length ? html`<div class="grid">${projects.map((project) => html`<${Card} key=${project.name} project=${project} />`)}</div>`
+    : projects.length ? html`<div class="grid">${projects.map((project) => html`<${Card} key=${project.name} project=${project} />`)}</div>
+      <${Updates} workloads=${projects.flatMap(({ workloads }) => workloads)} />`
     : html`<${Empty}>${name ? "There is no such project." : "There are no Compose projects."} To run one: <code>edgek apply -f compose.yaml</code><//>`}`;
 }

@@ -1,0 +1,142 @@
+"""`edgek update`: lists the workloads that have a newer image, and updates them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from urllib.parse import urlencode
+
+import click
+from click.core import ParameterSource
+
+from edgek.cli import options
+from edgek.cli.client import complete, targets
+from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline, timed_out
+from edgek.cli.cluster import common as cluster
+from edgek.cli.failure import Failure, printable
+from edgek.cli.output import formats as output
+from edgek.document import Doc
+
+POLL_S = 1.0
+_HEAD = ("NAMESPACE", "WORKLOAD", "IMAGE", "RUNNING", "OFFERED", "AGE", "SIZE", "STATE")
+_COLUMNS = ("image", "running", "offered", "age", "size")
+Ask = Callable[..., list[Doc]]
+
+
+@click.command(epilog=options.examples("""
+edgek update                        list what has a newer image
+edgek update -n blog deploy/web     update one service
+edgek update -n blog                update a project
+edgek update --all                  update every project, one at a time
+"""))  # fmt: skip
+@click.argument("args", metavar="[KIND/NAME...]", nargs=-1, shell_complete=complete.objects)
+@click.option("--all", "everything", is_flag=True, help="Update all that has a newer image.")
+@click.option("--dry-run", is_flag=True, help="Only say what would be updated.")
+@options.namespace_option
+@options.timeout_option("30m")
+@cluster.form_option
+def update(
+    args: tuple[str, ...], everything: bool, dry_run: bool, namespace: str, timeout_s: float,
+    form: str,
+) -> None:  # fmt: skip
+    """List the workloads whose tags name a newer image. With names, -n or --all, update them.
+
+    An update is on probation. If it fails, it is undone with its data, and the exit code is 1. The
+    timeout counts for each project. See `edgek help image-updates`.
+    """
+    source = click.get_current_context().get_parameter_source("namespace")
+    is_named = bool(args) or source is ParameterSource.COMMANDLINE
+    names = [f"{it.kind.name}/{it.name}" for it in targets.named(args)] if args else []
+    client, scope = Client(), namespace if is_named or namespace != "default" else ""
+
+    def ask(verb: str = "", where: str = scope) -> list[Doc]:
+        query = {"namespace": where, "workload": names, "dryRun": ["All"] * dry_run}
+        path = f"{cluster.BASE}/updates{verb}?{urlencode(query, doseq=True, errors='replace')}"
+        return list(client.request("POST" if verb else "GET", path).json()["items"])
+
+    def say(text: str) -> None:
+        click.echo(printable(text), err=form != "text")
+
+    items, takes = ask("/check"), is_named or everything
+    if form == "text":
+        say(_listing(items, takes=takes))
+    faults = [f"{_at(it)} was not checked" for it in items if takes and _is_unchecked(it)]
+    faults += [f"{_at(it)} was skipped" for it in items if args and it["state"] == "Skipped"]
+    due = [it for it in items if takes and it["state"] in ("Offered", "Updating", "Waiting")]
+    for where in sorted({it["namespace"] for it in due}):
+        if dry_run:
+            ask("/take", where)
+            say(f"would update {', '.join(_at(it) for it in due if it['namespace'] == where)}")
+        else:
+            faults += _take(lambda verb, at=where: ask(verb, at), say, Deadline(timeout_s))
+    if form != "text":
+        cluster.show({"items": ask() if due and not dry_run else items}, form)
+    if faults:
+        raise Failure("; ".join(faults))
+
+
+def _take(ask: Ask, say: Callable[[str], None], deadline: Deadline) -> list[str]:
+    """Follow what is under way in a namespace, and take its offers. Return what has failed."""
+    items, followed, said = ask(""), set[str](), dict[str, str]()
+    has_taken = False
+    while True:
+        busy = [it for it in items if it["state"] in ("Updating", "Waiting")]
+        followed |= set(map(_at, busy))
+        for it in (it for it in busy if said.get(_at(it)) != it["message"]):
+            say(f"{_at(it)}: {it['message']}")
+            said[_at(it)] = it["message"]
+        if waiting := [it for it in busy if it["state"] == "Waiting"]:
+            return [f"the update of {_at(waiting[0])} waits, and goes on by itself once it can"]
+        if busy and not deadline.left_s:
+            raise timed_out(f"the update of {_at(busy[0])}, which goes on")
+        offered = {_at(it) for it in items if it["state"] == "Offered"}
+        if busy:
+            time.sleep(POLL_S)
+            items = ask("")
+        elif offered and not has_taken:
+            try:
+                items, has_taken, followed = ask("/take"), True, followed | offered
+            except Failure as failure:
+                if failure.reason not in ("Conflict", "Forbidden"):
+                    raise
+                return [f"namespace {items[0]['namespace']}: {failure.message}"]
+        else:
+            break
+    ended = [it for it in items if _at(it) in followed]
+    for it in ended:
+        say("\n".join(_remarks(it)) if it["state"] == "RolledBack" else f"{_at(it)} is updated")
+    return [f"{_at(it)} was rolled back" for it in ended if it["state"] == "RolledBack"]
+
+
+def _listing(items: Sequence[Doc], *, takes: bool) -> str:
+    rows = [
+        (it["namespace"], _name(it), *(image[c] or "-" for c in _COLUMNS), it["state"])
+        for it in items
+        for image in it["images"]
+        if "offered" in image
+    ]
+    lines = [output.table([_HEAD, *rows]).rstrip("\n") if rows else "No newer image is known."]
+    lines += [line for it in items for line in _remarks(it)]
+    if not all(it["checked"] for it in items):
+        lines.append("The registries were not asked about the workloads that you may not change.")
+    if not takes and (offered := [it for it in items if it["state"] == "Offered"]):
+        one = f"edgek update -n {offered[0]['namespace']}"
+        lines.append(f"To update a project, run `{one}`, or for all, `edgek update --all`.")
+    return "\n".join(lines)
+
+
+def _remarks(item: Doc) -> list[str]:
+    return [f"{_at(item)}: {text}" for text in (item["message"], *item["notes"]) if text]
+
+
+def _is_unchecked(item: Doc) -> bool:
+    return any(image["problem"] for image in item["images"])
+
+
+def _name(item: Doc) -> str:
+    return f"{item['kind'].lower()}/{item['name']}"
+
+
+def _at(item: Doc) -> str:
+    return _name(item) + targets.namespace_flag(item["namespace"])

@@ -1,0 +1,90 @@
+"""The newer images of workloads, at /apis/edgek.dev/v1/updates[?namespace=&workload=KIND/NAME...].
+
+GET                       lists what the last checks have found
+POST .../check            first asks the registries, for the workloads that the client may change
+POST .../take[?dryRun=]   takes the offers of one namespace, and then lists
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from edgek.access import powers
+from edgek.access.authorizer import Access
+from edgek.api.core import Namespace
+from edgek.api.meta import ObjectKey
+from edgek.api.workload import Workload
+from edgek.behaviours.newer_images import Problems, item
+from edgek.controllers.runtime.events import event_document, put_event
+from edgek.controllers.workloads import probation, taking
+from edgek.errors import BadRequest, Conflict, NotFound
+from edgek.server.context import Context, dry_run
+from edgek.server.http.messages import Reply, Request
+from edgek.server.native.insight import caught_up
+from edgek.server.routes import Route
+
+
+async def serve(context: Context, route: Route, request: Request) -> Reply:
+    await caught_up(context)
+    problems: Problems | None = None
+    checked: list[Workload] = []
+    if route.rest == ("check",):
+        checked = [w for w in _chosen(context, request) if context.may("patch", w.key)]
+        if checked and context.tags is None:
+            raise Conflict("a witness asks no registry; run this on a host that runs pods")
+        problems = await context.tags().check(checked) if checked and context.tags else None
+    elif route.rest:
+        await _take(context, request)
+    snapshot, now, fresh = context.cache.snapshot, context.now(), {w.key for w in checked}
+    items = [
+        item(w, snapshot, now, problems if w.key in fresh else None)
+        for w in sorted(_chosen(context, request), key=lambda w: (w.key.namespace, w.key.name))
+    ]
+    return Reply.json({"items": items})
+
+
+def _chosen(context: Context, request: Request) -> list[Workload]:
+    """Return the named workloads, or else all that the client may list."""
+    snapshot, namespace = context.cache.snapshot, request.query.get("namespace")
+    found = {w.key: w for w in taking.candidates(snapshot, namespace or None)}
+    parts = (word.partition("/") for word in request.query.all("workload"))
+    named = dict.fromkeys(ObjectKey(kind, namespace, name) for kind, _, name in parts)
+    for key in named:
+        context.require("get", key)
+        if key not in found:
+            raise NotFound(f"there is no Deployment, StatefulSet or DaemonSet {key}")
+    if namespace and not named:
+        context.require("list", ObjectKey("Deployment", namespace, ""))
+        if not (found or snapshot.get(Namespace, "", namespace)):
+            raise NotFound(f'there is no namespace "{namespace}"; edgek get namespaces lists them')
+    listed = (key for key in found if context.may("list", key._replace(name="")))
+    return [found[key] for key in named or listed]
+
+
+async def _take(context: Context, request: Request) -> None:
+    if not request.query.get("namespace"):
+        raise BadRequest("take updates: projects update one at a time, so name a namespace")
+    snapshot, node, now = context.cache.snapshot, context.config.node_name, context.now()
+    chosen = _chosen(context, request)
+    result = taking.take(chosen, snapshot, node)
+    for workload in (w for w in chosen if any(n.about.key == w.key for n in result.notices)):
+        _require(context, taking.project_of(workload, snapshot))
+    if result.refusal:
+        raise Conflict(f"nothing was updated: {result.refusal}")
+    if result.writes and not dry_run(request):
+        said = ((n.about, n.type, n.reason, n.message) for n in result.notices)
+        events = (event_document(*s, component="update", host=node, now=now) for s in said)
+        await context.store.commit([*result.writes, *map(put_event, events)])
+        await caught_up(context)
+
+
+def _require(context: Context, members: Iterable[Workload]) -> None:
+    """A rollback restarts every member, and replaces the files of its claims."""
+    if (rights := context.rights) is None or rights.is_administrator:
+        return
+    for member in members:
+        rights.require_to("patch", member.key)
+        powers.refuse(member.key, rights)
+        if probation.has_claims(member):
+            claims = ObjectKey("PersistentVolumeClaim", member.key.namespace, "")
+            rights.require(Access.to("update", claims, "files"))

@@ -1,0 +1,69 @@
+"""Who may list, check for and take newer images."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from edgek.api import digests, offers
+from edgek.api.apps import Deployment
+from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.controllers.runtime.writes import edit, with_annotations
+from tests.shell.server.test_roles import HOST_PATH, NATIVE, binding, cluster, doc, rule, workload
+
+pytestmark = pytest.mark.slow
+PATH, TAKE = f"{NATIVE}/updates", f"{NATIVE}/updates/take?namespace=shop"
+OFFER = offers.Offer(digest=f"sha256:{'2' * 64}", over=f"sha256:{'1' * 64}", is_new=True)
+CLAIM = {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}
+
+
+def service(name, namespace="shop", **spec):
+    made = workload("Deployment", name, namespace, **spec)
+    made["metadata"]["labels"] = {COMPOSE_PROJECT: namespace}
+    return made
+
+
+async def web(it):
+    await it.world.cache.wait_revision(it.world.store.revision())
+    return it.world.cache.snapshot.get(Deployment, "shop", "web")
+
+
+async def offer(it):
+    old = await web(it)
+    record = {f"{offers.PREFIX}n1": offers.text(old, {"app:1": OFFER})}
+    await it.world.store.commit(edit(old, with_annotations(old, record)))
+
+
+async def test_a_viewer_sees_the_last_check_and_an_editor_checks_only_its_namespace():
+    async def check(workloads):
+        asked.extend(str(each.key.namespace) for each in workloads)
+        return {(each.key, "app:1"): "the registry limits requests" for each in workloads}
+
+    asked = []
+    async with cluster(tags=lambda: SimpleNamespace(check=check)) as it:
+        await it.put(service("web"), service("web", "bank"))
+        await offer(it)
+        (seen,) = (await it.ask("vera", "POST", f"{PATH}/check")).json()["items"]
+        assert (seen["state"], seen["checked"], asked) == ("Offered", False, [])
+        (seen,) = (await it.ask("ed", "POST", f"{PATH}/check")).json()["items"]
+        assert asked == ["shop"]
+        assert "limits requests" in seen["notes"][0]
+        for query in ("namespace=bank", "namespace=bank&workload=Deployment/web"):
+            assert await it.code("ed", "GET", f"{PATH}?{query}") == 403
+        assert await it.code("ed", "GET", f"{PATH}?namespace=shop&workload=Pod/web") == 404
+        assert await it.code("", "GET", f"{PATH}?namespace=shpo") == 404
+
+
+async def test_an_update_needs_the_rights_to_every_member_and_its_files():
+    async with cluster() as it:
+        role = doc("Role", "deploy", rules=[rule("get list patch", "deployments", "apps")])
+        await it.put(service("web"), service("db", **HOST_PATH))
+        await it.put(role, binding("dan", "deploy", of="Role"))
+        await offer(it)
+        assert "hostPath" in (await it.ask("ed", "POST", TAKE)).json()["message"]
+        await it.put(service("db", **CLAIM))
+        assert "files" in (await it.ask("dan", "POST", TAKE)).json()["message"]
+        assert await it.code("vera", "POST", TAKE) == 403
+        assert await it.code("ed", "POST", f"{TAKE}&dryRun=All") == 200
+        assert not digests.is_taken(await web(it))
+        assert await it.code("ed", "POST", TAKE) == 200
+        assert digests.of(await web(it)) == {"app:1": OFFER.digest}

@@ -1,0 +1,77 @@
+"""`edgek update` against an agent whose workloads go through given states."""
+
+from types import SimpleNamespace
+from urllib.parse import parse_qs
+
+import orjson
+import pytest
+
+from edgek.cli.objects import update
+from edgek.cli.root import run
+
+
+class Agent:
+    """Each namespace has a workload web, which takes its next state at each request once taken."""
+
+    def __init__(self, **states):
+        self.states, self.taken, self.problem = states, [], ""
+
+    def request(self, _method, target):
+        path, _, text = target.partition("?")
+        query = parse_qs(text)
+        names = query.get("namespace", self.states)
+        if path.endswith("/take") and "dryRun" not in query:
+            assert not any(states[0] == "Updating" for states in self.states.values())
+            self.taken += names
+        for states in (self.states[name] for name in self.taken):
+            del states[: len(states) > 1]
+        return SimpleNamespace(json=lambda: {"items": [self.item(name) for name in names]})
+
+    def item(self, namespace):
+        image = {"image": "web", "running": "1", "offered": "2", "age": "3d", "size": ""}
+        return {
+            "namespace": namespace, "kind": "Deployment", "name": "web", "checked": True,
+            "state": self.states[namespace][0], "message": "", "notes": [],
+            "images": [image | {"problem": self.problem}],
+        }  # fmt: skip
+
+
+@pytest.fixture
+def agent(monkeypatch):
+    made = Agent(
+        blog=["Offered", "Updating", "Updating", "RolledBack"],
+        shop=["Offered", "Updating", "Current"],
+    )
+    monkeypatch.setattr(update, "Client", lambda: made)
+    monkeypatch.setattr(update, "POLL_S", 0)
+    return made
+
+
+@pytest.mark.parametrize("words", [[], ["--all", "--dry-run"], ["-n", "blog", "--dry-run"]])
+def test_listing_takes_nothing(agent, words, capsys, monkeypatch):
+    monkeypatch.setenv("EDGEK_NAMESPACE", "blog")
+    assert (run(["update", *words]), agent.taken) == (0, [])
+    said = capsys.readouterr().out
+    assert "deployment/web" in said
+    assert "shop" not in said
+
+
+def test_projects_update_in_turn_and_a_rollback_fails_the_command(agent, capsys):
+    assert (run(["update", "--all", "-o", "json"]), agent.taken) == (1, ["blog", "shop"])
+    out, err = capsys.readouterr()
+    assert [item["state"] for item in orjson.loads(out)["items"]] == ["RolledBack", "Current"]
+    assert "deployment/web -n blog was rolled back" in err
+
+
+def test_a_namespace_is_updated_alone(agent):
+    assert (run(["update", "-n", "shop"]), agent.taken) == (0, ["shop"])
+
+
+def test_an_update_that_needs_a_person_is_not_waited_for(agent):
+    agent.states["shop"] = ["Offered", "Waiting"]
+    assert run(["update", "-n", "shop"]) == 1
+
+
+def test_a_failed_check_fails_an_update(agent):
+    agent.states["shop"], agent.problem = ["Current"], "the registry limits requests"
+    assert run(["update", "-n", "shop"]) == 1
