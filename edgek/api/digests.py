@@ -71,7 +71,9 @@ def run_by(template: Pod | PodTemplateSpec, record: Digests) -> dict[str, list[s
     """Return the digests of each image of a pod or a stamped template, if it has any."""
     stamp = _entries(template.metadata.annotations.get(STAMP, ""))
     keys = keys_of(template).items()
-    found = {i: [stamp[i]] if i in stamp else record.first.get(key, []) for i, key in keys}
+    known = {each[0]: each for each in record.first.values()}
+    found = {i: record.first.get(key, []) for i, key in keys}
+    found |= {i: known.get(digest, [digest]) for i, digest in stamp.items() if i in found}
     return {image: digests for image, digests in found.items() if digests}
 
 

@@ -29,7 +29,7 @@ def noted(
     if not (old.count or digests.FIRST in said or policy_for(workload, "images", snapshot)):
         rest = {key: text for key, text in said.items() if not key.startswith(digests.PREFIX)}
         return evolve(workload, metadata=evolve(workload.metadata, annotations=rest))
-    first, ids, proven = dict(old.first), dict(old.ids), dict(old.proven)
+    first, taken, ids, proven = dict(old.first), dict(old.taken), dict(old.ids), dict(old.proven)
     pinned, update = digests.run_by(pod, old), update_of(workload)
     current, others = pods_of(workload, snapshot)
     is_proven = podstate.is_ready(pod) and (update is None or update.state in (PASSED, OFF))
@@ -45,7 +45,9 @@ def noted(
         is_start = image not in proven and pinned[image] == first.get(key)
         if (is_proven or is_start) and proven.get(image, [""])[-1] != digest:
             proven[image] = [*proven.get(image, ())[-1:], digest]
-    new = evolve(old, first=first, ids=ids, proven=proven)
+        if is_proven and key != image:  # The template may lose its restart, or its pull policy.
+            taken[image] = digest
+    new = evolve(old, first=first, taken=taken, ids=ids, proven=proven)
     good = (update.good,) if update and update.good else ()
     templates = (wanted(workload), *good, pod, *current, *others)
     new = _pruned(new, {key for each in templates for key in digests.keys_of(each).values()})
@@ -56,7 +58,7 @@ def _pruned(record: Digests, keys: set[str]) -> Digests:
     """Forget the images that nothing names any more, so that they are resolved anew."""
     images = {key.partition(" ")[0] for key in keys}
     spare = (k for k in {**record.first, **record.taken} if k.partition(" ")[0] in images)
-    keys = keys | {*[key for key in spare if key not in keys][-OLD_MAX:]}
+    keys = keys | images | {*[key for key in spare if key not in keys][-OLD_MAX:]}
     first = {key: found for key, found in record.first.items() if key in keys}
     taken = {key: digest for key, digest in record.taken.items() if key in keys}
     proven = {image: last for image, last in record.proven.items() if image in images}

@@ -12,8 +12,10 @@ from edgek.api.updates import PASSED, PROBATION, ROLLED_BACK, wanted
 from edgek.behaviours.registry import explain
 from edgek.controllers.partition.policy import SAFE_UPDATE, rollback_of
 from edgek.controllers.runtime.writes import edit
-from edgek.controllers.workloads import pins
+from edgek.controllers.workloads import next_images, pins
+from edgek.errors import Invalid
 from edgek.util import revisions
+from tests.support.controllerkit import Bench
 from tests.support.rollbackkit import Rollouts, version
 from tests.support.storagekit import manifest
 
@@ -116,3 +118,43 @@ def test_a_restart_fetches_the_tag_only_with_always_and_then_as_an_update(policy
     assert (digests.of(bench.web)["img:1"], rollback_of(bench.web, bench.snapshot)) == expected
     if policy == "Always":
         assert digests.run_by(bench.update.good, digests.record_of(bench.web)) == {"img:1": [ONE]}
+        bench.advance(61)
+        note(bench, TWO)
+        bench.apply(changed(container={"imagePullPolicy": "IfNotPresent"}))
+        assert running(bench) == {"img:1": [TWO]}
+
+
+def test_only_an_updates_digest_is_fetched_ahead():
+    bench = pinned()
+    bench.apply(changed(container={"imagePullPolicy": "Always"}))
+    (old,) = [pod for pod in bench.live() if pod.status.phase == "Running"]
+    assert not [*next_images._lacking(old, wanted(bench.web), bench.web)]
+    new = digests.taken(bench.web, {"img:1": TWO}, "n2")
+    assert [*next_images._lacking(old, wanted(new), new)] == [f"Recorded=img:1@{TWO}"]
+
+
+def test_a_stored_record_is_read():
+    text = (
+        '{"count":1,"serial":3,"first":{"img:1":["sha256:a"]},"taken":{"img:1":"sha256:b"},'
+        '"template":"","ids":{"amd64 sha256:a":"1"},"proven":{"img:1":["sha256:a"]},"newer":1}'
+    )
+    doc = yaml.safe_load(version(1))
+    doc["metadata"]["annotations"] = {"record.edgek.dev/digests-0": text}
+    stamp = wanted(structure_lenient(doc)).metadata.annotations
+    assert stamp == {"edgek.dev/image-digests": "img:1=sha256:b"}
+
+
+@pytest.mark.parametrize(
+    ("images", "path"),
+    [
+        ({}, "spec.images.follow"),
+        ({"follow": "Pin", "minAge": "1h"}, "spec.images"),
+        ({"follow": "Tell", "schedule": "often"}, "spec.images.schedule"),
+        ({"follow": "Apply", "timeZone": "Nowhere"}, "spec.images.timeZone"),
+    ],
+)
+def test_a_wrong_policy_names_its_field(images, path):
+    text = manifest("WorkloadPolicy", "images", "edgek.dev/v1", spec=PIN | {"images": images})
+    with pytest.raises(Invalid) as raised:
+        Bench().apply(text)
+    assert [error.path for error in raised.value.errors] == [path]
