@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from edgek.admission.request import Request
+from edgek.admission.request import Denied, Request
+from edgek.api import saved
 from edgek.api.records import records_in
+from edgek.errors import FieldError
 
 
 def keep(request: Request) -> Request:
@@ -15,6 +17,10 @@ def keep(request: Request) -> Request:
     """
     if request.by_controller or request.delete:
         return request
+    if saved.is_copy(request.key) and not _has_its_values(request):
+        message = f"only the agent writes a Secret whose name begins with {saved.NAME_PREFIX}"
+        hint = "change the ConfigMap or Secret that the workload names, or use another name"
+        raise Denied(f"write {request.key}: {message}", FieldError("metadata.name", message, hint))
     meta = request.doc["metadata"]
     stated = meta.get("annotations") or {}
     old = None if request.apply else request.old
@@ -25,3 +31,7 @@ def keep(request: Request) -> Request:
     others = {key: value for key, value in stated.items() if key not in dropped}
     doc = {**request.doc, "metadata": {**meta, "annotations": {**others, **kept}}}
     return evolve(request, doc=doc)
+
+
+def _has_its_values(request: Request) -> bool:
+    return request.old is not None and request.old.get("data") == request.doc.get("data")

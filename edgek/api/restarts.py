@@ -18,6 +18,7 @@ from edgek.api.workload import Workload
 
 PREFIX = f"{records.PREFIX}config-"  # followed by a hash of the writing node's name
 STAMP = "edgek.dev/config-version"  # an annotation of the pods
+CONFIG_HASH = "edgek.dev/config-hash"  # in a Compose service's template: of its Secrets and files
 RELOADER = "reloader.stakater.com/"
 
 T = TypeVar("T", bound=Object)

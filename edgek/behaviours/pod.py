@@ -35,6 +35,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.devices import views_of_dev
 from edgek.api.podspec.options import HEALTHCHECK, RESTART
 from edgek.api.selectors import matches
+from edgek.api.updates import ROLLED_BACK, update_of
 from edgek.api.workload import NEXT_IMAGES, Workload
 from edgek.behaviours.base import Behaviour, Host
 from edgek.behaviours.registry import settled
@@ -506,7 +507,8 @@ def _older_values(pods: tuple[Pod, ...], snapshot: Snapshot) -> Iterable[str]:
     for pod in filter(podstate.is_active, pods):
         for line in _messages((pod,), CONFIG_CURRENT):
             top = top_workload(pod, snapshot)
-            if isinstance(top, Workload) and top.REVISIONED:
+            is_undone = top and (update := update_of(top)) and update.state == ROLLED_BACK
+            if isinstance(top, Workload) and top.REVISIONED and not is_undone:
                 lines.append(f"{line}; to restart it, run: {command('rollout restart', top.key)}")
             else:
                 lines.append(line)

@@ -12,6 +12,7 @@ from typing import Any
 
 from edgek.api.files.documents import Written, invalid
 from edgek.api.podspec import options
+from edgek.api.restarts import CONFIG_HASH
 from edgek.compose import (
     containers,
     extension,
@@ -28,7 +29,6 @@ from edgek.compose.project import Project
 from edgek.document import Doc
 from edgek.errors import FieldError
 
-CONFIG_HASH = "edgek.dev/config-hash"  # Of a pod's Secrets and files, so that a change restarts it.
 _FIRST = ("Namespace", "PersistentVolumeClaim", "Secret", "ConfigMap", "NetworkPolicy")
 _COMPLETED = "service_completed_successfully"
 _CONDITIONS = {"service_started": "started", "service_healthy": "healthy", _COMPLETED: "completed"}

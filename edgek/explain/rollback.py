@@ -16,7 +16,7 @@ from edgek.api.workload import Workload
 from edgek.cache import update_marks
 from edgek.cache.node_liveness import away_since
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.workloads import probation, snapshots
+from edgek.controllers.workloads import probation, snapshots, values
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
 
 
@@ -66,14 +66,28 @@ def _correction(workload: Workload, update: Update, running: Settled, snapshot: 
         return "correct the changed ConfigMap or Secret, apply a corrected template"
     good = probation.pods_of(as_run(workload), snapshot)[0] if running.state == UNSETTLED else ()
     fails = any(not (podstate.is_ready(p) or away_since(p, snapshot.presence)) for p in good)
-    if fails and (names := _values(workload)):
+    if fails and (names := _unsaved(workload, snapshot)):
         return f"put back {names} if it changed too, apply a corrected template"
     return "apply a corrected template"
 
 
-def _values(workload: Workload) -> str:
-    used = references.of_pod(as_run(workload).template().spec)
-    return " or ".join(sorted({f"{ref.kind} {ref.name}" for ref in used}))
+def _unsaved(workload: Workload, snapshot: Snapshot) -> str:
+    template = as_run(workload).template()
+    used = {(ref.kind, ref.name) for ref in references.of_pod(template.spec)}
+    used -= {(key.kind, key.name) for key in values.in_force(workload, template, snapshot)}
+    return " or ".join(map(" ".join, sorted(used)))
+
+
+def _saved(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[str]:
+    template = update.good or as_run(workload).template()
+    copies = values.in_force(workload, template, snapshot).items()
+    if keys := sorted(key for key, copy in copies if values.differs(copy, snapshot)):
+        names = " and ".join(f"{key.kind} {key.name}" for key in keys)
+        yield f"the last good template's pods get the saved values of {names}, not the stored ones"
+    is_tried = update.is_open and update.good and values.is_saving(workload, snapshot)
+    if is_tried and (keys := values.unsaved(workload, template, snapshot)):
+        names = " or ".join(f"{key.kind} {key.name}" for key in keys)
+        yield f"a rollback would not undo a change of {names}: its earlier values were not saved"
 
 
 def _restores(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[str]:
@@ -87,10 +101,11 @@ def _restores(workload: Workload, update: Update, snapshot: Snapshot) -> Iterato
 
 def lines(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[str]:
     yield from _restores(workload, update, snapshot)
+    yield from _saved(workload, update, snapshot)
     at, rule = times.epoch_to_wire(update.since), probation.rule_of(workload, snapshot)
     if update.state == ROLLED_BACK:
         yield f"since {at} it runs the last good template, and not the one in its spec"
-        if names := _values(workload):
+        if names := _unsaved(workload, snapshot):
             yield f"a rollback does not undo a change of {names}: every pod that starts gets it"
     elif update.state == PASSED:
         yield f"its template passed its probation at {at}, and is not rolled back any more"

@@ -1,12 +1,13 @@
 """Looks up ConfigMaps and Secrets for one pod, and pins the immutable ones.
 
 As in Kubernetes, a pod keeps an immutable object's contents for its lifetime, even if the object is
-deleted and created again.
+deleted and created again. A saved copy (`api/saved.py`) takes the place of the stored object.
 """
 
 from __future__ import annotations
 
-from typing import TypeVar
+from collections.abc import Callable, Mapping
+from typing import TypeVar, cast
 
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.meta import ObjectKey
@@ -22,16 +23,13 @@ class Pinned:
         self._configmaps = configmaps
         self._secrets = secrets
         self._kept: dict[ObjectKey, ConfigMap | Secret] = {}
+        self.saved: Mapping[ObjectKey, ConfigMap | Secret | None] = {}  # None: it was missing
 
     def configmap(self, namespace: str, name: str) -> ConfigMap | None:
-        kept = self._kept.get(ObjectKey(ConfigMap.KIND, namespace, name))
-        return (
-            kept if isinstance(kept, ConfigMap) else self._keep(self._configmaps(namespace, name))
-        )
+        return self._get(ObjectKey(ConfigMap.KIND, namespace, name), self._configmaps)
 
     def secret(self, namespace: str, name: str) -> Secret | None:
-        kept = self._kept.get(ObjectKey(Secret.KIND, namespace, name))
-        return kept if isinstance(kept, Secret) else self._keep(self._secrets(namespace, name))
+        return self._get(ObjectKey(Secret.KIND, namespace, name), self._secrets)
 
     def find(self, key: ObjectKey) -> ConfigMap | Secret | None:
         return (self.secret if key.kind == Secret.KIND else self.configmap)(key.namespace, key.name)
@@ -40,7 +38,11 @@ class Pinned:
         """Whether changes of this object do not concern the pod any more."""
         return key in self._kept
 
-    def _keep(self, found: T | None) -> T | None:
+    def _get(self, key: ObjectKey, stored: Callable[[str, str], T | None]) -> T | None:
+        for known in (self._kept, self.saved):
+            if key in known:
+                return cast("T | None", known[key])
+        found = stored(key.namespace, key.name)
         if found is not None and found.immutable:
             self._kept[found.key] = found
         return found

@@ -28,7 +28,8 @@ from edgek.api.podspec import options, references
 from edgek.api.podspec.devices import classes
 from edgek.api.podspec.spec import HostAlias
 from edgek.api.podspec.state import is_evicted
-from edgek.api.workload import GOOD_IMAGES
+from edgek.api.updates import update_of
+from edgek.api.workload import GOOD_IMAGES, Workload
 from edgek.errors import (
     ConfigError,
     EdgekError,
@@ -209,10 +210,16 @@ class ActionRunner:
     def _require_changes(self) -> None:
         """A pod can reach its node before the change that it was created for."""
         pod, snapshot = self._state.pod, self._deps.snapshot
-        if restarts.STAMP not in pod.metadata.annotations or self._state.observed.containers:
-            return
         top = top_workload(pod, snapshot)
-        if top is not None and (late := " and ".join(restarts.not_received(top, snapshot.find))):
+        if not isinstance(top, Workload) or self._state.observed.containers:
+            return
+        if (snapshot.presence.back or snapshot.presence.starting) and update_of(top):
+            from edgek.controllers.workloads import values
+
+            if values.may_be_late(pod, top, snapshot):
+                raise Unavailable("waiting for this host to receive the saved values, if any")
+        is_stamped = restarts.STAMP in pod.metadata.annotations
+        if is_stamped and (late := " and ".join(restarts.not_received(top, snapshot.find))):
             raise Unavailable(f"waiting for this host to receive the change of {late}")
 
     def _with_account(self, objects: Sources) -> tuple[Pod, Sources]:

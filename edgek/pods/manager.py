@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
-from edgek.api import digests
+from edgek.api import digests, saved
 from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.grant import LOGS
 from edgek.api.ingress import Ingress, IngressClass
@@ -93,6 +93,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+_REVISIONED = {kind: cls for kind, cls in WORKLOADS.items() if cls.REVISIONED}
 ADOPT_RETRY_S = 5.0  # when Podman responds but fails to list containers
 
 
@@ -234,7 +235,7 @@ class _PodManager:
     async def run(self) -> None:
         kinds: tuple[type, ...] = (
             Pod, ConfigMap, Secret, Node, WorkloadPolicy, PersistentVolume, PersistentVolumeClaim,
-            ServiceAccount, Job, *ROUTING,
+            ServiceAccount, Job, *ROUTING, *_REVISIONED.values(),
         )  # fmt: skip
         cache = self._deps.cache
         with cache.changes(kinds) as changes, cache.attending(self.wake_all):
@@ -369,6 +370,12 @@ class _PodManager:
                     worker.wake()
         elif key.kind == WorkloadPolicy.KIND:
             self.wake_all()
+        elif key.kind in _REVISIONED or saved.is_copy(key):  # Other values may be in force now.
+            found = self._deps.snapshot.find(key)
+            if saved.is_copy(key) or (
+                found and self._deps.snapshot.owned(Secret, found.metadata.uid or "")
+            ):
+                self.wake_all()
         else:
             for worker in self._pods.workers.values():
                 if key in worker.state.objects:

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 import trio
 from attrs import evolve
 
-from edgek.api.core import Node, Service
+from edgek.api.core import Node, Secret, Service
 from edgek.api.kinds.pod import (
     CONFIG_CURRENT,
     DEVICES_ATTACHED,
@@ -42,7 +42,7 @@ from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
 from edgek.api.podspec import references
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, restart_rule
 from edgek.api.podspec.state import has_docker_names
-from edgek.api.workload import NEXT_IMAGES
+from edgek.api.workload import NEXT_IMAGES, Workload
 from edgek.controllers.partition.policy import (
     CUT_OFF,
     cut_off_message,
@@ -51,6 +51,7 @@ from edgek.controllers.partition.policy import (
     unheard_message,
 )
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
+from edgek.explain.findings import top_workload
 from edgek.mounts.contents import has_downward_api
 from edgek.mounts.pinned import Pinned
 from edgek.mounts.usage import StorageLimits, limits_of
@@ -243,6 +244,7 @@ class PodWorker:
         if state.quarantined:
             return float("inf")
         self._find_obstacle()
+        self._find_saved_values()
         self.no_port = self.port_refusal()
         self._fetch_next_images()
         self._find_moved_peers()
@@ -288,6 +290,17 @@ class PodWorker:
             elif found.message:
                 self._event("Warning", "FailedMount", found.message)
         self._obstacle, state.admitted = found, not found.message
+
+    def _find_saved_values(self) -> None:
+        state, snapshot, found = self.state, self._deps.snapshot, {}
+        top = top_workload(state.pod, snapshot)
+        if isinstance(top, Workload) and snapshot.owned(Secret, top.metadata.uid or ""):
+            from edgek.controllers.workloads import values
+
+            found = values.for_pod(state.pod, top, snapshot)
+        if found != state.objects.saved and not state.is_ending():
+            state.objects.saved = found
+            self.retry_blocked(volumes=True)
 
     def _fetch_next_images(self) -> None:
         request = self.state.pod.metadata.annotations.get(NEXT_IMAGES)

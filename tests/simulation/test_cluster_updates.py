@@ -56,6 +56,12 @@ def test_an_undo_with_data_survives_an_accident_and_a_restart(shape, accident):
         assert trials.run(seed, shape, trials.undone_by_hand, accident) == "", seed
 
 
+@pytest.mark.long
+def test_a_rollback_undoes_a_changed_secret_on_every_host():
+    for seed in seeds(1):
+        assert trials.run(seed, [*SHAPES][seed % len(SHAPES)], trials.changed_secret) == "", seed
+
+
 @pytest.mark.parametrize("shape", [*SHAPES, pytest.param(FOLDERS, marks=pytest.mark.long)])
 def test_updates_survive_a_storm(shape):
     for seed in seeds(1):

@@ -62,8 +62,8 @@ def convert(files: tuple[str, ...], to: str) -> None:
 def _detach(doc: dict[str, Any]) -> None:
     """Remove what only an apply of the Compose file could keep up to date."""
     from edgek.api.podspec.options import COMPOSE_UNGRANTED
+    from edgek.api.restarts import CONFIG_HASH
     from edgek.compose.draft import PROJECT, SERVICE
-    from edgek.compose.translate import CONFIG_HASH
 
     meta, pod = doc["metadata"], doc.get("spec", {}).get("template", {}).get("metadata", {})
     if doc["kind"] == "Job":  # Its name ends in a hash.

@@ -141,7 +141,7 @@ def pods_of(workload: Workload, snapshot: Snapshot) -> tuple[list[Pod], list[Pod
     """Return the pods of the workload's template, and its other pods."""
     new: list[Pod] = []
     old: list[Pod] = []
-    for template, pods in _revisions(workload, snapshot):
+    for template, pods in revisions(workload, snapshot):
         (new if _is_same(template, wanted(workload)) else old).extend(pods)
     return new, old
 
@@ -172,7 +172,7 @@ def _running_before(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec |
     """Return the template of the oldest other pod that is ready, for when none has passed yet."""
     found = [
         (template, pod)
-        for template, pods in _revisions(workload, snapshot)
+        for template, pods in revisions(workload, snapshot)
         if not _is_same(template, wanted(workload))
         for pod in filter(podstate.is_ready, pods)
     ]
@@ -256,7 +256,7 @@ def _record(workload: Workload, update: Update, me: str, *, tell: bool = False) 
     return Result(writes, (Notice(workload, type_, update.state, message + update.fault),))
 
 
-def _revisions(
+def revisions(
     workload: Workload, snapshot: Snapshot
 ) -> Iterator[tuple[PodTemplateSpec, Sequence[Pod]]]:
     """Yield each template that has pods, with those pods."""
@@ -269,6 +269,11 @@ def _revisions(
         names = (revision.metadata.name, history.hash_of(revision))
         if pods := tuple(pod for pod in own if pod.metadata.labels.get(REVISION_HASH) in names):
             yield history.template_of(revision), pods
+
+
+def identity(template: PodTemplateSpec) -> str:
+    """Return a hash that is the same for a template in the spec, a record and a revision."""
+    return template_hash(defaults.template(_without_hash(template)))
 
 
 def _without_hash(template: PodTemplateSpec) -> PodTemplateSpec:

@@ -30,9 +30,18 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
             from edgek.controllers.workloads import restarts
 
             return restarts.reconcile(
-                workload, snapshot, now, node_name, partial(roll, snapshot, key, now)
+                workload, snapshot, now, node_name, partial(save, snapshot, key, now)
             )
-        return roll(snapshot, key, now)
+        return save(snapshot, key, now)
+
+    def save(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        workload = snapshot.get(cls, key.namespace, key.name)
+        if workload is None or not _may_save(workload, snapshot):
+            return roll(snapshot, key, now)
+        from edgek.controllers.workloads import values
+
+        step = values.step(workload, snapshot, now, node_name)
+        return step if step.writes else Gate(True, step).plus(roll(snapshot, key, now))
 
     def roll(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         workload = snapshot.get(cls, key.namespace, key.name)
@@ -49,13 +58,22 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         return [workload.key for workload in snapshot.list(cls, policy.key.namespace)]
 
     def keys_concerned(obj: Object, snapshot: Snapshot) -> list[ObjectKey]:
-        found = [w.key for w in snapshot.list(cls, obj.key.namespace or None) if is_concerned(w)]
+        beside = snapshot.list(cls, obj.key.namespace or None)
+        found = [w.key for w in beside if is_concerned(w) or _may_save(w, snapshot)]
         own = controller.watches.get(type(obj))
         return [*found, *(own(obj, snapshot) if own else ())]
 
     watches = {**controller.watches, WorkloadPolicy: keys_beside}
     watches |= dict.fromkeys((ConfigMap, Secret, Member), keys_concerned)
     return evolve(controller, reconcile=reconcile, watches=watches)
+
+
+def _may_save(workload: Workload, snapshot: Snapshot) -> bool:
+    if workload.metadata.deletion_timestamp is not None:
+        return False
+    ruled = any(p.spec.rollback for p in snapshot.list(WorkloadPolicy, workload.key.namespace))
+    is_asked = ruled and policy_for(workload, "together", snapshot)
+    return bool(is_asked or snapshot.owned(Secret, workload.metadata.uid or ""))
 
 
 def _is_tracked(workload: Workload, snapshot: Snapshot) -> bool:

@@ -41,7 +41,7 @@ from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
 from edgek.controllers.storage import switch
 from edgek.controllers.storage.losses import Gap
-from edgek.controllers.workloads import probation, snapshots
+from edgek.controllers.workloads import probation, snapshots, values
 from edgek.store.api import Write
 
 Top = Deployment | StatefulSet
@@ -105,7 +105,7 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
         return _note(pod, top, foreign, "")
     if foreign and not _is_wanted(pod, top, update, snapshot):
         return Step(Do.WAIT, why=f"the claim {foreign[0].claim} has another revision's data")
-    if rules and _repeats_the_update(pod, top, update):
+    if rules and _repeats_the_update(pod, top, update, snapshot):
         return Step(Do.WAIT, why=(
             "it would get the changed ConfigMap or Secret too, and no rollback would protect its "
             f"data; correct the value, or try it again: {command('rollout retry', top.key)}"
@@ -159,10 +159,14 @@ def _to_restore(
     ))  # fmt: skip
 
 
-def _repeats_the_update(pod: Pod, top: Top, update: Update) -> bool:
-    """After a restart for changed values, a pod of the good template is the same as a new one."""
+def _repeats_the_update(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
+    """After a restart for changed values, a pod of the good template is the same as a new one,
+    unless its own values were saved."""
     is_unproven = update.data and update.state != PASSED and not update.was_ready
     if not is_unproven or update.good is None or pod.status.phase != podstate.PENDING:
+        return False
+    has_copies = values.in_force(top, update.good, snapshot)
+    if has_copies and not values.unsaved(top, update.good, snapshot):
         return False
     is_held_back = top.spec.paused if isinstance(top, Deployment) else top.partition()
     is_old = pod.metadata.annotations.get(restarts.STAMP, "") != restarts.restarts_of(top).stamp

@@ -263,6 +263,26 @@ async def test_a_policy_restores_data_only_for_those_who_may_write_files():
         assert (await it.create("ed", policy("Restore"))).status == 201
 
 
+async def test_only_the_agent_writes_saved_values():
+    name, merge = "edgek-saved-x", {"content-type": "application/merge-patch+json"}
+    copy = doc("Secret", name, data={"data.a": "MQ=="}, type="Opaque")
+    async with cluster() as it:
+        await it.refuses("ed", copy, "only the agent writes")
+        assert (await it.create("", copy)).status == 403
+        await it.world.store.commit([Apply(ObjectKey("Secret", "shop", name), copy)])
+        assert await it.code("vera", "GET", path(copy)) == 403
+        for user, change in (
+            ("", {"data": {"data.a": "Mg=="}}),
+            ("ed", {"data": {"data.a": "Mg=="}}),
+            ("ed", {"metadata": {"annotations": {"cert-manager.io/certificate-name": "mine"}}}),
+        ):
+            assert await it.code(user, "PATCH", path(copy), change, **merge) == 403
+        assert await it.code("ed", "DELETE", path(copy)) == 403
+        await it.ask("ed", "DELETE", path(copy, named=False))
+        assert (await it.ask("", "GET", path(copy))).json()["data"] == copy["data"]
+        assert await it.code("", "DELETE", path(copy)) == 200
+
+
 async def test_view_reads_its_namespace_but_no_secret_and_enters_nothing():
     async with cluster() as it:
         await it.put(pod(), doc("PersistentVolumeClaim", spec=SIZE))

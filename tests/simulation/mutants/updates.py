@@ -8,7 +8,7 @@ from edgek.api.podspec import state as podstate
 from edgek.behaviours import faults, pod
 from edgek.cache import update_marks
 from edgek.cache.node_liveness import LivenessTracker
-from edgek.controllers.workloads import probation
+from edgek.controllers.workloads import probation, values
 from edgek.explain import findings
 from edgek.settledness import pods
 from edgek.storage.updates import steps
@@ -60,6 +60,10 @@ BUGS = {
     "a template passes as soon as a pod is ready": (
         ((probation, "_passes_in_s", _passes_when_ready),),
         ("broken", "daemonset", trials.steps, "serves-and-crashes"),
+    ),
+    "a rollback leaves the changed values": (
+        ((values, "in_force", lambda *_: {}),),
+        ("values", "deployment-with-data", trials.changed_secret),
     ),
     "a rollback restores nothing": (
         ((steps, "_to_restore", lambda *_: None),),

@@ -110,6 +110,7 @@ class Programs(Pods):
             if not run.is_created:
                 run.is_created, run.down_until = True, now + CREATE_S
                 return run.down_until
+            self.agent.world.check_values(self.agent, pod)
             self._restart(run)
         program = PROGRAMS[self.agent.world.behaves_as or image_of(pod).partition(":")[0]]
         ends = run.began + program.exits_s if run.crashes < program.crashes else math.inf
@@ -139,7 +140,7 @@ class Programs(Pods):
         return times.from_epoch(self.agent.wall())
 
     def _prepare(self, pod: Pod) -> None:
-        if self._lacks_image(pod):
+        if self._lacks_image(pod) or self.agent.world.lacks_values(self.agent, pod):
             self._publish(pod)
             self._later(pod.metadata.uid, MOUNT_RETRY_S, self._prepare)
         else:
@@ -152,6 +153,7 @@ class Programs(Pods):
 
     def _start(self, pod: Pod, mounts: tuple[Mount, ...]) -> None:
         self.agent.world.starting = pod
+        self.agent.world.check_values(self.agent, pod)
         super()._start(pod, mounts)
 
     def _pass_probe(self, pod: Pod) -> None:

@@ -6,20 +6,22 @@ import itertools
 from collections.abc import Callable
 from contextlib import suppress
 
-from edgek.api import levels, updates
+from edgek.api import levels, saved, updates
 from edgek.api.cluster import Member
+from edgek.api.core import Secret
 from edgek.api.pod import Pod
 from edgek.api.restarts import restarts_of
 from edgek.cache.update_marks import revision_of
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
 from tests.simulation.cluster_agent import Agent, Machine
+from tests.simulation.cluster_manifests import policy
 from tests.simulation.cluster_people import SYNCS_S, UPGRADES_S
 from tests.simulation.cluster_stateful_trials import expect, isolate
 from tests.simulation.cluster_world import small_limits
 from tests.simulation.host import Broken
 from tests.simulation.updates.programs import DEADLINE_S, PROBATION_S, PROGRAMS, image_of, is_broken
-from tests.simulation.updates.world import FIRST, UpdateWorld
+from tests.simulation.updates.world import APP, FIRST, UpdateWorld
 
 AWAY_S = (1.0, 15.0, 2.0 * DEADLINE_S)
 STORM_S, ACT_S = 240.0, 10.0
@@ -193,10 +195,7 @@ def _retry(world: UpdateWorld, agent: Agent) -> None:
 def undone_by_hand(world: UpdateWorld, accident: Callable) -> None:
     """A version passes with its new values. While the data's host has an accident, a person takes
     it back with its data on another host, and then puts the old values back too."""
-    agent = world.agents[0]
-    for member in agent.snapshot.list(Member):  # as `peers/levels.py` does
-        marked = with_annotations(member, {levels.ANNOTATION: str(levels.LEVEL)})
-        agent.commit(*edit(member, marked), who="levels")
+    agent = _raise_levels(world)
     revision = revision_of(agent.snapshot.list(Pod)[0])
     world.change_values(agent, "old")
     world.apply(agent, FIRST)
@@ -215,6 +214,37 @@ def undone_by_hand(world: UpdateWorld, accident: Callable) -> None:
     world.calm()
     expect(world.running() == [FIRST] * world.shape.pods, f"{world.running()} run")
     expect(restarts_of(agent.snapshot.find(world.key)).count == 2, "not two restarts")
+
+
+def _raise_levels(world: UpdateWorld) -> Agent:
+    agent = world.agents[0]
+    for member in agent.snapshot.list(Member):  # as `peers/levels.py` does
+        marked = with_annotations(member, {levels.ANNOTATION: str(levels.LEVEL)})
+        agent.commit(*edit(member, marked), who="levels")
+    return agent
+
+
+def changed_secret(world: UpdateWorld) -> None:
+    """A version passes, and the next one fails with another value in the same Secret. Hosts have
+    accidents meanwhile, and after the rollback all of them lose their power."""
+    rng, agent = world.rng, _raise_levels(world)
+    world.operators.apply(agent, policy(APP, rollback=world.rules, together=True))
+    world.values = {"sound:2": "old", "crashes:3": "new"}
+    world.apply(agent, "sound:2")
+    world.await_(lambda: "sound:2" in world.ledger.passed, "it does not pass")
+    world.net.run(1.0)
+    world.apply(rng.choice(world.agents), "crashes:3")
+    for machine in rng.sample(world.staying, 2):
+        world.net.run(rng.choice((0.5, 2.0, 6.0)))
+        rng.choice((power_cut, crash, partition))(world, machine)
+    good = ["sound:2"] * world.shape.pods
+    world.await_(lambda: bool(world.ledger.failed) and world.running() == good, "no rollback")
+    world.net.run(AWAY_S[-1] + 1)
+    blackout(world, machine)
+    world.calm()
+    expect(world.running() == good, f"{world.running()} run")
+    copies = [s for s in world.agents[0].snapshot.list(Secret) if saved.is_copy(s.key)]
+    expect(len(copies) == 1, f"{len(copies)} copies are left")
 
 
 def long_power_cut(world: UpdateWorld, machine: Machine) -> None:

@@ -6,6 +6,7 @@
                 what a version wrote whose rollback its node knows
     new data    a version starts on all writes, but for those that a rollback has undone, which are
                 never those of a version that has passed, unless a person has undone it
+    values      where values are saved, a version that has passed starts only with its own
     undone      at rest after a rollback, all pods run the good version, the spec is the person's,
                 and every node says so
 
@@ -26,10 +27,14 @@ from edgek.api import updates
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.restarts import RELOADER
+from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.restarts import CONFIG_HASH, RELOADER
 from edgek.behaviours import registry as behaviours
 from edgek.controllers.runtime.naming import template_hash
+from edgek.controllers.workloads import values
+from edgek.explain.findings import top_workload
 from edgek.explain.settled import UNSETTLED
+from edgek.mounts.env import decode_secret
 from edgek.store.api import Replace, Write
 from edgek.util.revisions import RESTORE_DATA
 from tests.simulation import cluster_manifests as manifests
@@ -180,6 +185,7 @@ class UpdateWorld(ClusterWorld):
         self.behaves_as = ""  # the program that all containers run, whatever their image
         self.starting: Pod | None = None
         self.annotations: dict[str, str] = {}  # of the workload
+        self.values: dict[str, str] = {}  # by image, if its pods read the Secret
         self.on_step: Callable[[str], None] | None = None  # It gets each line of the trace.
         super().__init__(seed, 3, stateful=True)
         self.net.weather = self.fair
@@ -189,6 +195,7 @@ class UpdateWorld(ClusterWorld):
         rules |= {"data": "Restore", "keepSnapshots": 1} if self.shape.has_data else {}
         names = CLAIMS if self.shape.has_data and self.shape.kind == "Deployment" else ()
         agent = self.rng.choice(self.agents)
+        self.rules = rules
         self.operators.apply(agent, manifests.policy(APP, rollback=rules))
         folder = partial(manifests.folder_claim, node=agent.name)
         claim = folder if self.shape.in_folders else manifests.claim
@@ -220,8 +227,39 @@ class UpdateWorld(ClusterWorld):
         self.note(f"a person applies {image} on {agent.name}")
         doc = self.shape.manifest(image)
         doc["metadata"]["annotations"] = self.annotations
+        if image in self.values:
+            self._add_secret(agent, doc["spec"]["template"], self.values[image])
         self.operators.apply(agent, doc)
         self.ledger.images[template_hash(agent.snapshot.find(self.key).template())] = image
+
+    def _add_secret(self, agent: Agent, template: Doc, value: str) -> None:
+        """As in a Compose project, the Secret comes first, and the template has its hash."""
+        meta = {"name": APP, "namespace": "default", "labels": {"app": APP, COMPOSE_PROJECT: APP}}
+        doc = {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "stringData": {"a": value}}
+        self.operators.apply(agent, doc)
+        template["metadata"]["annotations"] = {CONFIG_HASH: value}
+        template["spec"]["containers"][0]["envFrom"] = [{"secretRef": {"name": APP}}]
+
+    def lacks_values(self, agent: Agent, pod: Pod) -> bool:
+        """Return whether the pod waits for its Secret, as in `pods/actions.py`."""
+        if image_of(pod) not in self.values:
+            return False
+        top, presence = top_workload(pod, agent.snapshot), agent.snapshot.presence
+        is_unsure = top is not None and bool(presence.back or presence.starting)
+        is_late = is_unsure and values.may_be_late(pod, top, agent.snapshot)
+        return is_late or self._secret(agent, pod) is None
+
+    def check_values(self, agent: Agent, pod: Pod) -> None:
+        image = image_of(pod)
+        if image in self.values and image in self.ledger.passed:
+            got = decode_secret(self._secret(agent, pod), "a").decode()
+            if got != self.values[image]:
+                raise Broken(f"values: {agent.name} starts {image} with the value {got}")
+
+    def _secret(self, agent: Agent, pod: Pod) -> Object | None:
+        key, top = ObjectKey("Secret", "default", APP), top_workload(pod, agent.snapshot)
+        copies = values.for_pod(pod, top, agent.snapshot) if top else {}
+        return copies.get(key) or agent.snapshot.find(key)
 
     def change_values(self, agent: Agent, value: str) -> None:
         """The workload restarts for this ConfigMap from its next `apply` on."""

@@ -1,0 +1,199 @@
+"""Saves what a template gets from ConfigMaps and Secrets, and says when a pod uses those copies.
+
+Values are saved while the spec has the template and a ready pod runs on them. They must have stood
+for a moment, because an apply writes them before the template that they belong to. A change that
+makes no new template is saved once the pods have had it for a probation. The functions are pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import cast
+
+from attrs import evolve
+
+from edgek.admission.chain import Room
+from edgek.api import records, saved
+from edgek.api.core import Secret
+from edgek.api.kinds.certificate import ISSUED_FOR
+from edgek.api.kinds.pod import CONFIG_CURRENT
+from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
+from edgek.api.pod import Pod, PodTemplateSpec
+from edgek.api.podspec import references
+from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.restarts import CONFIG_HASH, restarts_of
+from edgek.api.updates import PASSED, ROLLED_BACK, update_of, wanted
+from edgek.api.workload import WORKLOADS, Workload
+from edgek.cache.node_liveness import BACK_S, away_since
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.runtime.naming import short_hash
+from edgek.controllers.runtime.types import Result
+from edgek.controllers.runtime.writes import controller_of, create, delete, edit, with_annotations
+from edgek.controllers.workloads import probation
+from edgek.controllers.workloads.restarts import QUIET_S
+from edgek.store.api import Write
+
+# A node notes "HASH TIME" under it: the versions to save, and since when it has seen them.
+PREFIX = f"{records.PREFIX}values-"
+
+
+def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
+    """Return the writes that save and remove copies, if any are due."""
+    saves, mine = is_saving(workload, snapshot), PREFIX + short_hash(me, length=10)
+    if surplus := _surplus(workload, snapshot, saves):
+        if snapshot.presence.back or snapshot.presence.starting:  # It may not know of a need yet.
+            return Result(requeue_after_s=BACK_S)
+        return Result(tuple(map(delete, surplus)))
+    due, needed_s = _due(workload, snapshot) if saves else ([], 0.0)
+    if not due:
+        return Result(edit(workload, with_annotations(workload, {mine: None})))
+    found = (obj.metadata for key in due if (obj := snapshot.find(key)))
+    versions = [(meta.uid, meta.generation) for meta in found]  # Viewers can read the note.
+    digest = short_hash(probation.identity(wanted(workload)), due, versions, length=10)
+    noted, _, since = workload.metadata.annotations.get(mine, "").partition(" ")
+    if noted != digest or float(since) > now:
+        return Result(edit(workload, with_annotations(workload, {mine: f"{digest} {now}"})))
+    if (left_s := float(since) + needed_s - now) > 0:
+        return Result(requeue_after_s=left_s)
+    return Result(tuple(_save(workload, due, snapshot)) if _ready(workload, snapshot) else ())
+
+
+def is_saving(workload: Workload, snapshot: Snapshot) -> bool:
+    """The default rule of `edgek update` does not count, because that changes no values."""
+    policy = policy_for(workload, "together", snapshot)
+    if not (policy and policy.spec.together and workload.REVISIONED):
+        return False
+    kinds = (cls for cls in WORKLOADS.values() if cls.REVISIONED)
+    others = (each for cls in kinds for each in snapshot.list(cls, workload.key.namespace))
+    ruled = (each for each in others if policy_for(each, "rollback", snapshot))
+    return any(policy_for(each, "together", snapshot) == policy for each in ruled)
+
+
+def for_pod(pod: Pod, workload: Workload, snapshot: Snapshot) -> dict[ObjectKey, saved.Values]:
+    """Return what the pod reads instead of the stored objects."""
+    template = _template_of(pod, workload, snapshot)
+    copies = in_force(workload, template, snapshot) if template else {}
+    return {key: saved.original(copy) for key, copy in copies.items()}
+
+
+def may_be_late(pod: Pod, workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the pod may have copies that this node, which is catching up, still lacks."""
+    template = _template_of(pod, workload, snapshot) if is_saving(workload, snapshot) else None
+    return bool(template and _is_left(workload, template) and unsaved(workload, template, snapshot))
+
+
+def in_force(
+    workload: Workload, template: PodTemplateSpec, snapshot: Snapshot
+) -> dict[ObjectKey, Secret]:
+    """Return the copies that the template's pods use."""
+    copies, is_left = _copies(workload, template, snapshot), _is_left(workload, template)
+    return {k: copy for k, copy in copies.items() if is_left or _is_tied(workload, k, snapshot)}
+
+
+def differs(copy: Secret, snapshot: Snapshot) -> bool:
+    return _copy(copy, *saved.source_of(copy), snapshot) != copy
+
+
+def unsaved(workload: Workload, template: PodTemplateSpec, snapshot: Snapshot) -> list[ObjectKey]:
+    """Return the template's objects that have no copy. A rollback never undoes a renewal."""
+    namespace, copies = workload.key.namespace, _copies(workload, template, snapshot)
+    used = {ObjectKey(ref.kind, namespace, ref.name) for ref in references.of_pod(template.spec)}
+    found = ((key, snapshot.find(key)) for key in sorted(used - copies.keys()))
+    return [key for key, obj in found if not (obj and ISSUED_FOR in obj.metadata.annotations)]
+
+
+def _is_left(workload: Workload, template: PodTemplateSpec) -> bool:
+    """Return whether the stored values belong to another template, or to a failed update."""
+    is_wanted = probation.identity(template) == probation.identity(wanted(workload))
+    return not is_wanted or _state(workload) == ROLLED_BACK
+
+
+def _is_tied(workload: Workload, key: ObjectKey, snapshot: Snapshot) -> bool:
+    """Return whether a change of the object comes with a new template."""
+    found, is_hashed = snapshot.find(key), CONFIG_HASH in workload.template().metadata.annotations
+    is_of_project = is_hashed and found is not None and COMPOSE_PROJECT in found.metadata.labels
+    return is_of_project or f"{key.kind} {key.name}" in restarts_of(workload).versions
+
+
+def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float]:
+    """Return the objects to save for the wanted template, and for how long they must not change."""
+    template, state = wanted(workload), _state(workload)
+    if state == ROLLED_BACK or restarts_of(workload).pending:
+        return [], 0.0
+    pods = _ready(workload, snapshot)
+    conditions = (get_condition(pod.status.conditions, CONFIG_CURRENT) for pod in pods)
+    older = " ".join(condition.message or "" for condition in conditions if condition)
+    needed = {(r.kind, r.name) for r in references.of_pod(template.spec) if not r.source.optional}
+
+    def runs_on(key: ObjectKey) -> bool:
+        is_there = snapshot.find(key) is not None or (key.kind, key.name) not in needed
+        return is_there and f" {key.kind} {key.name} " not in older
+
+    if new := list(filter(runs_on, unsaved(workload, template, snapshot))):
+        return new, QUIET_S
+    copies = _copies(workload, template, snapshot) if pods and state == PASSED else {}
+    free = (key for key in sorted(copies) if not _is_tied(workload, key, snapshot))
+    rule = probation.rule_of(workload, snapshot)
+    needed_s = max(QUIET_S, rule.probation.seconds if rule and rule.probation else 0)
+    return [key for key in free if runs_on(key) and differs(copies[key], snapshot)], needed_s
+
+
+def _save(workload: Workload, due: list[ObjectKey], snapshot: Snapshot) -> Iterator[Write]:
+    """A copy that a quota has no room for is left out, so that the workload is not held up."""
+    template, room = probation.identity(wanted(workload)), Room(snapshot)
+    copies, owners = _copies(workload, wanted(workload), snapshot), (controller_of(workload),)
+    for key in due:
+        name = saved.NAME_PREFIX + short_hash(workload.metadata.uid, template, key, length=12)
+        meta = ObjectMeta(name=name, namespace=key.namespace, owner_references=owners)
+        old = copies.get(key) or Secret(metadata=meta, type="Opaque")
+        new = _copy(old, template, key, snapshot)
+        if key in copies:
+            yield from edit(old, new)
+        elif snapshot.find(new.key) is None and room.take(new) is None:
+            yield create(new)
+
+
+def _copy(old: Secret, template: str, key: ObjectKey, snapshot: Snapshot) -> Secret:
+    stored = cast("saved.Values", snapshot.find(key))
+    marked: Secret = with_annotations(old, {saved.RECORD: saved.record_of(template, key, stored)})
+    return evolve(marked, data=saved.data_of(stored))
+
+
+def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret]:
+    """A rollback outlasts its policy, and so do its values."""
+    update, is_undone = update_of(workload), _state(workload) == ROLLED_BACK
+    needed = [update.good] if update and update.good and (saves or is_undone) else []
+    if saves and not is_undone:
+        found = probation.revisions(workload, snapshot)
+        needed += (template for template, pods in found if any(map(podstate.is_active, pods)))
+        needed.append(wanted(workload))
+    hashes = set(map(probation.identity, needed))
+    return [copy for copy in _owned(workload, snapshot) if saved.source_of(copy)[0] not in hashes]
+
+
+def _copies(
+    workload: Workload, template: PodTemplateSpec, snapshot: Snapshot
+) -> dict[ObjectKey, Secret]:
+    found, own = _owned(workload, snapshot), probation.identity(template)
+    return {source[1]: copy for copy in found if (source := saved.source_of(copy))[0] == own}
+
+
+def _owned(workload: Workload, snapshot: Snapshot) -> list[Secret]:
+    found = snapshot.owned(Secret, workload.metadata.uid or "")
+    return [s for s in found if saved.is_copy(s.key) and saved.RECORD in s.metadata.annotations]
+
+
+def _ready(workload: Workload, snapshot: Snapshot) -> list[Pod]:
+    pods = filter(podstate.is_ready, probation.pods_of(workload, snapshot)[0])
+    return [p for p in pods if podstate.is_active(p) and away_since(p, snapshot.presence) is None]
+
+
+def _template_of(pod: Pod, workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
+    found = probation.revisions(workload, snapshot)
+    return next((each for each, pods in found if any(p.key == pod.key for p in pods)), None)
+
+
+def _state(workload: Workload) -> str:
+    return update.state if (update := update_of(workload)) else ""

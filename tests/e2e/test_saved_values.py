@@ -1,0 +1,78 @@
+"""A Compose project on two real hosts, whose changed password and file are undone."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.conftest import cluster, hosts
+from tests.e2e.test_many_hosts import until
+
+NAME, WAIT_S = "values", 180
+PROJECT = """\
+name: safe
+services:
+  app:
+    image: localhost/edgek-hello:1
+    restart: always
+    stop_grace_period: 0s
+    entrypoint:
+      - sh
+      - -c
+      - echo $$PASSWORD $$(cat /conf) >> /data/starts; [ $$PASSWORD != bad ] && exec sleep 9999
+    environment: {PASSWORD: "${PASSWORD}"}
+    configs: [{source: conf, target: /conf}]
+    volumes: ["data:/data"]
+configs: {conf: {file: conf}}
+volumes: {data: {}}
+"""
+POLICY = """\
+apiVersion: edgek.dev/v1
+kind: WorkloadPolicy
+metadata: {name: safe, namespace: safe}
+spec: {targets: {selector: {}}, together: true, rollback: {probation: 15s, data: Restore}}
+"""
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_a_changed_password_is_undone_also_after_a_power_cut() -> None:
+    with hosts(2, NAME) as two, tempfile.TemporaryDirectory(dir="/var/tmp") as name:
+        node, folder = two[0], Path(name)
+        folder.chmod(0o755)
+        (folder / "compose.yaml").write_text(PROJECT)
+
+        def apply(value: str) -> None:
+            (folder / ".env").write_text(f"PASSWORD={value}\n")
+            (folder / "conf").write_text(f"{value}-file")
+            node.edgek("apply", "-f", name)
+
+        def said(*argv: str) -> str:
+            return node.run("edgek", argv[0], "-n", "safe", *argv[1:], check=False).stdout
+
+        def await_starts(*values: str) -> None:
+            def lines() -> set[str]:
+                return {*said("exec", "deploy/app", "--", "cat", "/data/starts").splitlines()}
+
+            until(lambda: lines() == {f"{v} {v}-file" for v in values}, f"{values} ran", WAIT_S)
+
+        apply("old")
+        node.apply(POLICY)
+        until(lambda: "passed its probation" in said("why", "deploy/app"), "it is good", WAIT_S)
+        apply("bad")
+        until(lambda: "was rolled back" in said("why", "deploy/app"), "it is undone", WAIT_S)
+        await_starts("old")
+        assert "pods get the saved values of" in said("why", "deploy/app")
+
+        said("exec", "deploy/app", "--", "rm", "/data/starts")
+        for verb in ("kill", "restart"):
+            for each in two:
+                cluster(verb, each.name, name=NAME)
+        await_starts("old")
+
+        apply("mended")
+        await_starts("old", "mended")
+        node.edgek("rollout", "status", "-n", "safe", "deploy/app")
+        until(lambda: said("get", "secrets").count("edgek-saved-") == 2, "one set is left")
