@@ -65,9 +65,10 @@ def of_object(obj: Object, rights: Rights) -> Powers:
         yield from _under(at, _of_pod(spec, namespace, rights))
         yield from _under(at, _of_volumes(spec, namespace, rights))
         yield from _of_lan(pod.metadata.labels, namespace, snapshot)
-    if (update := update_of(obj)) and update.good:
-        for path, reason in _of_template(update.good, namespace, rights):
-            yield "spec.template", f"its last good template has {path}: {reason}"
+    if update := update_of(obj):
+        for recorded, which in zip(update.templates(), ("last good", "pending"), strict=False):
+            for path, reason in _of_template(recorded, namespace, rights):
+                yield "spec.template", f"its {which} template has {path}: {reason}"
     if isinstance(obj, StatefulSet):
         for index, claim in enumerate(obj.spec.volume_claim_templates):
             at, stem = (
@@ -334,8 +335,8 @@ def _pods_in(namespace: str, snapshot: Snapshot) -> Iterator[tuple[Object, StrMa
         for obj in snapshot.list(kind.cls, namespace) if kind.template or kind.cls is Pod else ():
             if pod := obj if isinstance(obj, Pod) else kind.pod_template(obj):
                 yield obj, pod.metadata.labels, pod.spec
-            if (update := update_of(obj)) and update.good:
-                yield obj, update.good.metadata.labels, update.good.spec
+            for template in update.templates() if (update := update_of(obj)) else ():
+                yield obj, template.metadata.labels, template.spec
 
 
 def _inputs(spec: PodSpec) -> Iterator[tuple[str, str]]:

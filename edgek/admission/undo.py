@@ -13,7 +13,7 @@ from edgek.api.apps import Deployment
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import ObjectKey
-from edgek.api.updates import OFF, update_of
+from edgek.api.updates import OFF, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache import update_marks
 from edgek.errors import FieldError
@@ -26,6 +26,8 @@ def record(request: Request) -> Request:
     revision, workload = stated.pop(RESTORE_DATA), request.typed()
     if request.apply or not isinstance(workload, Deployment | StatefulSet):
         _deny(request, "only `edgek rollout undo` of a Deployment or StatefulSet can ask for that")
+    if group := group_of(workload):
+        _deny(request, f"it updates together with the others of WorkloadPolicy {group.policy}")
     if (update := update_of(workload)) is None or update.state == OFF:
         _deny(request, "it has no snapshots from its updates")
     volumes = dict(update_marks.volumes_of(workload, workload.template().spec, request.view.find))

@@ -15,6 +15,7 @@ from attrs import asdict, evolve, fields_dict, frozen
 
 from edgek.api import digests, records, restarts
 from edgek.api.codec import structure_lenient, unstructure_part
+from edgek.api.groups import PHASES, Group
 from edgek.api.meta import Object
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.workload import Workload
@@ -43,18 +44,35 @@ class Update:
     was_ready: bool = False  # With `data`: a pod of an attempt since `first` has been ready.
     undone: tuple[int, ...] = ()  # the `first` of the last attempts that ordered a restore
     fault: str = ""  # why it was rolled back, with the end of the log
+    group: Group | None = None  # Only a member of a group has this, and `new`.
+    new: PodTemplateSpec | None = None  # what the open attempt runs, if that is not `good`
 
     @property
     def is_open(self) -> bool:
         return self.state == PROBATION
 
+    def progress(self) -> tuple[int, int, str]:
+        """Return what orders the records of a group's members."""
+        group = self.group if self.group and self.group.leader else Group(policy="")
+        return self.number, PHASES.index(group.phase), group.leader
+
+    def templates(self) -> list[PodTemplateSpec]:
+        """Return those that the workload may run whatever its spec says."""
+        return [template for template in (self.good, self.new) if template]
+
     def text(self) -> str:
-        good = unstructure_part(self.good) if self.good else None
-        return orjson.dumps({**asdict(self, recurse=False), "good": good}).decode()
+        doc = {k: v for k, v in asdict(self, recurse=False).items() if v is not None}
+        doc |= {k: unstructure_part(doc[k]) for k in ("good", "new") if k in doc}
+        doc |= {"group": asdict(self.group)} if self.group else {}
+        return orjson.dumps({"good": None, **doc}).decode()
 
 
 def update_of(obj: Object) -> Update | None:
     return merged(obj.metadata.annotations) if isinstance(obj, Workload) else None
+
+
+def group_of(obj: Object | None) -> Group | None:
+    return update.group if obj and (update := update_of(obj)) else None
 
 
 def merged(annotations: Mapping[str, str]) -> Update | None:
@@ -66,7 +84,7 @@ def merged(annotations: Mapping[str, str]) -> Update | None:
     last = attempts.pop()
     for other in attempts:  # The last one's writer may not have heard yet that another had ended.
         first = other.first if other.is_open else other.number + 1
-        if first > last.first and last.state in (PROBATION, ROLLED_BACK):
+        if first > last.first and last.state in (PROBATION, ROLLED_BACK) and not last.group:
             undone = tuple(sorted({*last.undone, *other.undone}))
             last = evolve(last, first=first, good=other.good, undone=undone)
     return last
@@ -85,6 +103,9 @@ def stamped(obj: T) -> T:
 def as_run(obj: T) -> T:
     """Return the object as its controller acts on it: after a rollback, with the good template."""
     update = update_of(obj)
+    if update and update.group and update.good:  # Its spec counts only once the record has it.
+        runs = (update.group.runs_new and update.new) or update.good
+        return stamped(obj) if runs == wanted(cast("Workload", obj)) else with_template(obj, runs)
     if update is None or update.state != ROLLED_BACK or update.good is None:
         return stamped(obj)
     return with_template(obj, update.good)
@@ -99,15 +120,19 @@ def with_template(obj: T, template: PodTemplateSpec) -> T:
     return cast("T", evolve(workload, metadata=evolve(obj.metadata, annotations=kept), spec=spec))
 
 
-def _order(update: Update) -> tuple[int, int, bool]:
+def _order(update: Update) -> tuple[int, int, str, int, bool]:
     """If two nodes disagree about one attempt, passing wins."""
-    return update.number, STATES.index(update.state), update.was_ready
+    return *update.progress(), STATES.index(update.state), update.was_ready
 
 
 @lru_cache(128)
 def _read(text: str) -> Update:
     doc = {name: v for name, v in orjson.loads(text).items() if name in fields_dict(Update)}
-    if doc["good"] is not None:
-        pod = cast("Pod", structure_lenient({"kind": Pod.KIND, **doc["good"]}))
-        doc["good"] = PodTemplateSpec(metadata=pod.metadata, spec=pod.spec)
+    for name in filter(doc.get, ("good", "new")):
+        pod = cast("Pod", structure_lenient({"kind": Pod.KIND, **doc[name]}))
+        doc[name] = PodTemplateSpec(metadata=pod.metadata, spec=pod.spec)
+    if "group" in doc:
+        known = ((k, v) for k, v in doc["group"].items() if k in fields_dict(Group))
+        stored: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in known}
+        doc["group"] = Group(**stored)
     return Update(**{**doc, "undone": tuple(doc["undone"])})

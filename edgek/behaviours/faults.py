@@ -13,7 +13,7 @@ from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.updates import FAULT_PREFIX, update_of
+from edgek.api.updates import FAULT_PREFIX, PROBATION, Update, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.behaviours.base import Host
 from edgek.behaviours.pod import last_exit
@@ -29,6 +29,8 @@ from edgek.explain import findings, remedies, services
 
 # Together they fit into an Event and into a line of a Notifier's message.
 FAULT_CHARS_MAX, LOG_CHARS_MAX, LOG_LINES_MAX = 300, 500, 10
+LISTENS_S = 5.0  # A server without a probe is ready before it listens.
+OTHERS_S = 2.0  # between two looks at the members of its group that a workload needs
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -40,14 +42,21 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
     if not (update and rule and update.is_open and update.good):
         return Result(edit(workload, with_annotations(workload, {key: None})))
     told = workload.metadata.annotations.get(key, "").startswith(f"{update.number} ")
-    if told or not probation.is_current(update, workload):
+    if told or not _is_judged(workload, update):
         return DONE
-    deadline_s, waits_s = probation.deadline_s(workload, rule), []
-    for pod in probation.pods_of(workload, snapshot)[0]:
+    deadline_s, waits_s, own_since = probation.deadline_s(workload, rule), [], 0.0
+    if update.group:
+        from edgek.controllers.workloads.group_pods import ready_since
+
+        patient = now < max(update.since, snapshot.presence.changed) + 2 * deadline_s
+        if (found := ready_since(workload, snapshot, patient)) is None:
+            return Result(requeue_after_s=OTHERS_S)
+        own_since = found
+    for pod in probation.pods_of(as_run(workload), snapshot)[0]:
         if pod.spec.node_name != me or not podstate.is_active(pod):
             continue
         closed = published.fault(workload, pod)
-        left_s, fault = _fault(pod, closed, update.since, deadline_s, snapshot, now)
+        left_s, fault = _fault(pod, closed, update.since, own_since, deadline_s, snapshot, now)
         if left_s == 0:
             text = f"on node {me}, {_plain(fault)[:FAULT_CHARS_MAX]}{_log_end(pod, host)}"
             marked = with_annotations(workload, {key: f"{update.number} {text}"})
@@ -56,11 +65,19 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
     return Result(requeue_after_s=min(waits_s, default=None))
 
 
+def _is_judged(workload: Workload, update: Update) -> bool:
+    if update.group:
+        return update.group.phase == PROBATION and workload.metadata.uid in update.group.judged
+    return probation.is_current(update, workload)
+
+
 def _fault(
-    pod: Pod, closed: str, since: float, deadline_s: float, snapshot: Snapshot, now: float
-) -> tuple[float, str]:
+    pod: Pod, closed: str, since: float, own_since: float, deadline_s: float, snapshot: Snapshot,
+    now: float,
+) -> tuple[float, str]:  # fmt: skip
     """Return the seconds until the pod has failed by its template's fault, and that fault.
-    `closed` says that its published ports stand in for a health check, and do not answer."""
+    `closed` says that its published ports stand in for a health check, and do not answer. A run
+    that began before `own_since` may have ended because another member of its group was down."""
     verdict, statuses = settled(pod, snapshot, now), podstate.container_statuses(pod)
     stuck = any(map(_can_never_start, statuses))
     if not _host_works(pod, snapshot) or (
@@ -69,10 +86,13 @@ def _fault(
         return math.inf, ""
     if failed := services.failure(pod, snapshot, now):
         return 0.0, failed.reason
-    for finding in verdict.findings:
+    ends = filter(None, (c.state.terminated or c.last_state.terminated for c in statuses))
+    runs = [times.to_epoch(end.started_at) for end in ends if end.started_at]
+    is_excused = bool(runs) and max(runs) < own_since + LISTENS_S
+    for finding in () if is_excused else verdict.findings:
         if finding.type == "ReadinessFlapping" or _has_crashed_twice(pod, finding, snapshot):
             return 0.0, findings.evidence(finding)
-    if (slow := next(filter(_crashes_slowly, statuses), None)) is not None:
+    if not is_excused and (slow := next(filter(_crashes_slowly, statuses), None)) is not None:
         return 0.0, f"container {slow.name} restarted {slow.restart_count} times, {last_exit(slow)}"
     unready = [c.name for c in statuses if c.state.running and not c.ready]
     messages = (c.state.waiting.message or "" for c in statuses if c.state.waiting)
@@ -83,7 +103,7 @@ def _fault(
     moments = [c.state.running.started_at for c in statuses if c.state.running]
     moments += map(times.from_wire, hooks)
     moments.append(ready.last_transition_time if ready else None)
-    since = max(since, snapshot.presence.changed, snapshot.presence.clock_set)
+    since = max(since, own_since, snapshot.presence.changed, snapshot.presence.clock_set)
     since = max([since, *map(times.to_epoch, filter(None, moments))])
     what = f"container {unready[0]} runs, but is not ready" if unready else closed
     what = verdict.reason if stuck or hooks else what

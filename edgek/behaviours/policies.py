@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from edgek.api import levels
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
 from edgek.api.kinds.daemonset import DaemonSet
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.networkpolicy import unused_rules
+from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import Object, ObjectKey
@@ -17,7 +19,7 @@ from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget, WorkloadPolicy
 from edgek.api.priority import PriorityClass
-from edgek.api.updates import update_of
+from edgek.api.updates import group_of, update_of
 from edgek.api.workload import Workload, scalable
 from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot
@@ -112,6 +114,28 @@ def _faults(host: Host) -> Controller:
     return Controller("faults", reconcile, dict.fromkeys(kinds, keys), local=True)
 
 
+def _groups(host: Host) -> Controller:
+    """Its keys are those of the policies that the members' records name."""
+    members = (Deployment, StatefulSet, DaemonSet)
+
+    def keys(obj: Object, snapshot: Snapshot) -> set[ObjectKey]:
+        found: Iterable[Object | None] = (
+            top_workload(obj, snapshot) if isinstance(obj, Pod) else obj,
+        )
+        if not isinstance(obj, (Pod, *members)):
+            found = (w for cls in members for w in snapshot.list(cls, obj.key.namespace or None))
+        named = ((w.key.namespace, group.policy) for w in found if w and (group := group_of(w)))
+        return {ObjectKey(WorkloadPolicy.KIND, *each) for each in named}
+
+    def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        from edgek.controllers.workloads import group_leader
+
+        return group_leader.reconcile(snapshot, key, now, host.config.node_name)
+
+    kinds: tuple[type[Object], ...] = (*members, Pod, Job, PersistentVolume, Node, WorkloadPolicy)
+    return Controller("groups", reconcile, dict.fromkeys(kinds, keys), local=True)
+
+
 def _rebalancing(host: Host) -> Controller:
     """It has one key, which names no object, so one node runs it for the whole cluster."""
 
@@ -130,7 +154,7 @@ def _rebalancing(host: Host) -> Controller:
 
 WORKLOAD_POLICY = Behaviour(
     kind=WorkloadPolicy,
-    controllers=lambda host: [_faults(host), _rebalancing(host)],
+    controllers=lambda host: [_faults(host), _groups(host), _rebalancing(host)],
     settled=judged_by(of_policy),
     columns=(
         NAME,

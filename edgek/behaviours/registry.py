@@ -147,6 +147,10 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
         from edgek.explain import rollback
 
         verdict = rollback.verdict(obj, update, verdict, snapshot, now)
+        if update.group and obj.metadata.deletion_timestamp is None:
+            from edgek.explain import groups
+
+            verdict = groups.verdict(obj, update, verdict, snapshot, now)
     if isinstance(obj, Workload) and is_concerned(obj):
         from edgek.explain import restarts
 
@@ -217,6 +221,10 @@ def explain(obj: Object, snapshot: Snapshot, now: float) -> tuple[str, ...]:
         from edgek.explain import rollback
 
         lines = (*rollback.lines(obj, update, snapshot), *lines)
+        if update.group:
+            from edgek.explain import groups
+
+            lines = (*groups.lines(obj, snapshot), *lines)
     if isinstance(obj, Workload) and is_concerned(obj):
         from edgek.explain import restarts
 

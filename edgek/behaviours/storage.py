@@ -53,7 +53,9 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return evolve(verdict, reason=f"{said}; earlier, {lost}", causes=())
     dismiss = f"edgek dismiss pvc/{claim.key.name} -n {claim.key.namespace}"
     remedy = f"{_recover(claim)}, or accept the loss with `{dismiss}`"
-    return Settled(UNSETTLED, lost, remedy=remedy)
+    from edgek.explain.groups import restored_by
+
+    return Settled(UNSETTLED, lost, remedy=remedy, causes=restored_by(claim, snapshot))
 
 
 def _recover(claim: PersistentVolumeClaim) -> str:

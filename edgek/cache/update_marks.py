@@ -112,14 +112,17 @@ def written_by(spec: PodSpec, namespace: str, find: Find) -> dict[str, Persisten
     mounts = [mount for container in spec.every_container for mount in container.volume_mounts]
     only_read = {m.name for m in mounts} - {m.name for m in mounts if not m.read_only}
     sources = (v.persistent_volume_claim for v in spec.volumes if v.name not in only_read)
-    found = {}
-    for name in (source.claim_name for source in sources if source and not source.read_only):
-        claim = find(ObjectKey(PersistentVolumeClaim.KIND, namespace, name))
-        if isinstance(claim, PersistentVolumeClaim):
-            volume = find(ObjectKey(PersistentVolume.KIND, "", claim.spec.volume_name or ""))
-            if isinstance(volume, PersistentVolume) and volume.claim_uid() == claim.metadata.uid:
-                found[name] = volume
-    return found
+    names = (source.claim_name for source in sources if source and not source.read_only)
+    return {name: volume for name in names if (volume := volume_named(namespace, name, find))}
+
+
+def volume_named(namespace: str, claim_name: str, find: Find) -> PersistentVolume | None:
+    claim = find(ObjectKey(PersistentVolumeClaim.KIND, namespace, claim_name))
+    if isinstance(claim, PersistentVolumeClaim):
+        volume = find(ObjectKey(PersistentVolume.KIND, "", claim.spec.volume_name or ""))
+        if isinstance(volume, PersistentVolume) and volume.claim_uid() == claim.metadata.uid:
+            return volume
+    return None
 
 
 def volumes_of(

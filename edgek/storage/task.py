@@ -22,7 +22,8 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import RESTORE, WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.updates import update_of
+from edgek.api.updates import group_of, update_of
+from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.mounts.model import Mount
 from edgek.mounts.prepare import Source
@@ -36,6 +37,7 @@ from edgek.util.on_demand import OnDemand
 if TYPE_CHECKING:
     from edgek.mounts.protected import Protected
     from edgek.storage.replicas.task import Replicas
+    from edgek.storage.updates.groups import Groups
     from edgek.storage.updates.task import Updates
     from edgek.storage.volumes.volumes import NodeVolumes
 
@@ -48,6 +50,7 @@ class Storage:
         self.volumes = OnDemand(self._build_volumes)
         self.replicas = OnDemand(self._build_replicas)
         self._updates = OnDemand(self._build_updates)
+        self._groups = OnDemand(self._build_groups)
         self._started = False
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -58,12 +61,16 @@ class Storage:
         if has_stop or self._has_file(REPLICAS_FILE) or context.snapshot.list(VolumeReplica):
             self.replicas.get()
         self._started = True
+        context.cache.observe(self._look_for_group)
+        for workload in (w for cls in WORKLOADS.values() for w in context.snapshot.list(cls)):
+            self._look_for_group(workload)
         if context.grants is not None:
             context.grants.listen(self._use_shares)
             self._use_shares()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run_volumes)
             nursery.start_soon(self._run_updates)
+            nursery.start_soon(self._run_groups)
             task_status.started()
             replicas = await self.replicas.wait(context.cache.wait_for_any, (VolumeReplica,))
             await replicas.run()
@@ -72,7 +79,13 @@ class Storage:
         context, replicas = self._context, self.replicas.built
         found = obstacles.find(pod, rivals, context.snapshot, context.config.node_name)
         found = found if replicas is None else replicas.boot.obstacle(pod, found)
+        if self._groups.built:
+            found = self._groups.built.obstacle(pod, self._topmost(pod), found)
         return self._updates.get().obstacle(pod, found) if self._has_updates(pod) else found
+
+    def _look_for_group(self, obj: Object, _: Object | None = None) -> None:
+        if not self._groups.built and group_of(obj):
+            self._groups.get()
 
     def _has_updates(self, pod: Pod) -> bool:
         """Return whether a snapshot or a restore might be due before the pod may run."""
@@ -146,6 +159,9 @@ class Storage:
     async def _run_updates(self) -> None:
         await (await self._updates.wait(trio.sleep_forever)).run()
 
+    async def _run_groups(self) -> None:
+        await (await self._groups.wait(trio.sleep_forever)).run()
+
     async def _until_used(self) -> None:
         context = self._context
         if not self._has_file(VOLUMES_FILE) and not any(map(context.snapshot.list, KINDS)):
@@ -165,6 +181,11 @@ class Storage:
         from edgek.storage.updates.task import Updates
 
         return Updates(self._context, self.volumes.get())
+
+    def _build_groups(self) -> Groups:
+        from edgek.storage.updates.groups import Groups
+
+        return Groups(self._context, self.volumes.get)
 
     def _build_replicas(self) -> Replicas:
         from edgek.storage.replicas.task import Replicas

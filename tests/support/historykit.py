@@ -67,7 +67,7 @@ class HistoryBench(Bench):
         )
         state = ContainerState(running=ContainerStateRunning(started_at=at))
         status = ContainerStatus(
-            name="c", ready=True, restart_count=restarts, state=state,
+            name=pod.spec.containers[0].name, ready=True, restart_count=restarts, state=state,
             last_state=ContainerState(terminated=ended),
         )  # fmt: skip
         if waiting:

@@ -8,6 +8,8 @@ from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.pod import Pod
+from edgek.api.updates import group_of
+from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.scheduler.needs import needs, refusal
@@ -42,6 +44,12 @@ def with_companions(
 def why_immovable(volumes: Volumes, snapshot: Snapshot) -> str:
     """Explain why the volumes cannot move, whatever the target is, or return ""."""
     every = with_companions(volumes, snapshot)
+    for key in filter(None, (volume.claim_key() for volume in every)):
+        found = (
+            group_of(w) for cls in WORKLOADS.values() for w in snapshot.list(cls, key.namespace)
+        )
+        if any(g and g.is_led and g.snapshot and key.name in g.claims for g in found):
+            return f"claim {key.name} must stay for a rollback until its group's update has ended"
     for volume in every:
         if problem := _why_fixed(volume, snapshot):
             whose = "" if volume in volumes else ", which its pod also uses,"

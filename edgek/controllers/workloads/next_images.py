@@ -13,11 +13,12 @@ from edgek.access.accounts import pull_secret_names
 from edgek.api import digests, levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
+from edgek.api.groups import FETCHING
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.pinning import pinned
-from edgek.api.updates import ROLLED_BACK, update_of
+from edgek.api.updates import ROLLED_BACK, group_of, update_of
 from edgek.api.workload import FETCHED, NEXT_IMAGES, Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import template_hash
@@ -40,7 +41,8 @@ def hold(
         writes += edit(pod, asking)
         if pending(asking, snapshot) is not None:
             held.add(pod.key)
-    for pod in filter(podstate.is_active, others):
+    is_led = (group := group_of(workload)) and group.phase == FETCHING  # Its leader asks.
+    for pod in filter(podstate.is_active, () if is_led else others):
         writes += edit(pod, with_annotations(pod, {NEXT_IMAGES: None, FETCHED: None}))
     return held, writes
 
@@ -48,9 +50,13 @@ def hold(
 def pending(pod: Pod, snapshot: Snapshot) -> str | None:
     """Return the error of the fetch that the pod waits for, "" while it has not failed, or None if
     the pod does not wait. Only a pod that serves is worth waiting with."""
-    asked = pod.metadata.annotations.get(NEXT_IMAGES)
-    serves = podstate.is_active(pod) and podstate.is_ready(pod)
-    if not asked or not serves or pod.spec.node_name in snapshot.presence.away:
+    serves = podstate.is_ready(pod) and pod.spec.node_name not in snapshot.presence.away
+    return unanswered(pod) if serves else None
+
+
+def unanswered(pod: Pod) -> str | None:
+    """Like `pending`, whether or not the pod serves."""
+    if not (asked := pod.metadata.annotations.get(NEXT_IMAGES)) or not podstate.is_active(pod):
         return None
     revision, _, error = pod.metadata.annotations.get(FETCHED, "").partition(" ")
     return (error or None) if revision == asked.partition(" ")[0] else ""

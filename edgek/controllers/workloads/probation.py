@@ -33,6 +33,7 @@ from edgek.api.updates import (
     RETRY,
     ROLLED_BACK,
     Update,
+    group_of,
     update_of,
     wanted,
 )
@@ -49,7 +50,7 @@ from edgek.controllers.workloads import history, progress, published, snapshots
 DEADLINE_S = progress.PROGRESS_DEADLINE_S
 UNDONE_MAX = 10
 RECHECK_S = 30.0  # Not every change of a pod or a node wakes a Deployment.
-_EVENTS = {
+EVENTS = {
     PROBATION: ("Normal", "The new template is on probation"),
     PASSED: ("Normal", "The new template has passed its probation"),
     ROLLED_BACK: ("Warning", "Rolled back to the last good template: "),
@@ -64,10 +65,10 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
     number, undone = (update.number + 1, update.undone) if update else (1, ())
     off = Update(number=number, state=OFF, since=now, first=number, undone=undone)
     if rule is None:
-        return _record(workload, off, me) if update and update.state != OFF else DONE
+        return record(workload, off, me) if update and update.state != OFF else DONE
     if update is None or not is_current(update, workload):
         begun = _begin(workload, update, off, rule, snapshot)
-        return _record(workload, begun, me, tell=begun.is_open and begun.good is not None)
+        return record(workload, begun, me, tell=begun.is_open and begun.good is not None)
     if not update.is_open:
         return DONE
     return _judge(workload, under(rule, update), rule, snapshot, now, me)
@@ -82,10 +83,13 @@ def under(rule: PolicyRollback, update: Update) -> Update:
 
 def rule_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
     """Return the policy's settings. With OnDelete, the controller could not replace failed pods."""
-    by_hand = not isinstance(workload, Deployment) and (
-        workload.spec.update_strategy.type == ON_DELETE
-    )
-    return None if by_hand else rollback_of(workload, snapshot)
+    group = group_of(workload)
+    shared = group.rule() if group and group.is_led else None
+    return shared if is_by_hand(workload) else rollback_of(workload, snapshot) or shared
+
+
+def is_by_hand(workload: Workload) -> bool:
+    return not isinstance(workload, Deployment) and workload.spec.update_strategy.type == ON_DELETE
 
 
 def is_current(update: Update, workload: Workload) -> bool:
@@ -121,7 +125,7 @@ def is_restart(workload: Workload, good: PodTemplateSpec) -> bool:
     new = wanted(workload)
     stamp = {STAMP: new.metadata.annotations.get(STAMP, "")}
     meta = evolve(good.metadata, annotations={**good.metadata.annotations, **stamp})
-    return _is_same(evolve(good, metadata=meta), new)
+    return is_same(evolve(good, metadata=meta), new)
 
 
 def to_update(workload: Workload) -> int:
@@ -142,7 +146,7 @@ def pods_of(workload: Workload, snapshot: Snapshot) -> tuple[list[Pod], list[Pod
     new: list[Pod] = []
     old: list[Pod] = []
     for template, pods in revisions(workload, snapshot):
-        (new if _is_same(template, wanted(workload)) else old).extend(pods)
+        (new if is_same(template, wanted(workload)) else old).extend(pods)
     return new, old
 
 
@@ -151,10 +155,10 @@ def _begin(
 ) -> Update:
     """Fill in the record `new` for the attempt that follows `last`."""
     new = evolve(new, state=PROBATION, revision=template_hash(wanted(workload)))
-    good = (last.good if last else None) or _running_before(workload, snapshot)
+    good = (last.good if last else None) or running_before(workload, snapshot)
     if good is None:
         return new
-    if _is_same(good, wanted(workload)):
+    if is_same(good, wanted(workload)):
         return evolve(new, state=PASSED, good=good)
     if last and last.good and last.is_open:  # The data may have changed since `good` ran.
         untouched, new = last.data, evolve(new, first=last.first, was_ready=last.was_ready)
@@ -168,12 +172,12 @@ def _begin(
     return evolve(new, good=good, data=data)
 
 
-def _running_before(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
+def running_before(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
     """Return the template of the oldest other pod that is ready, for when none has passed yet."""
     found = [
         (template, pod)
         for template, pods in revisions(workload, snapshot)
-        if not _is_same(template, wanted(workload))
+        if not is_same(template, wanted(workload))
         for pod in filter(podstate.is_ready, pods)
     ]
     return min(found, key=lambda each: podstate.created_at(each[1]))[0] if found else None
@@ -189,11 +193,11 @@ def _judge(
 ) -> Result:
     new, old = pods_of(workload, snapshot)
     if update.data and not update.was_ready and any(map(_was_ready, new)):
-        return _record(workload, evolve(update, was_ready=True), me)
-    left_s = _passes_in_s(workload, update, rule, new, old, snapshot, now)
+        return record(workload, evolve(update, was_ready=True), me)
+    left_s = passes_in_s(workload, update, rule, new, old, snapshot, now)
     if left_s == 0:
         passed = evolve(update, state=PASSED, since=now, good=wanted(workload))
-        return _record(workload, passed, me, tell=update.good is not None)
+        return record(workload, passed, me, tell=update.good is not None)
     reports = (v for k, v in workload.metadata.annotations.items() if k.startswith(FAULT_PREFIX))
     fault = min((text for text in reports if text.startswith(f"{update.number} ")), default="")
     if not fault or why_not(workload, update, snapshot):
@@ -204,10 +208,10 @@ def _judge(
     failed = evolve(
         update, state=ROLLED_BACK, since=now, undone=undone, fault=fault.partition(" ")[2]
     )
-    return _record(workload, failed, me, tell=True)
+    return record(workload, failed, me, tell=True)
 
 
-def _passes_in_s(
+def passes_in_s(
     workload: Workload,
     update: Update,
     rule: PolicyRollback,
@@ -247,12 +251,12 @@ def _may_roll_back(
     return decides and not home.may_be_stale(workload, snapshot)
 
 
-def _record(workload: Workload, update: Update, me: str, *, tell: bool = False) -> Result:
+def record(workload: Workload, update: Update, me: str, *, tell: bool = False) -> Result:
     marks: dict[str, str | None] = {PREFIX + short_hash(me, length=10): update.text()}
     writes = edit(workload, with_annotations(workload, marks))
     if not tell:
         return Result(writes)
-    type_, message = _EVENTS[update.state]
+    type_, message = EVENTS[update.state]
     return Result(writes, (Notice(workload, type_, update.state, message + update.fault),))
 
 
@@ -263,7 +267,7 @@ def revisions(
     uid = workload.metadata.uid or ""
     for rs in snapshot.owned(ReplicaSet, uid):
         if pods := snapshot.owned(Pod, rs.metadata.uid or ""):
-            yield _without_hash(rs.template()), pods
+            yield without_hash(rs.template()), pods
     own = snapshot.owned(Pod, uid)
     for revision in snapshot.owned(ControllerRevision, uid):
         names = (revision.metadata.name, history.hash_of(revision))
@@ -273,16 +277,16 @@ def revisions(
 
 def identity(template: PodTemplateSpec) -> str:
     """Return a hash that is the same for a template in the spec, a record and a revision."""
-    return template_hash(defaults.template(_without_hash(template)))
+    return template_hash(defaults.template(without_hash(template)))
 
 
-def _without_hash(template: PodTemplateSpec) -> PodTemplateSpec:
+def without_hash(template: PodTemplateSpec) -> PodTemplateSpec:
     labels = {k: v for k, v in template.metadata.labels.items() if k != TEMPLATE_HASH}
     return evolve(template, metadata=evolve(template.metadata, labels=labels))
 
 
-def _is_same(a: PodTemplateSpec, b: PodTemplateSpec) -> bool:
-    return a == b or defaults.template(_without_hash(a)) == defaults.template(_without_hash(b))
+def is_same(a: PodTemplateSpec, b: PodTemplateSpec) -> bool:
+    return a == b or defaults.template(without_hash(a)) == defaults.template(without_hash(b))
 
 
 def _was_ready(pod: Pod) -> bool:

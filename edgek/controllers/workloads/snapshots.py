@@ -15,7 +15,7 @@ from edgek.api.kinds.statefulset import ROLLING, StatefulSet
 from edgek.api.kinds.workloadpolicy import RESTORE, PolicyRollback
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.updates import OFF, ROLLED_BACK, Update, as_run, update_of
+from edgek.api.updates import OFF, ROLLED_BACK, Update, as_run, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
@@ -30,12 +30,12 @@ STOP_FOR = "edgek.dev/stop-for-snapshot"  # on an old pod: the number of the upd
 
 def restoring(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
     """Return the workload's rules for rollbacks, if they ask for snapshots and its strategy stops
-    an old pod before it starts the new one."""
+    an old pod before it starts the new one. A group has snapshots of its own."""
     if isinstance(workload, Deployment):
         stops = workload.spec.strategy is not None and workload.spec.strategy.type == "Recreate"
     else:
         stops = isinstance(workload, StatefulSet) and workload.spec.update_strategy.type == ROLLING
-    rules = rollback_of(workload, snapshot) if stops else None
+    rules = rollback_of(workload, snapshot) if stops and not group_of(workload) else None
     return rules if rules is not None and rules.data == RESTORE else None
 
 
@@ -53,7 +53,7 @@ def ask(workload: Workload, pod: Pod, snapshot: Snapshot) -> tuple[Write, ...] |
     if update is None or not (revision and pod.spec.node_name and podstate.is_active(pod)):
         return None
     volumes = written_by(pod.spec, pod.key.namespace, snapshot.find).values()
-    if any(_why_fixed(volume, snapshot) for volume in volumes):
+    if any(why_fixed(volume, snapshot) for volume in volumes):
         return ()
     if pod.status.phase == podstate.PENDING:  # It serves nobody, and the new pod's node takes over.
         return None
@@ -70,7 +70,7 @@ def problem(workload: Workload, snapshot: Snapshot) -> tuple[str, str] | None:
     old = update.good if update and update.is_open else None
     for template in filter(None, (old, as_run(workload).template())):
         for name, volume in update_marks.volumes_of(workload, template.spec, snapshot.find):
-            if template is old and (why := _why_fixed(volume, snapshot)):
+            if template is old and (why := why_fixed(volume, snapshot)):
                 return (
                     f"the update waits: edgek could not restore the claim {name}, because {why}",
                     "give the workload a policy with `data: Keep`",
@@ -80,7 +80,7 @@ def problem(workload: Workload, snapshot: Snapshot) -> tuple[str, str] | None:
     return None
 
 
-def _why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
+def why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
     return "its volume is shared" if volume.is_shared() else folders.why_fixed(volume, snapshot)
 
 
@@ -95,6 +95,6 @@ def why_not_restorable(
         taken = marks.before(update.first)
         is_touched = marks.revision in revisions or (taken is not None and marks.has_left(taken))
         why = update_marks.why_not_restorable(name, volume, taken)
-        if why and (is_touched or _why_fixed(volume, snapshot)):
+        if why and (is_touched or why_fixed(volume, snapshot)):
             return why
     return ""

@@ -11,7 +11,7 @@ from edgek.api.core import ConfigMap, Secret
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.restarts import is_concerned
-from edgek.api.updates import OFF, update_of
+from edgek.api.updates import OFF, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.home import Gate
@@ -49,7 +49,8 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
             return controller.reconcile(snapshot, key, now)
         from edgek.controllers.workloads import probation
 
-        step = probation.step(workload, snapshot, now, node_name)
+        step = _group_step(workload, snapshot, now, node_name)
+        step = step or probation.step(workload, snapshot, now, node_name)
         if step.writes:
             return step
         return Gate(True, step).plus(controller.reconcile(snapshot, key, now))
@@ -74,6 +75,14 @@ def _may_save(workload: Workload, snapshot: Snapshot) -> bool:
     ruled = any(p.spec.rollback for p in snapshot.list(WorkloadPolicy, workload.key.namespace))
     is_asked = ruled and policy_for(workload, "together", snapshot)
     return bool(is_asked or snapshot.owned(Secret, workload.metadata.uid or ""))
+
+
+def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result | None:
+    if not (group_of(workload) or policy_for(workload, "together", snapshot)):
+        return None
+    from edgek.controllers.workloads.group_leader import member_step
+
+    return member_step(workload, snapshot, now, me)
 
 
 def _is_tracked(workload: Workload, snapshot: Snapshot) -> bool:

@@ -164,7 +164,7 @@ def _copy(old: Secret, template: str, key: ObjectKey, snapshot: Snapshot) -> Sec
 def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret]:
     """A rollback outlasts its policy, and so do its values."""
     update, is_undone = update_of(workload), _state(workload) == ROLLED_BACK
-    needed = [update.good] if update and update.good and (saves or is_undone) else []
+    needed = update.templates() if update and (saves or is_undone or update.new) else []
     if saves and not is_undone:
         found = probation.revisions(workload, snapshot)
         needed += (template for template, pods in found if any(map(podstate.is_active, pods)))

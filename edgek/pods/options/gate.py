@@ -9,7 +9,8 @@ from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
-from edgek.cache.snapshot import Snapshot
+from edgek.api.updates import PASSED, PROBATION, group_of
+from edgek.cache.snapshot import Snapshot, workload_of
 
 _GOALS = {"started": "start", "healthy": "become ready", "completed": "complete in its Job"}
 
@@ -62,6 +63,10 @@ def _written(pod: Pod) -> dict[str, set[str]]:
 
 def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
     if goal == "completed":
+        owner = workload_of(pod, snapshot)
+        group = group_of(owner and workload_of(owner, snapshot))
+        if group and group.phase not in (PROBATION, PASSED):
+            return True  # The Job belongs to the templates that its group does not run.
         ends = [
             get_condition(job.status.conditions, "Complete")
             for job in snapshot.list(Job, pod.key.namespace)

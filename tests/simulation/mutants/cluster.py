@@ -37,7 +37,7 @@ from edgek.store.reading import ReadSide
 from edgek.store.replica import ReplicaSide
 from tests.fakes.store import MemoryStore
 from tests.simulation import cluster_agent
-from tests.simulation.mutants import recovery, stateful, updates
+from tests.simulation.mutants import groups, recovery, stateful, updates
 
 Change = tuple[Any, Any, Any]
 
@@ -225,6 +225,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
     **stateful.MUTANTS,
     **recovery.MUTANTS,
     **updates.MUTANTS,
+    **groups.MUTANTS,
 }
 
 
@@ -262,8 +263,9 @@ def hunt(name: str, seeds_max: int = SEEDS_MAX) -> tuple[int, str] | None:
     trials = cluster_stateful_trials if is_stateful else cluster_trials
     with planted(name):
         for seed in range(seeds_max):
-            if name in updates.BUGS:
-                if broken := updates.trials.run(seed, *updates.BUGS[name][1][1:]):
+            if bug := updates.BUGS.get(name) or groups.BUGS.get(name):
+                trial = groups.group.run if name in groups.BUGS else updates.trials.run
+                if broken := trial(seed, *bug[1][1:]):
                     return seed, broken.partition("\n")[0]
                 continue
             broken = trials.run(seed, of_data.TRIALS if name in recovery.MUTANTS else trials.TRIALS)

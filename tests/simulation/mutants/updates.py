@@ -58,7 +58,7 @@ BUGS = {
         ("healthy", "daemonset", trials.clock_set_forward),
     ),
     "a template passes as soon as a pod is ready": (
-        ((probation, "_passes_in_s", _passes_when_ready),),
+        ((probation, "passes_in_s", _passes_when_ready),),
         ("broken", "daemonset", trials.steps, "serves-and-crashes"),
     ),
     "a rollback leaves the changed values": (

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from attrs import define, evolve, frozen
 
+from edgek.api import digests
 from edgek.api.codec import unstructure_part
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, set_condition
@@ -60,7 +61,13 @@ PROGRAMS = HEALTHY | BROKEN
 
 
 def image_of(pod: Pod) -> str:
-    return pod.spec.containers[0].image
+    """If its tag has moved, the digest spells the image."""
+    digest = pod.metadata.annotations.get(digests.STAMP, "").partition("=sha256:")[2]
+    return bytes.fromhex(digest).decode().strip() or pod.spec.containers[0].image
+
+
+def digest_of(image: str) -> str:
+    return "sha256:" + image.ljust(32).encode().hex()
 
 
 def is_broken(image: str) -> bool:
@@ -112,7 +119,7 @@ class Programs(Pods):
                 return run.down_until
             self.agent.world.check_values(self.agent, pod)
             self._restart(run)
-        program = PROGRAMS[self.agent.world.behaves_as or image_of(pod).partition(":")[0]]
+        program = self._program_of(pod)
         ends = run.began + program.exits_s if run.crashes < program.crashes else math.inf
         if now >= ends:
             self._exited(run, "Error")
@@ -125,6 +132,9 @@ class Programs(Pods):
             run.has_served = True
             self.agent.world.data.write(self.agent.machine, run.box)
         return min([ends, *ahead[:1]])
+
+    def _program_of(self, pod: Pod) -> Program:
+        return PROGRAMS[self.agent.world.behaves_as or image_of(pod).partition(":")[0]]
 
     def _exited(self, run: Run, reason: str) -> None:
         run.last = ContainerStateTerminated(
@@ -178,7 +188,8 @@ class Programs(Pods):
             state = ContainerState(waiting=ContainerStateWaiting(reason=waits))
         attempt = run.restarts + run.is_created if run else 0
         return ContainerStatus(
-            name="c", state=state, ready=bool(box and box.ready), started=bool(state.running),
+            name=pod.spec.containers[0].name, state=state, ready=bool(box and box.ready),
+            started=bool(state.running),
             restart_count=attempt, container_id=str(attempt) if run else None,
             last_state=ContainerState(terminated=run.last if run else None),
         )  # fmt: skip

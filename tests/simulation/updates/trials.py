@@ -188,6 +188,7 @@ def _retry(world: UpdateWorld, agent: Agent) -> None:
     agent.pump()
     workload = agent.snapshot.find(world.key)
     if (update := updates.update_of(workload)).state == updates.ROLLED_BACK:
+        world.note(f"a person on {agent.name} tries again")
         marked = with_annotations(workload, {updates.RETRY: str(update.number)})
         agent.commit(*edit(workload, marked), who="person")
 

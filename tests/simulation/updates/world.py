@@ -115,7 +115,8 @@ class Decisions(Ledger):
 
     def _decided(self, agent: Agent, update: updates.Update) -> None:
         if (workload := agent.snapshot.find(self.world.key)) is not None:  # for a restart's stamp
-            self.images[template_hash(updates.wanted(workload))] = image_of(workload.template())
+            wanted = updates.wanted(workload)
+            self.images[template_hash(wanted)] = image_of(wanted)
         image = self.images.get(update.revision)
         self.world.note(f"{agent.name} records {update.state} for {image} as {update.number}")
         self.latest[image] = max(self.latest[image], update.number)
@@ -172,11 +173,7 @@ class UpdateWorld(ClusterWorld):
     PODS, LEDGER, DATA = Programs, Decisions, VersionedData
 
     def __init__(self, seed: int | str, shape: str) -> None:
-        self.shape = (
-            Shape("Deployment", 1, has_data=True, in_folders=True)
-            if shape == FOLDERS
-            else SHAPES[shape]
-        )
+        self.shape = self.shape_of(shape)
         self.key = ObjectKey(self.shape.kind, "default", APP)
         self.runs: dict[tuple[str, str], Run] = {}  # by node and pod uid
         self.pulled: set[tuple[str, str]] = set()  # nodes and their images
@@ -191,6 +188,13 @@ class UpdateWorld(ClusterWorld):
         self.net.weather = self.fair
         for machine in self.staying:
             machine.drive.work = partial(self._work, machine, machine.drive.work)
+        self.set_up()
+
+    def shape_of(self, shape: str) -> Shape:
+        in_folders = Shape("Deployment", 1, has_data=True, in_folders=True)
+        return in_folders if shape == FOLDERS else SHAPES[shape]
+
+    def set_up(self) -> None:
         rules = {"probation": f"{PROBATION_S}s", "deadline": f"{DEADLINE_S}s"}
         rules |= {"data": "Restore", "keepSnapshots": 1} if self.shape.has_data else {}
         names = CLAIMS if self.shape.has_data and self.shape.kind == "Deployment" else ()
@@ -219,7 +223,7 @@ class UpdateWorld(ClusterWorld):
         machine.agent.cache.observe(partial(self._hear, machine.name))
 
     def _hear(self, node: str, obj: Object, _: Object | None) -> None:
-        update = updates.update_of(obj)
+        update = updates.update_of(obj) if obj.key == self.key else None
         if update is not None and update.state == updates.ROLLED_BACK:
             self.heard[node].add((self.ledger.images[update.revision], update.number))
 
@@ -296,7 +300,7 @@ class UpdateWorld(ClusterWorld):
             return why
         agent = self.rng.choice(self.agents)
         workload = agent.snapshot.find(self.key)
-        update, wanted = updates.update_of(workload), image_of(workload.template())
+        update, wanted = updates.update_of(workload), image_of(updates.wanted(workload))
         if update.is_open or self.ledger.images[update.revision] != wanted:
             return f"{wanted} is not judged: {update}"
         if update.state == updates.PASSED:

@@ -205,6 +205,7 @@ def test_a_restart_for_a_bad_value_is_undone_also_while_it_is_held_back():
     site.fail()
     assert site.gets("ConfigMap", "settings") == {"old"}
     site.change(settings("mended"))
+    rest(site)  # The group waits for further changes too.
     assert site.gets("ConfigMap", "settings") == {"mended"}
 
 

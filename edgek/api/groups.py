@@ -1,0 +1,49 @@
+"""The part of an update's record (`updates.py`) that all members of a group have in common.
+
+One node writes it on every member in one commit, so it outlasts the policy and any one member.
+`controllers/workloads/group_leader.py` explains the phases.
+"""
+
+from __future__ import annotations
+
+from attrs import frozen
+
+from edgek.api.duration import Duration
+from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS, RESTORE, PolicyRollback
+
+PHASES = (
+    "Waiting", "Fetching", "Stopping", "Switching", "Probation", "Reverting", "RolledBack", "Passed"
+)  # fmt: skip
+WAITING, FETCHING, STOPPING, SWITCHING, PROBATION, REVERTING, ROLLED_BACK, PASSED = PHASES
+
+
+@frozen(kw_only=True)
+class Group:
+    policy: str  # its name
+    phase: str = WAITING
+    leader: str = ""  # the node that decides; "" in a record that one member has for itself
+    members: tuple[str, ...] = ()  # uids
+    judged: tuple[str, ...] = ()  # the uids of the members that must pass
+    claims: tuple[str, ...] = ()  # what a rollback restores. If there are none, nothing is stopped.
+    snapshot: str = ""  # the name of each claim's snapshot
+    jobs: tuple[str, ...] = ()  # the uids of the awaited Jobs that had ended before the snapshot
+    probation: str = ""  # This and the next two are for the members that have no rule.
+    deadline: str = ""
+    keep: int = KEEP_SNAPSHOTS
+    cause: str = ""  # the uid of the member that failed last
+    fault: str = ""
+
+    @property
+    def is_led(self) -> bool:
+        """Return whether only the leader may change the record."""
+        return self.phase not in (WAITING, ROLLED_BACK, PASSED)
+
+    @property
+    def runs_new(self) -> bool:
+        return self.phase in (SWITCHING, PROBATION)
+
+    def rule(self) -> PolicyRollback:
+        probation, deadline = (
+            Duration.parse(t) if t else None for t in (self.probation, self.deadline)
+        )
+        return PolicyRollback(probation=probation, deadline=deadline, data=RESTORE)

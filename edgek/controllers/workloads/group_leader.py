@@ -1,0 +1,273 @@
+"""Takes a group through an update. The functions are pure.
+
+    Waiting      A member has noted that it wants another template, and runs on with its good one.
+    Fetching     The leader has named every member's templates. The hosts fetch the images.
+    Stopping     Each host stops its members and takes a snapshot of their claims. They stay
+                 stopped, so together the snapshots are of one moment.
+    Switching    All pods are replaced, and none may run yet.
+    Probation    The new pods run, and all pass together.
+    Reverting    All pods are replaced again, none may run, and each host restores its claims.
+
+An attempt ends as Passed or RolledBack. A group without claims skips Stopping and Switching, and
+only its changed members are replaced. Each phase is one commit by the same node, which is replaced
+only when it is removed from the cluster. So no partition can make an attempt both pass and fail.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from attrs import evolve
+
+from edgek.api import updates
+from edgek.api.core import Node
+from edgek.api.groups import (
+    FETCHING,
+    PASSED,
+    PROBATION,
+    REVERTING,
+    ROLLED_BACK,
+    STOPPING,
+    SWITCHING,
+    WAITING,
+    Group,
+)
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey, get_condition
+from edgek.api.podspec import state as podstate
+from edgek.api.updates import FAULT_PREFIX, Update, group_of, update_of, wanted
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition import home
+from edgek.controllers.partition.policy import rollback_of
+from edgek.controllers.runtime.naming import short_hash, template_hash
+from edgek.controllers.runtime.types import DONE, Notice, Result
+from edgek.controllers.runtime.writes import delete
+from edgek.controllers.workloads import groups, next_images, probation
+from edgek.controllers.workloads.groups import Attempt, Part
+from edgek.store.api import Write
+
+QUIET_S = 2.0  # An apply changes the members one by one, and that makes one attempt.
+STARTING_S = 60.0  # An unchanged member that is not ready after this long is not judged.
+AHEAD = 10  # The leader's numbers exceed what a member's controller may have recorded unheard.
+
+
+def member_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result | None:
+    """Return what replaces `probation.step`, or None if the workload updates by itself."""
+    update, policy = update_of(workload), groups.policy_of(workload, snapshot)
+    group = update.group if update else None
+    if update and _is_alone(update):
+        return None
+    is_waiting = group is not None and group.phase == WAITING
+    if (
+        update
+        and not is_waiting
+        and ((group and group.is_led) or probation.is_current(update, workload))
+    ):
+        return DONE if group else None
+    part = groups.part_of(workload, snapshot)
+    if not (policy and part.changes and rollback_of(workload, snapshot)):
+        leaves = is_waiting or (group and not part.changes)
+        return Result(_leave(part, now, me)) if leaves else None
+    if group and is_waiting and group.policy == policy:
+        return DONE
+    cause = part.uid if groups.is_retried(workload) else group.cause if group else ""
+    waiting = Group(policy=policy, cause=cause, claims=group.claims if group else ())
+    return Result(_put(part, waiting, updates.PROBATION, now, me))
+
+
+def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result:
+    """Every node calls this with the key of the policy, which need not exist any more."""
+    attempt = groups.current(key.namespace, key.name, snapshot)
+    if attempt is None or not (attempt.group.is_led or attempt.group.phase == WAITING):
+        return DONE
+    named = (
+        attempt.group.leader,
+        *attempt.hosts(snapshot),
+        *(n.key.name for n in snapshot.list(Node)),
+    )
+    if next((name for name in named if snapshot.get(Node, "", name)), me) != me:
+        return DONE
+    if not attempt.is_whole or home.may_be_stale(attempt.parts[0].workload, snapshot):
+        return Result(requeue_after_s=home.RETRY_S)
+    leader = Leader(attempt, snapshot, now, me)
+    return (
+        leader.prepare() if attempt.group.phase in (WAITING, FETCHING, STOPPING) else leader.judge()
+    )
+
+
+class Leader:
+    def __init__(self, attempt: Attempt, snapshot: Snapshot, now: float, me: str) -> None:
+        self.attempt, self.group, self.snapshot = attempt, attempt.group, snapshot
+        self.now, self.me = now, me
+        self.waits = list(groups.waits(attempt, snapshot))
+
+    def prepare(self) -> Result:
+        """No new template has run yet, so the attempt can still be replaced or given up."""
+        attempt, group, snapshot = self.attempt, self.group, self.snapshot
+        plan = groups.planned(attempt.namespace, group.policy, snapshot)
+        is_stuck = group.phase == STOPPING and any(remedy for _, remedy in self.waits)
+        if plan is None or group.phase == WAITING or is_stuck or _aim(plan) != _aim(attempt):
+            return self._begin(plan)
+        if group.phase == STOPPING:
+            problems = (groups.problem_of(v, group) for v in attempt.volumes(snapshot).values())
+            if problem := next(filter(None, problems), ""):
+                self.group = evolve(group, cause=attempt.changed()[0].uid, fault=problem)
+                return self._end(ROLLED_BACK)
+            return DONE if self.waits else self._enter(SWITCHING)
+        for part in attempt.changed():
+            if requests := next_images.hold(part.tried(), part.pods(snapshot), (), snapshot)[1]:
+                return Result(tuple(requests))
+        running = [part for part in attempt.parts if part.workload.desired()]
+        judged = [part for part in running if part.changes or part.is_up(snapshot)]
+        needed_s = STARTING_S if group.claims and judged != running else QUIET_S
+        left_s = times.left_s(max(attempt.since, snapshot.presence.changed), needed_s, self.now)
+        if self.waits or left_s:
+            return Result(requeue_after_s=left_s or probation.RECHECK_S)
+        if not (heard := home.acknowledged(attempt.parts[0].workload, snapshot)).open:
+            return heard.result
+        ended = (job for job in attempt.jobs(snapshot) if job.status.completion_time)
+        self.group = evolve(
+            group, judged=tuple(part.uid for part in judged if group.claims or part.changes),
+            snapshot=f"update-{attempt.number}-{short_hash(group.members, self.now, length=8)}",
+            jobs=tuple(job.metadata.uid or "" for job in ended),
+        )  # fmt: skip
+        return self._enter(STOPPING if group.claims else PROBATION)
+
+    def judge(self) -> Result:
+        attempt, group, snapshot = self.attempt, self.group, self.snapshot
+        if group.phase != PROBATION:
+            late = (p for p in attempt.pods(snapshot) if group.claims and groups.has_run(p))
+            if writes := tuple(delete(pod) for pod in late if podstate.is_active(pod)):
+                return Result(writes)
+            if self.waits:
+                return Result(requeue_after_s=probation.RECHECK_S)
+            return self._enter(PROBATION) if group.phase == SWITCHING else self._end(ROLLED_BACK)
+        parts, _ = groups.asked_of([part.workload for part in attempt.parts], snapshot)
+        asked = evolve(attempt, parts=parts)
+        pairs = zip(attempt.parts, parts, strict=True)
+        withdrawn = [old for old, new in pairs if old.changes and not new.changes]
+        if withdrawn and group.claims and not self.waits:  # It must not get the new data.
+            return self._revert(withdrawn[0], "its new template was withdrawn during the probation")
+        if _aim(asked) != _aim(attempt) and not (withdrawn and group.claims):
+            more = (part.uid for part in asked.changed() if part.workload.desired())
+            self.group = evolve(group, judged=tuple(dict.fromkeys((*group.judged, *more))))
+            self.attempt = evolve(asked, number=attempt.number + 1)
+            return self._enter(SWITCHING if group.claims else PROBATION)
+        judged = [part for part in attempt.parts if part.uid in group.judged]
+        if (left_s := max(map(self._passes_in_s, judged), default=0.0)) == 0:
+            return self._end(PASSED)
+        if not self.waits and (found := next(self._faults(judged), None)):
+            return self._revert(*found)
+        return Result(requeue_after_s=min(left_s, probation.RECHECK_S))
+
+    def _passes_in_s(self, part: Part) -> float:
+        """A member that a person has stopped counts only if it has a new template."""
+        update, rule = update_of(part.workload), probation.rule_of(part.workload, self.snapshot)
+        if not (update and rule and part.workload.desired()):
+            return math.inf if part.changes else 0.0
+        new, old = probation.pods_of(part.tried(), self.snapshot)
+        return probation.passes_in_s(part.workload, update, rule, new, old, self.snapshot, self.now)
+
+    def _faults(self, judged: list[Part]) -> Iterator[tuple[Part, str]]:
+        """Changed members come first, because they are the likelier cause."""
+        for job in self.attempt.jobs(self.snapshot):
+            failed = get_condition(job.status.conditions, "Failed")
+            names = groups.containers(job.template().spec)
+            for part in judged if failed and failed.status == "True" else ():
+                if failed and names & part.awaits("completed"):
+                    yield (
+                        part,
+                        f"the Job {job.key.name}, which it waits for, failed: {failed.message}",
+                    )
+        for part in sorted(judged, key=lambda part: not part.changes):
+            for key, text in sorted(part.workload.metadata.annotations.items()):
+                if key.startswith(FAULT_PREFIX) and text.startswith(f"{self.attempt.number} "):
+                    yield part, text.partition(" ")[2]
+
+    def _begin(self, plan: Attempt | None) -> Result:
+        """Record the plan, and release the members that are no longer in one."""
+        gone = [p for p in self.attempt.parts if not plan or p.uid not in plan.group.members]
+        parts = (groups.part_of(part.workload, self.snapshot) for part in gone)
+        writes = tuple(write for part in parts for write in _leave(part, self.now, self.me))
+        if plan is None:
+            return Result(writes)
+        found = [update for part in plan.parts if (update := update_of(part.workload))]
+        led = (u.group for u in found if u.group and u.group.is_led)
+        if any(map(_is_alone, found)) or any(g.policy != self.group.policy for g in led):
+            return Result(writes, requeue_after_s=probation.RECHECK_S)
+        number = max((update.number for update in found), default=0) + AHEAD
+        self.attempt, self.group = evolve(plan, number=number), plan.group
+        return Result((*writes, *self._enter(FETCHING).writes))
+
+    def _revert(self, cause: Part, fault: str) -> Result:
+        """A Job that ran on the new data must run again in the next attempt."""
+        self.group = evolve(self.group, cause=cause.uid, fault=fault)
+        jobs = (
+            j for j in self.attempt.jobs(self.snapshot) if j.metadata.uid not in self.group.jobs
+        )
+        return Result((*self._enter(REVERTING).writes, *map(delete, jobs)))
+
+    def _end(self, phase: str) -> Result:
+        attempt = self.attempt
+        told = sorted(attempt.changed(), key=lambda part: part.uid != self.group.cause)
+        if phase == PASSED:
+            self.attempt = evolve(attempt, parts=[evolve(p, good=p.new) for p in attempt.parts])
+        type_, text = probation.EVENTS[phase]
+        told = told if phase == PASSED else told[:1]
+        notices = (Notice(p.workload, type_, phase, text + self._fault_of(p)) for p in told)
+        return evolve(self._enter(phase), notices=tuple(notices))
+
+    def _enter(self, phase: str) -> Result:
+        self.group = group = evolve(self.group, phase=phase, leader=self.me)
+        writes, number = list[Write](), self.attempt.number
+        for part in self.attempt.parts:
+            fault = self._fault_of(part)
+            state = updates.ROLLED_BACK if fault else updates.PASSED
+            if group.is_led and not (phase == REVERTING and fault):
+                state = updates.PROBATION
+            writes += _put(evolve(part, fault=fault), group, state, self.now, self.me, number)
+        if group.claims and phase in (SWITCHING, REVERTING):
+            writes += map(delete, filter(podstate.is_active, self.attempt.pods(self.snapshot)))
+        return Result(tuple(writes))
+
+    def _fault_of(self, part: Part) -> str:
+        """Return why the member does not get the template that it wants, or ""."""
+        if not (self.group.fault and part.changes):
+            return part.fault
+        causes = (p.name for p in self.attempt.parts if p.uid == self.group.cause != part.uid)
+        return "".join(f"{name} failed: " for name in causes) + self.group.fault
+
+
+def _aim(attempt: Attempt) -> object:
+    return attempt.group.claims, [(p.uid, p.revision, bool(p.fault)) for p in attempt.parts]
+
+
+def _is_alone(update: Update) -> bool:
+    """Return whether an update that could be rolled back began before the group existed."""
+    return update.is_open and update.good is not None and update.group is None
+
+
+def _leave(part: Part, now: float, me: str) -> tuple[Write, ...]:
+    """Record that the member runs its good template, whatever it may want."""
+    last = group_of(part.workload)
+    assert last is not None
+    group = evolve(last, phase=ROLLED_BACK if part.fault else PASSED, leader="", fault="")
+    if not part.fault and not probation.is_same(part.good, wanted(part.workload)):
+        part = evolve(part, revision=template_hash(part.good))
+    return _put(part, group, group.phase, now, me)
+
+
+def _put(
+    part: Part, group: Group, state: str, now: float, me: str, number: int = 0
+) -> tuple[Write, ...]:
+    last = update_of(part.workload)
+    number = number or (last.number + 1 if last else 1)
+    update = Update(
+        number=number, first=number, state=state, since=now, revision=part.revision,
+        good=part.good, new=part.new if group.is_led and part.changes else None, group=group,
+        undone=last.undone if last else (), fault=part.fault,
+    )  # fmt: skip
+    writer = f"{me} leader" if group.leader else me  # The member's controller may write at once.
+    return probation.record(part.workload, update, writer).writes

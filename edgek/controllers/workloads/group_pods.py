@@ -1,0 +1,93 @@
+"""What a node decides about its own pods while their group updates. The functions are pure."""
+
+from __future__ import annotations
+
+from edgek.api.groups import (
+    FETCHING,
+    PASSED,
+    PROBATION,
+    REVERTING,
+    STOPPING,
+    SWITCHING,
+    WAITING,
+)
+from edgek.api.kinds.job import Job
+from edgek.api.machinery import times
+from edgek.api.meta import Object
+from edgek.api.pod import Pod
+from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import DEPENDS_ON, entries
+from edgek.api.updates import as_run, group_of, update_of
+from edgek.api.workload import Workload
+from edgek.cache.node_liveness import away_since, is_unsure
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.workloads import groups, probation
+
+
+def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> tuple[str, bool]:
+    """Return why the pod may not start, or "", and whether it must stop too.
+
+    The leader leaves a phase only after it has heard from each volume's node. So what such a node
+    knows is never older than its own data."""
+    if isinstance(top, Job):
+        return _why_job_waits(pod, snapshot), False
+    group = group_of(top)
+    if not (group and group.claims and isinstance(top, Workload)):
+        return "", False
+    if group.phase in (SWITCHING, REVERTING):
+        what = "updated" if group.phase == SWITCHING else "rolled back"
+        return f"its group is being {what}", True
+    if group.phase == STOPPING and (
+        found := groups.recorded(top.key.namespace, group.policy, snapshot)
+    ):
+        here = (v for v in found.volumes(snapshot).values() if v.node() == pod.spec.node_name)
+        if any(groups.is_saved(volume, group) for volume in here):
+            return "its group is being updated", True
+    own, others = ({p.key for p in some} for some in probation.pods_of(as_run(top), snapshot))
+    stops = pod.key in others and group.phase not in (WAITING, FETCHING, STOPPING)
+    return "" if pod.key in own else "its group's data is another revision's", stops
+
+
+def _why_job_waits(pod: Pod, snapshot: Snapshot) -> str:
+    """A Job that a member waits for, such as a migration, belongs to the new templates."""
+    for workload in groups.workloads(pod.key.namespace, snapshot):
+        needs = entries(workload.template().metadata.annotations, DEPENDS_ON)
+        awaited = {other for _, other, goal in needs if goal == "completed"}
+        state = (
+            groups.state_of(workload, snapshot) if awaited & groups.containers(pod.spec) else None
+        )
+        if state and state.phase not in (PROBATION, PASSED):
+            members = filter(None, map(snapshot.find, state.members))
+            if not state.is_over or any(u and u.fault for u in map(update_of, members)):
+                return "it runs when its group is updated, after the snapshots"
+    return ""
+
+
+def ready_since(workload: Workload, snapshot: Snapshot, patient: bool) -> float | None:
+    """Return since when a failure of the member is its own, or None while what it needs is down.
+
+    It needs what it depends on. If it names nothing, it may need any member that has data and names
+    nothing either. Two of those can wait for each other, so that counts only while `patient`."""
+    group = group_of(workload)
+    found = groups.recorded(workload.key.namespace, group.policy, snapshot) if group else None
+    part = next((p for p in found.parts if p.workload.key == workload.key), None) if found else None
+    if not (found and part):
+        return 0.0
+    needed = found.dependencies(part) or [
+        other
+        for other in found.parts
+        if other is not part and probation.has_claims(other.workload)
+        if not found.dependencies(other) and not other.awaits("completed")
+    ]
+    since = [0.0]
+    for other in (p for p in needed if p.uid in found.group.judged and p.workload.desired()):
+        pods = other.pods(snapshot)
+        is_away = any(
+            away_since(p, snapshot.presence) or is_unsure(p, snapshot.presence) for p in pods
+        )
+        if is_away or (patient and not other.is_up(snapshot)):
+            return None
+        ready = (podstate.ready_condition(pod) for pod in pods if podstate.is_ready(pod))
+        moments = (c.last_transition_time for c in ready if c and c.last_transition_time)
+        since += map(times.to_epoch, moments)
+    return max(since)

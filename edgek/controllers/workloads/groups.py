@@ -1,0 +1,422 @@
+"""Reads the state of a group that updates as one: its members, its data and what it waits for.
+
+The functions are pure. `group_leader.py` advances an attempt, and `storage/updates/groups.py` does
+each node's part.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from shlex import quote
+
+from attrs import evolve, frozen
+
+from edgek.api import digests
+from edgek.api.advice import command
+from edgek.api.apps import Deployment, ReplicaSet
+from edgek.api.core import Node
+from edgek.api.groups import (
+    FETCHING,
+    PASSED,
+    PROBATION,
+    REVERTING,
+    ROLLED_BACK,
+    STOPPING,
+    WAITING,
+    Group,
+)
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.controllerrevision import ControllerRevision
+from edgek.api.kinds.job import Job
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.workloadpolicy import KEEP, KEEP_SNAPSHOTS, RESTORE, WorkloadPolicy
+from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
+from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import DEPENDS_ON, entries
+from edgek.api.updates import OFF, RETRY, group_of, update_of, wanted, with_template
+from edgek.api.workload import WORKLOADS, Workload
+from edgek.cache import update_marks
+from edgek.cache.snapshot import Snapshot
+from edgek.cache.update_marks import Marks, Taken
+from edgek.controllers.partition.policy import policy_for, rollback_of
+from edgek.controllers.runtime.naming import short_hash, template_hash
+from edgek.controllers.storage import places
+from edgek.controllers.workloads import deployment, history, next_images, probation, snapshots
+
+# The last part of a path that holds a library or its intake. No version has its own format there.
+MEDIA = re.compile(
+    r"(.*[/:_. -])?(media|movies?|films?|tv|(tv)?(shows|series)|anime|videos?|music|podcasts"
+    r"|(audio|e)?books|comics|photos|pictures|downloads?|torrents)/?",
+    re.IGNORECASE,
+)
+LOSS = "an update was rolled back with its data"
+Wait = tuple[str, str]  # what is awaited, and the remedy if a person must act
+
+
+@frozen
+class Part:
+    """A member in an attempt."""
+
+    workload: Workload
+    revision: str  # the hash of the template that it wanted then
+    good: PodTemplateSpec
+    new: PodTemplateSpec
+    fault: str = ""  # of an earlier attempt, if it stays on `good` for that reason
+
+    @property
+    def uid(self) -> str:
+        return self.workload.metadata.uid or ""
+
+    @property
+    def name(self) -> str:
+        return f"{self.workload.KIND} {self.workload.key.name}"
+
+    @property
+    def changes(self) -> bool:
+        return not probation.is_same(self.good, self.new)
+
+    def tried(self) -> Workload:
+        return with_template(self.workload, self.new)
+
+    def pods(self, snapshot: Snapshot) -> list[Pod]:
+        found = (pod for some in probation.pods_of(self.workload, snapshot) for pod in some)
+        return [pod for pod in found if not podstate.is_terminal(pod)]
+
+    def is_up(self, snapshot: Snapshot) -> bool:
+        pods = list(filter(podstate.is_active, self.pods(snapshot)))
+        return bool(pods) and all(podstate.is_available(pod, 0, 0) for pod in pods)
+
+    def awaits(self, *goals: str) -> set[str]:
+        """Return the names of the containers that its new pods wait for."""
+        needs = entries(self.new.metadata.annotations, DEPENDS_ON)
+        return {other for _, other, goal in needs if goal in goals}
+
+
+@frozen
+class Attempt:
+    namespace: str
+    group: Group
+    parts: Sequence[Part]
+    number: int = 0
+    since: float = 0.0  # when its phase began
+    is_whole: bool = True  # This node has the same record for all members.
+
+    def changed(self) -> list[Part]:
+        return [part for part in self.parts if part.changes]
+
+    def pods(self, snapshot: Snapshot) -> list[Pod]:
+        return [pod for part in self.parts for pod in part.pods(snapshot)]
+
+    def awaited_jobs(self) -> set[str]:
+        """Return the names of their containers."""
+        return {name for part in self.parts for name in part.awaits("completed")}
+
+    def jobs(self, snapshot: Snapshot) -> list[Job]:
+        names, found = self.awaited_jobs(), snapshot.list(Job, self.namespace)
+        return [job for job in found if names & containers(job.template().spec)]
+
+    def dependencies(self, part: Part, *goals: str) -> list[Part]:
+        names = part.awaits(*(goals or ("started", "healthy")))
+        return [p for p in self.parts if p.uid != part.uid and names & containers(p.new.spec)]
+
+    def volumes(self, snapshot: Snapshot) -> dict[str, PersistentVolume]:
+        """Return the volumes of the claims that still exist, and have not been waived."""
+        names, find = set(self.group.claims), snapshot.find
+        if any(policy.spec.unprotected for policy in snapshot.list(WorkloadPolicy, self.namespace)):
+            own = [p for part in self.parts for p in places.of(snapshot, part.workload) if p.claim]
+            needed = {place.name for place in own if not (place.waived or place.read_only)}
+            names -= {place.name for place in own if place.waived} - needed
+        found = (
+            (name, update_marks.volume_named(self.namespace, name, find)) for name in sorted(names)
+        )
+        return {name: volume for name, volume in found if volume}
+
+    def hosts(self, snapshot: Snapshot) -> list[str]:
+        """Return the nodes with its data, and then those with its pods."""
+        data = sorted(volume.node() for volume in self.volumes(snapshot).values())
+        pods = sorted(pod.spec.node_name or "" for pod in self.pods(snapshot))
+        return [name for name in dict.fromkeys((*data, *pods)) if snapshot.get(Node, "", name)]
+
+
+@frozen(kw_only=True)
+class GroupState:
+    policy: str
+    members: tuple[ObjectKey, ...]
+    phase: str  # It is Waiting also while something keeps the update from going beyond Fetching.
+    awaited: str = ""
+    remedy: str = ""  # if a person must act
+    cause: ObjectKey | None = None  # the member whose fault undid the group
+    fault: str = ""
+    number: int = 0
+    since: float = 0.0
+
+    @property
+    def is_over(self) -> bool:
+        return self.phase in (ROLLED_BACK, PASSED)
+
+
+def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
+    """Return the state of the update of the workload's group that is due, or else of its last."""
+    own, namespace = group_of(workload), workload.key.namespace
+    policy = own.policy if own and own.is_led else policy_of(workload, snapshot)
+    if (found := current(namespace, policy or (own.policy if own else ""), snapshot)) is None:
+        return None
+    group, (awaited, remedy) = found.group, next(waits(found, snapshot), ("", ""))
+    cause = next((p.workload.key for p in found.parts if p.uid == group.cause), None)
+    return GroupState(
+        policy=group.policy, members=tuple(part.workload.key for part in found.parts),
+        phase=WAITING if remedy and group.phase == FETCHING else group.phase, awaited=awaited,
+        remedy=remedy, cause=cause if group.fault else None, fault=group.fault, number=found.number,
+        since=found.since,
+    )  # fmt: skip
+
+
+def current(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
+    """Return the open attempt, or else the one that is due, or else the last."""
+    last = recorded(namespace, policy, snapshot) if policy else None
+    if not policy or (last and last.group.is_led):
+        return last
+    return planned(namespace, policy, snapshot) or last
+
+
+def recorded(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
+    """Return the last attempt that a leader has recorded."""
+    every = [(workload, update_of(workload)) for workload in workloads(namespace, snapshot)]
+    led = [(w, u, u.group) for w, u in every if u and u.group and u.group.leader]
+    if not (own := [each for each in led if each[2].policy == policy]):
+        return None
+    _, last, group = max(own, key=lambda each: each[1].progress())
+    parts = [
+        Part(w, u.revision, u.good, u.new or u.good, u.fault)
+        for w, u, _ in own
+        if u.number == last.number and u.good
+    ]
+    listed = (u for w, u in every if w.metadata.uid in group.members)
+    is_whole = all(u and u.progress() >= last.progress() for u in listed)
+    return Attempt(namespace, group, parts, last.number, last.since, is_whole)
+
+
+def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
+    """Return the attempt that the members ask for, or None if none with a rule has changed."""
+    members = [w for w in workloads(namespace, snapshot) if policy_of(w, snapshot) == policy]
+    parts, cause = asked_of(members, snapshot)
+    rules = (rollback_of(part.workload, snapshot) for part in parts if part.changes)
+    if (rule := next(filter(None, rules), None)) is None:
+        return None
+    group = Group(
+        policy=policy, members=tuple(part.uid for part in parts), cause=cause,
+        probation=str(rule.probation or ""), deadline=str(rule.deadline or ""),
+        keep=rule.keep_snapshots or KEEP_SNAPSHOTS,
+    )  # fmt: skip
+    since = max((u.since for u in map(update_of, members) if u), default=0.0)
+    attempt = Attempt(namespace, group, parts, since=since)
+    restored = (p for p in parts if (rollback_of(p.workload, snapshot) or rule).data != KEEP)
+    written = [(p.workload, template.spec) for p in restored for template in (p.good, p.new)]
+    jobs = attempt.jobs(snapshot) if rule.data != KEEP else ()
+    written += ((job, job.template().spec) for job in jobs)
+    names = {n for w, spec in written for n, _ in update_marks.volumes_of(w, spec, snapshot.find)}
+    every = evolve(attempt, group=evolve(group, claims=tuple(sorted(names))))
+    return evolve(attempt, group=evolve(group, claims=tuple(every.volumes(snapshot))))
+
+
+def asked_of(members: Sequence[Workload], snapshot: Snapshot) -> tuple[list[Part], str]:
+    """Return what each member would run in a new attempt, and the last failure's cause.
+
+    Templates that were rolled back are tried again with any change by a person, or with a new
+    image for the member that failed. Another member's new image leaves them alone."""
+    parts = [part_of(workload, snapshot) for workload in members]
+    due = [part for part in parts if not (part.fault or probation.is_same(part.good, part.new))]
+    causes = sorted({group.cause for group in map(group_of, members) if group} - {""})
+    by_hand = (
+        w for w in (part.workload for part in due) if is_retried(w) or not digests.is_taken(w)
+    )
+    if any(by_hand) or any(part.uid in causes for part in due):
+        return [evolve(part, new=wanted(part.workload), fault="") for part in parts], ""
+    return parts, next(iter(causes), "")
+
+
+def is_retried(workload: Workload) -> bool:
+    update = update_of(workload)
+    return bool(update and workload.metadata.annotations.get(RETRY) == str(update.number))
+
+
+def part_of(workload: Workload, snapshot: Snapshot) -> Part:
+    update, new = update_of(workload), wanted(workload)
+    good = good_of(workload, snapshot) or new
+    fault = update.fault if update and probation.is_current(update, workload) else ""
+    return Part(workload, template_hash(new), good, good if fault else new, fault)
+
+
+def good_of(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
+    """Return the last good template. Without a record it is the last that ran, even if it is broken
+    or stopped, because a newer one must not meet the data that a rollback restores."""
+    if (update := update_of(workload)) and update.good and update.state != OFF:
+        return update.good
+    if ready := probation.running_before(workload, snapshot):
+        return ready
+    uid = workload.metadata.uid or ""
+    if last := max(snapshot.owned(ReplicaSet, uid), key=deployment.revision_of, default=None):
+        return probation.without_hash(last.template())
+    revisions = history.in_order(snapshot.owned(ControllerRevision, uid))
+    return history.template_of(revisions[-1]) if revisions else None
+
+
+def policy_of(workload: Workload, snapshot: Snapshot) -> str:
+    """Return the name of the policy that makes it a member of a group, or ""."""
+    policy = policy_for(workload, "together", snapshot)
+    return policy.key.name if policy and policy.spec.together else ""
+
+
+def workloads(namespace: str | None, snapshot: Snapshot) -> list[Workload]:
+    kinds = (cls for cls in WORKLOADS.values() if cls.REVISIONED)
+    found = (workload for cls in kinds for workload in snapshot.list(cls, namespace))
+    return [workload for workload in found if workload.metadata.deletion_timestamp is None]
+
+
+def containers(spec: PodSpec) -> set[str]:
+    return {container.name for container in spec.containers}
+
+
+# --- volumes -----------------------------------------------------------------------------------
+
+
+def marks_id(group: Group) -> str:
+    """Return what takes the place of a workload's uid in `cache/update_marks.py`."""
+    return f"group-{short_hash(group.policy, length=10)}"
+
+
+def marks_of(volume: PersistentVolume, group: Group) -> Marks:
+    return update_marks.marks_of(volume, marks_id(group))
+
+
+def taken_of(volume: PersistentVolume, group: Group) -> Taken | None:
+    """Return the attempt's snapshot, until it is restored or a person has chosen other data."""
+    found = marks_of(volume, group).snapshots
+    return next((each for each in found if each.name == group.snapshot and each.attempt), None)
+
+
+def is_saved(volume: PersistentVolume, group: Group) -> bool:
+    return (taken := taken_of(volume, group)) is not None and taken.epoch == volume.epoch()
+
+
+def problem_of(volume: PersistentVolume, group: Group) -> str:
+    """Return why the volume's node could not do its part of this phase, or ""."""
+    subject, _, problem = marks_of(volume, group).problem.partition(": ")
+    return problem if subject == f"{group.snapshot} {group.phase}" else ""
+
+
+# --- what an attempt waits for -----------------------------------------------------------------
+
+
+def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield what keeps the attempt from its next phase, or in Probation from being rolled back."""
+    group, volumes = attempt.group, attempt.volumes(snapshot)
+    if group.phase != WAITING and not group.is_led:
+        return
+    hosts = attempt.hosts(snapshot) if group.claims or group.phase in (WAITING, FETCHING) else ()
+    for name in (group.leader, *hosts):
+        if name in snapshot.presence.away and snapshot.get(Node, "", name):
+            remedy = f"bring it back; if it is gone for good, run `edgek node remove {name}`"
+            yield f"node {name} is unreachable", remedy
+    for part in attempt.changed():
+        if isinstance(part.workload, Deployment) and part.workload.spec.paused:
+            yield f"{part.name} is paused", f"run `{command('rollout resume', part.workload.key)}`"
+    if group.phase in (WAITING, FETCHING):
+        yield from _obstacles(attempt, volumes, snapshot)
+    for name, volume in volumes.items():
+        taken = taken_of(volume, group)
+        if group.phase == STOPPING and not is_saved(volume, group):
+            yield f"the snapshot of the claim {name} is being taken", ""
+        elif group.phase == PROBATION or (group.phase == REVERTING and taken):
+            why = update_marks.why_not_restorable(name, volume, taken) or problem_of(volume, group)
+            if why := why or snapshots.why_fixed(volume, snapshot):
+                yield f"it cannot be rolled back: {why}", _waiver(attempt, name)
+            elif group.phase == REVERTING:
+                yield f"the claim {name} is being restored", ""
+    if group.claims and group.phase not in (WAITING, FETCHING, STOPPING, PROBATION):
+        for pod in (*attempt.pods(snapshot), *_job_pods(attempt, snapshot)):
+            if podstate.is_deleting(pod) or has_run(pod):
+                yield f"pod {pod.key.name} is stopping", ""
+
+
+def has_run(pod: Pod) -> bool:
+    found = podstate.container_statuses(pod)
+    return any(c.container_id or c.state.running or c.state.terminated for c in found)
+
+
+def _job_pods(attempt: Attempt, snapshot: Snapshot) -> Iterator[Pod]:
+    """Yield the pods of the Jobs that a rollback has deleted."""
+    names = attempt.awaited_jobs() if attempt.group.phase == REVERTING else set()
+    for pod in snapshot.list(Pod, attempt.namespace) if names else ():
+        ref = pod.metadata.controller_ref()
+        is_new = ref and ref.kind == Job.KIND and ref.uid not in attempt.group.jobs
+        if is_new and names & containers(pod.spec) and not podstate.is_terminal(pod):
+            yield pod
+
+
+def _obstacles(
+    attempt: Attempt, volumes: dict[str, PersistentVolume], snapshot: Snapshot
+) -> Iterator[Wait]:
+    changed, stops = attempt.changed(), bool(attempt.group.claims)
+    for part in attempt.parts:
+        key, data = (
+            part.workload.key,
+            (rollback_of(part.workload, snapshot) or attempt.group.rule()).data,
+        )
+        if part.changes and probation.to_update(part.workload) < part.workload.desired():
+            yield f"{part.name} has a partition", f"remove it with `{command('edit', key)}`"
+        if part.changes and probation.is_by_hand(part.workload):
+            yield f"{part.name} has the strategy OnDelete", f"run `{command('edit', key)}`"
+        if data is None and probation.has_claims(part.workload):
+            yield f"{part.name} has a claim", "set its policy's rollback.data to Restore or Keep"
+        for place in places.of(snapshot, part.workload) if data == RESTORE else ():
+            if place.claim is None and not (place.waived or _is_media(place, part.new.spec)):
+                yield f"edgek could not restore {place.title()}", _waiver(attempt, place.name)
+        restarts = part.workload.desired() and (stops or part.changes)
+        for other in attempt.dependencies(part) if restarts else ():
+            if not other.workload.desired():
+                yield _stopped(other)
+            elif not (other.changes or other.is_up(snapshot)) and (
+                other in attempt.dependencies(part, "healthy")
+            ):
+                remedy = f"see `{command('why', other.workload.key)}`"
+                yield f"{part.name} needs {other.name}, which is not ready", remedy
+    if changed and not any(part.workload.desired() for part in changed):
+        yield _stopped(changed[0])
+    there = {name for job in attempt.jobs(snapshot) for name in containers(job.template().spec)}
+    for name in sorted(attempt.awaited_jobs() - there):
+        yield f"the Job {name}, which must run first, does not exist", "apply the project again"
+    for name, volume in volumes.items():
+        if why := snapshots.why_fixed(volume, snapshot):
+            yield f"edgek could not restore the claim {name}, because {why}", _waiver(attempt, name)
+        elif volume.metadata.annotations.keys() & {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}:
+            yield f"the claim {name} is being moved or restored", ""
+    for part in changed:
+        for pod in part.pods(snapshot):
+            if (error := next_images.unanswered(pod)) is not None:
+                remedy = "correct the image, or wait for its registry" if error else ""
+                yield (
+                    f"the images of {part.name} are being fetched{f': {error}' * bool(error)}",
+                    remedy,
+                )
+
+
+def _stopped(part: Part) -> Wait:
+    return f"{part.name} is stopped", f"run `{command('start', part.workload.key)}`"
+
+
+def _waiver(attempt: Attempt, place: str) -> str:
+    return f"to go on without it, run `edgek data -n {attempt.namespace} --waive {quote(place)}`"
+
+
+def _is_media(place: places.Place, spec: PodSpec) -> bool:
+    """A path on a host or a share counts by its own name, or by the one in the container."""
+    sources = {
+        v.name: v.host_path.path if v.host_path else f"{v.nfs.server}:{v.nfs.path}" if v.nfs else ""
+        for v in spec.volumes
+    }
+    mounts = (mount for container in spec.containers for mount in container.volume_mounts)
+    inside = [m.mount_path for m in mounts if sources.get(m.name, "").rstrip("/") == place.name]
+    return place.kind != places.IMAGE and any(map(MEDIA.fullmatch, (place.name, *inside)))

@@ -1,0 +1,70 @@
+"""What a group's update adds to the verdicts of its members and their claims."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from attrs import evolve
+
+from edgek.api.groups import PROBATION, REVERTING, WAITING
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.meta import ObjectKey
+from edgek.api.updates import ROLLED_BACK, Update, update_of
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.storage import losses
+from edgek.controllers.workloads import groups
+from edgek.explain.settled import SETTLING, UNSETTLED, Settled
+
+
+def verdict(
+    workload: Workload, update: Update, own: Settled, snapshot: Snapshot, now: float
+) -> Settled:
+    """`own` is the verdict that the member would have alone."""
+    if (state := groups.state_of(workload, snapshot)) is None or state.is_over:
+        first = rolled_back(workload.key.namespace, update, snapshot)[:1]
+        if update.state == ROLLED_BACK and workload.key not in first:
+            return evolve(own, causes=first)
+        claims = (
+            snapshot.list(PersistentVolumeClaim, workload.key.namespace)
+            if first == (workload.key,)
+            else ()
+        )
+        names = " ".join(c.key.name for c in claims if losses.of(c) and restored_by(c, snapshot))
+        kept = f"; what was written to {names.replace(' ', ', ')} meanwhile is in the trash"
+        return evolve(own, remedy=own.remedy + kept) if names else own
+    topic, since_s = f"group {state.policy}", max(0.0, now - state.since)
+    doing = f"rollback ({state.fault})" if state.phase == REVERTING else "update"
+    reason = f"its group's {doing} {'waits' if state.remedy else 'is under way'}"
+    reason += f": {state.awaited}" * bool(state.awaited)
+    if state.remedy:
+        return Settled(UNSETTLED, reason, since_s, remedy=state.remedy, topic=topic)
+    if state.phase == PROBATION or (state.phase == WAITING and own.state == UNSETTLED):
+        return own
+    return Settled(SETTLING, reason, since_s, warnings=own.warnings)
+
+
+def rolled_back(namespace: str, update: Update, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
+    """Return the members that were rolled back in that attempt, beginning with its cause."""
+    found = ((w, update_of(w)) for w in groups.workloads(namespace, snapshot))
+    same = [w for w, u in found if u and u.state == ROLLED_BACK and u.group == update.group]
+    cause = update.group.cause if update.group else ""
+    return tuple(w.key for w in sorted(same, key=lambda w: w.metadata.uid != cause))
+
+
+def restored_by(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
+    """Return the member whose rollback restored the claim, while it is rolled back."""
+    namespace, is_all = (
+        claim.key.namespace,
+        {loss.cause for loss in losses.of(claim)} == {groups.LOSS},
+    )
+    for update in map(update_of, groups.workloads(namespace, snapshot) if is_all else ()):
+        if update and update.group and update.group.fault and claim.key.name in update.group.claims:
+            return rolled_back(namespace, update, snapshot)[:1]
+    return ()
+
+
+def lines(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
+    if state := groups.state_of(workload, snapshot):
+        others = ", ".join(key.name for key in state.members if key != workload.key)
+        yield f"it updates together with {others or 'no other'}; the phase is {state.phase}"
