@@ -13,6 +13,7 @@ from tests.e2e.test_many_hosts import until
 NAME, WAIT_S = "values", 180
 PROJECT = """\
 name: safe
+x-edgek: {update: {follow: tell, probation: 15s}}
 services:
   app:
     image: localhost/edgek-hello:1
@@ -27,12 +28,6 @@ services:
     volumes: ["data:/data"]
 configs: {conf: {file: conf}}
 volumes: {data: {}}
-"""
-POLICY = """\
-apiVersion: edgek.dev/v1
-kind: WorkloadPolicy
-metadata: {name: safe, namespace: safe}
-spec: {targets: {selector: {}}, together: true, rollback: {probation: 15s, data: Restore}}
 """
 
 
@@ -59,7 +54,6 @@ def test_a_changed_password_is_undone_also_after_a_power_cut() -> None:
             until(lambda: lines() == {f"{v} {v}-file" for v in values}, f"{values} ran", WAIT_S)
 
         apply("old")
-        node.apply(POLICY)
         until(lambda: "passed its probation" in said("why", "deploy/app"), "it is good", WAIT_S)
         apply("bad")
         until(lambda: "was rolled back" in said("why", "deploy/app"), "it is undone", WAIT_S)
