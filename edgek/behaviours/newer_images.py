@@ -14,8 +14,9 @@ from edgek.api.workload import Workload
 from edgek.behaviours.registry import settled
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import places
-from edgek.controllers.workloads import probation, published, snapshots, taking
+from edgek.controllers.workloads import groups, probation, published, snapshots, taking
 from edgek.document import Document
+from edgek.explain.settled import SETTLED
 from edgek.printers.ages import human
 from edgek.util.humanize import binary_size
 
@@ -55,6 +56,8 @@ def item(workload: Workload, snapshot: Snapshot, now: float, problems: Problems 
         state, message = "RolledBack", f"it was rolled back: {update.fault}"
         retry = command("rollout retry", key)
         notes.append(f"that image is not tried again until its tag moves, or you run `{retry}`")
+        if update.data or (update.group and update.group.claims):
+            notes.append(f"`{command('why', key)}` says what became of the data")
     return {
         "namespace": key.namespace, "kind": key.kind, "name": key.name, "state": state or "Current",
         "message": message, "notes": notes, "images": images, "checked": problems is not None,
@@ -65,11 +68,22 @@ def _progress(workload: Workload, snapshot: Snapshot, now: float) -> tuple[str, 
     """Return Updating, or Waiting if a person must act, and a sentence. Otherwise return ""s."""
     if not digests.is_taken(workload):
         return "", ""
-    update = update_of(workload)
-    if state := taking.under_way(workload, snapshot):
-        if problem := snapshots.problem(workload, snapshot):
+    update, state = update_of(workload), taking.under_way(workload, snapshot)
+    if update and update.group and update.group.is_led:
+        if update.new is None and probation.is_current(update, workload):
+            return "", ""  # The update is another member's.
+        state = state or "it is being rolled back"
+    if state:
+        group = groups.state_of(workload, snapshot)
+        if group and group.remedy:
+            return "Waiting", f"{group.awaited}; {group.remedy}"
+        if not group and (problem := snapshots.problem(workload, snapshot)):
             return "Waiting", "; ".join(problem)
-        return "Updating", settled(workload, snapshot, now).reason or state
+        if group and group.fault and not group.is_over:
+            return "Updating", f"the update has failed, and is undone: {group.awaited or state}"
+        verdict = settled(workload, snapshot, now)
+        told = verdict.reason if verdict.state != SETTLED else ""
+        return "Updating", (group and group.awaited) or told or state
     if update and update.state == ROLLED_BACK and now < update.since + RETURN_S:
         old = probation.pods_of(workload, snapshot)[1]
         if not any(podstate.is_active(pod) and podstate.is_ready(pod) for pod in old):

@@ -47,6 +47,9 @@ def update(
     """
     source = click.get_current_context().get_parameter_source("namespace")
     is_named = bool(args) or source is ParameterSource.COMMANDLINE
+    if len(args) == 1 and "/" not in args[0]:
+        hint = f"for a project, write -n {args[0]}; for a service, deploy/{args[0]}"
+        raise Failure(f"specify what {args[0]} is", hint)
     names = [f"{it.kind.name}/{it.name}" for it in targets.named(args)] if args else []
     client, scope = Client(), namespace if is_named or namespace != "default" else ""
 

@@ -52,7 +52,7 @@ def _chosen(context: Context, request: Request) -> list[Workload]:
     for key in named:
         context.require("get", key)
         if key not in found:
-            raise NotFound(f"there is no Deployment, StatefulSet or DaemonSet {key}")
+            raise NotFound(f"found no {key} to update; name a Deployment, StatefulSet or DaemonSet")
     if namespace and not named:
         context.require("list", ObjectKey("Deployment", namespace, ""))
         if not (found or snapshot.get(Namespace, "", namespace)):

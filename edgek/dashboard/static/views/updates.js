@@ -30,7 +30,7 @@ export function Updates({ namespace = "", workloads }) {
   }
   const items = (data?.items ?? []).filter(({ state, notes }) => state !== "Current" || notes.length);
   const problems = new Set(found?.flatMap(({ images }) => images.filter((each) => each.problem).map((each) => `${each.image}: ${each.problem}`)));
-  const column = (key) => ({ images }) => images.filter((each) => each.offered).map((each) => html`<div>${each[key]}</div>`);
+  const column = (key) => ({ images }) => images.filter((each) => each.offered).map((each) => html`<div>${each[key].replace(" ", "\u00a0")}</div>`);
   const columns = [
     ["Workload", (item) => html`<${ObjectLink} kind=${item.kind} namespace=${item.namespace} name=${item.name}>${namespace ? "" : `${item.namespace}/`}${item.name}<//>`],
     ...["Image", "Running", "Offered", "Age", "Size"].map((heading) => [heading, column(heading.toLowerCase())]),
