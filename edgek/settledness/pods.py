@@ -9,6 +9,7 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import HOLD
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.updates import group_of
 from edgek.api.workload import Workload
 from edgek.cache import claims
 from edgek.cache.history import CYCLES
@@ -106,6 +107,8 @@ def _ended(pod: Pod, before: Pod, by: Deleter, snapshot: Snapshot, at: float) ->
     deleting it, so the first few deletions by clients are no cycles."""
     owner, top, history = workload_of(pod, snapshot), top_workload(pod, snapshot), snapshot.history
     if owner is None or top is None or isinstance(owner, Job) or top.metadata.deletion_timestamp:
+        return
+    if (group := group_of(top)) and group.is_led and group.claims:  # The leader replaces all pods.
         return
     if not podstate.is_ready(before) and _never_ready(before):
         since, earlier = unready_since(before, snapshot), history.of(top.key).never_ready

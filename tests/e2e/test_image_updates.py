@@ -194,3 +194,5 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
             first.apply(QUICK)
             publish("3.1", "alter table notes add column if not exists author text")
             assert update("3.1")[1] < BEYOND_S
+            first.edgek("dismiss", "-n", "notes", "pvc/data")  # what the rollback has replaced
+            first.edgek("wait", "--settled", "--timeout=30s")

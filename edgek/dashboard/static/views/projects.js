@@ -122,6 +122,6 @@ export default function Projects({ params: [name] }) {
   if (name && projects?.length) return html`<${Project} project=${projects[0]} />`;
   return html`<h1>${name || "Projects"}</h1>${!projects ? (error ? html`<${ErrorNote} error=${error} />` : html`<${Loading} />`)
     : projects.length ? html`<div class="grid">${projects.map((project) => html`<${Card} key=${project.name} project=${project} />`)}</div>
-      <p /><${Updates} workloads=${projects.flatMap(({ workloads }) => workloads)} />`
+      <div style=${{ marginTop: "var(--gap)" }}><${Updates} workloads=${projects.flatMap(({ workloads }) => workloads)} /></div>`
     : html`<${Empty}>${name ? "There is no such project." : "There are no Compose projects."} To run one: <code>edgek apply -f compose.yaml</code><//>`}`;
 }

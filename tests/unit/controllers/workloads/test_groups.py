@@ -255,3 +255,14 @@ def test_a_migration_runs_after_the_snapshot_and_its_failure_is_rolled_back():
     bench.apply(web(3, needs=needs))
     bench.work()
     assert bench.state().remedy == "apply the project again"
+
+
+def test_the_pods_that_updates_replace_are_no_churn():
+    bench = Project(*database(), web(1))
+    for digit in "1234":
+        take(bench, "web", digit)
+        if digit in "23":
+            fail(bench)
+        bench.work(PROBATION_S + 1)
+    assert taken(bench, "web") == "4"
+    assert [bench.verdict(bench.deployment(name)).findings for name in ("web", "db")] == [(), ()]

@@ -18,6 +18,7 @@ from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.workloads import taking
 from edgek.store.api import PutStatus
 from tests.support.controllerkit import controllers, facts
+from tests.support.groupkit import Project, database, group_policy, member
 from tests.support.historykit import HistoryBench
 from tests.support.rollbackkit import Rollouts, rollback_policy
 from tests.support.storagekit import claim_yaml, workload_yaml
@@ -170,3 +171,33 @@ def test_published_ports_stand_in_for_a_health_check(opens):
     update = update_of(site.deployment())
     assert update.state == (PASSED if opens else ROLLED_BACK)
     assert ("nothing listens on its published port 80" in update.fault) != opens
+
+
+def test_in_a_group_only_the_changed_member_shows_progress():
+    group = Project(
+        *database(), member("web", needs="db=healthy"), policy=group_policy(ruled=False)
+    )
+
+    def states():
+        said = (item(group.deployment(n), group.snapshot, group.now, None) for n in ("web", "db"))
+        return [each["state"] for each in said]
+
+    def take(name):
+        old = group.deployment(name)
+        group.commit(*edit(old, digests.taken(old, {f"{name}:1": NEW}, "n1")))
+        group.work()
+
+    take("db")
+    assert states() == ["Current", "Updating"]
+    group.work(65)
+    group.scale("db", 0)
+    take("web")
+    assert states() == ["Waiting", "Current"]
+    group.scale("db", 1)
+    group.work()
+    assert states() == ["Updating", "Current"]
+    group.advance(10)
+    group.crash("web")
+    assert states() == ["Updating", "Current"]
+    group.work()
+    assert states() == ["RolledBack", "Current"]
