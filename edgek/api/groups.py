@@ -36,7 +36,11 @@ class Group:
     @property
     def is_led(self) -> bool:
         """Return whether only the leader may change the record."""
-        return self.phase not in (WAITING, ROLLED_BACK, PASSED)
+        return self.phase != WAITING and not self.is_over
+
+    @property
+    def is_over(self) -> bool:
+        return self.phase in (ROLLED_BACK, PASSED)
 
     @property
     def runs_new(self) -> bool:

@@ -115,7 +115,7 @@ def _faults(host: Host) -> Controller:
 
 
 def _groups(host: Host) -> Controller:
-    """Its keys are those of the policies that the members' records name."""
+    """Its keys are those of the policies that the members' open records name."""
     members = (Deployment, StatefulSet, DaemonSet)
 
     def keys(obj: Object, snapshot: Snapshot) -> set[ObjectKey]:
@@ -124,7 +124,8 @@ def _groups(host: Host) -> Controller:
         )
         if not isinstance(obj, (Pod, *members)):
             found = (w for cls in members for w in snapshot.list(cls, obj.key.namespace or None))
-        named = ((w.key.namespace, group.policy) for w in found if w and (group := group_of(w)))
+        records = ((w.key.namespace, group) for w in found if w and (group := group_of(w)))
+        named = ((namespace, group.policy) for namespace, group in records if not group.is_over)
         return {ObjectKey(WorkloadPolicy.KIND, *each) for each in named}
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:

@@ -21,7 +21,10 @@ def verdict(
     workload: Workload, update: Update, own: Settled, snapshot: Snapshot, now: float
 ) -> Settled:
     """`own` is the verdict that the member would have alone."""
-    if (state := groups.state_of(workload, snapshot)) is None or state.is_over:
+    state = (
+        groups.state_of(workload, snapshot) if update.group and not update.group.is_over else None
+    )
+    if state is None or state.is_over:
         first = rolled_back(workload.key.namespace, update, snapshot)[:1]
         if update.state == ROLLED_BACK and workload.key not in first:
             return evolve(own, causes=first)

@@ -80,7 +80,7 @@ def member_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
 def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result:
     """Every node calls this with the key of the policy, which need not exist any more."""
     attempt = groups.current(key.namespace, key.name, snapshot)
-    if attempt is None or not (attempt.group.is_led or attempt.group.phase == WAITING):
+    if attempt is None or attempt.group.is_over:
         return DONE
     named = (
         attempt.group.leader,

@@ -80,7 +80,7 @@ def ready_since(workload: Workload, snapshot: Snapshot, patient: bool) -> float 
         if not found.dependencies(other) and not other.awaits("completed")
     ]
     since = [0.0]
-    for other in (p for p in needed if p.uid in found.group.judged and p.workload.desired()):
+    for other in (p for p in needed if p.uid in found.group.judged):
         pods = other.pods(snapshot)
         is_away = any(
             away_since(p, snapshot.presence) or is_unsure(p, snapshot.presence) for p in pods

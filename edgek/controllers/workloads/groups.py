@@ -313,7 +313,7 @@ def problem_of(volume: PersistentVolume, group: Group) -> str:
 def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield what keeps the attempt from its next phase, or in Probation from being rolled back."""
     group, volumes = attempt.group, attempt.volumes(snapshot)
-    if group.phase != WAITING and not group.is_led:
+    if group.is_over:
         return
     hosts = attempt.hosts(snapshot) if group.claims or group.phase in (WAITING, FETCHING) else ()
     for name in (group.leader, *hosts):
@@ -323,6 +323,8 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     for part in attempt.changed():
         if isinstance(part.workload, Deployment) and part.workload.spec.paused:
             yield f"{part.name} is paused", f"run `{command('rollout resume', part.workload.key)}`"
+        if group.phase == PROBATION and part.uid in group.judged and not part.workload.desired():
+            yield _stopped(part)
     if group.phase in (WAITING, FETCHING):
         yield from _obstacles(attempt, volumes, snapshot)
     for name, volume in volumes.items():
@@ -373,7 +375,8 @@ def _obstacles(
             yield f"{part.name} has a claim", "set its policy's rollback.data to Restore or Keep"
         for place in places.of(snapshot, part.workload) if data == RESTORE else ():
             if place.claim is None and not (place.waived or _is_media(place, part.new.spec)):
-                yield f"edgek could not restore {place.title()}", _waiver(attempt, place.name)
+                how = "make it a claim (see `edgek help protecting-data`); or, "
+                yield f"edgek could not restore {place.title()}", how + _waiver(attempt, place.name)
         restarts = part.workload.desired() and (stops or part.changes)
         for other in attempt.dependencies(part) if restarts else ():
             if not other.workload.desired():

@@ -1,14 +1,20 @@
 """Workloads that update as one, with the real controllers and verdicts."""
 
+import json
+from pathlib import Path
+
 import pytest
+from attrs import evolve
 
 from edgek.api import digests
 from edgek.api.apps import Deployment
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.meta import Condition
+from edgek.api.podspec.state import COMPLETED
 from edgek.api.policies import WorkloadPolicy
-from edgek.api.updates import RETRY, update_of
-from edgek.controllers.runtime.writes import edit
+from edgek.api.updates import PREFIX, RETRY, merged, update_of
+from edgek.controllers.runtime.writes import edit, put_status
 from edgek.controllers.storage.move_checks import why_immovable
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import Project, database, group_policy, member
@@ -224,6 +230,37 @@ def test_it_waits_for_a_stopped_member_only_if_another_needs_it():
     bench.work()
     bench.work(PROBATION_S + 1)
     assert (bench.state().phase, bench.running()) == ("Passed", {"web:2", "db:1"})
+
+
+def test_a_changed_member_that_is_stopped_does_not_pass():
+    bench = on_probation()
+    bench.scale("web", 0)
+    bench.work(3600)
+    assert bench.state().phase == "Probation"
+    assert "edgek start deployment/web" in bench.verdict(bench.deployment("db")).remedy
+
+
+def test_a_member_that_has_completed_counts_as_ready():
+    def complete():
+        pod = bench.pod_of("setup")
+        ended = Condition(type="Ready", status="False", reason=COMPLETED)
+        bench.commit(*put_status(pod, evolve(pod.status, conditions=(ended,))))
+
+    bench = Project(*database(), member("setup"), web(1))
+    complete()
+    bench.apply(web(2))
+    bench.work()
+    complete()
+    bench.work(PROBATION_S + 1)
+    assert bench.state().phase == "Passed"
+
+
+def test_a_stored_record_is_read_and_written_as_it_was():
+    text = (Path(__file__).parents[4] / "fixtures/groups/v1.json").read_text()
+    update = merged({f"{PREFIX}n1": text})
+    assert (update.group.phase, update.group.claims) == ("Probation", ("tables",))
+    assert [t.spec.containers[0].image for t in update.templates()] == ["web:1", "web:2"]
+    assert json.loads(update.text()) == json.loads(text)
 
 
 def test_a_member_that_was_broken_before_is_not_judged():
