@@ -1,15 +1,16 @@
-"""The warnings of a project that follows its tags. They are one for all its workloads."""
+"""What offers add to verdicts. A warning is one for all workloads of a project."""
 
 from __future__ import annotations
 
 from attrs import evolve
 
-from edgek.api import offers
+from edgek.api import digests, offers
 from edgek.api.advice import namespace_flag
 from edgek.api.kinds.workloadpolicy import TELL
+from edgek.api.updates import as_run
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.workloads import following
+from edgek.controllers.workloads import following, taking
 from edgek.explain.settled import Caution, Settled
 
 
@@ -37,3 +38,14 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
             remedy = f"what runs is not affected; to check again now, run `{again}`"
             warnings.append(Caution(f"its tags cannot be checked: {problems}", remedy, key))
     return evolve(verdict, warnings=(*verdict.warnings, *warnings))
+
+
+def undone(workload: Workload, snapshot: Snapshot) -> str:
+    """Name the images of its project that were rolled back."""
+    return following.listed(
+        (image, offer)
+        for member in taking.project_of(workload, snapshot)
+        for image, offer in offers.known(member).items()
+        if digests.of(member).get(image) == offer.digest
+        if offer.digest not in as_run(member).template().metadata.annotations.get(digests.STAMP, "")
+    )

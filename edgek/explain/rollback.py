@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
+from edgek.api import digests
 from edgek.api.advice import command
 from edgek.api.machinery import times
 from edgek.api.podspec import references
@@ -68,6 +69,11 @@ def _correction(workload: Workload, update: Update, running: Settled, snapshot: 
     fails = any(not (podstate.is_ready(p) or away_since(p, snapshot.presence)) for p in good)
     if fails and (names := _unsaved(workload, snapshot)):
         return f"put back {names} if it changed too, apply a corrected template"
+    if digests.has_record(workload):
+        from edgek.explain import offers
+
+        if failed := offers.undone(workload, snapshot):
+            return f"wait for a newer image than {failed}, apply a corrected template"
     return "apply a corrected template"
 
 

@@ -93,7 +93,9 @@ def test_a_project_is_updated_and_undone_with_one_message_each(tmp_path: Path) -
         return [text for text in texts if words in text.partition("Still open:")[0]]
 
     def checks() -> list[str]:
-        return re.findall(r'^(\S+) .*"(\w+ \S{,28})\S* HTTP\S+ (\d+).*edgek/', asked.read_text(), re.M)
+        return re.findall(
+            r'^(\S+) .*"(\w+ \S{,28})\S* HTTP\S+ (\d+).*edgek/', asked.read_text(), re.M
+        )
 
     def marks() -> set[str]:
         show = ("--", "sh", "-c", "echo $MARK")
@@ -132,6 +134,7 @@ def test_a_project_is_updated_and_undone_with_one_message_each(tmp_path: Path) -
         until(lambda: marks() == {"2"}, "the good image runs again", 60)
         until(lambda: "Undid" in first.edgek("events", "-n", "shop"), "an Event", 30)
         print(first.edgek("events", "-n", "shop", "--for", "workloadpolicy/images"))
+        assert f"newer image than {REGISTRY}/app" in messages("rolled back")[0]
         assert len(messages("Updated:")) == 1
         assert [text.count("rolled back") for text in messages("rolled back")] == [1]
         assert len({host for host, _, _ in checks()}) == 1

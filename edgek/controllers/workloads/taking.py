@@ -13,6 +13,7 @@ from edgek.api import digests, levels, offers
 from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
+from edgek.api.groups import REVERTING
 from edgek.api.kinds.workloadpolicy import KEEP
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec import state as podstate
@@ -23,7 +24,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.types import Notice
 from edgek.controllers.runtime.writes import edit
-from edgek.controllers.workloads import probation, snapshots
+from edgek.controllers.workloads import groups, probation, snapshots
 from edgek.store.api import Write
 
 LEVEL = 4
@@ -91,6 +92,8 @@ def under_way(workload: Workload, snapshot: Snapshot) -> str:
         return ""
     if update is None or not probation.is_current(update, workload):
         return "it begins" if digests.is_taken(workload) else ""
+    if (group := groups.state_of(workload, snapshot)) and group.phase == REVERTING:
+        return "it is being rolled back"
     return "it is on probation" if update.is_open and update.good else ""
 
 

@@ -109,13 +109,10 @@ class Tag:
                     return same
                 manifest = await self._get("manifests", new[min(new)][0])
                 labels.append(manifest.get("annotations"))
-            config, size = (
-                manifest["config"]["digest"],
-                sum(it["size"] for it in manifest["layers"]),
-            )
+            config = manifest["config"]["digest"]
             if config.removeprefix("sha256:") in ids:  # A copy from a peer has another digest.
                 return same
-            size = max(0, min(int(size), 1 << 50))
+            size = max(0, min(sum(int(layer["size"]) for layer in manifest["layers"]), 1 << 50))
         except _MALFORMED:
             raise EdgekError(f"{self._host} has sent a manifest that is not valid") from None
         with suppress(EdgekError, *_MALFORMED):
@@ -238,8 +235,10 @@ class Tag:
             self._shared.limited[host, self._login] = trio.current_time() + wait_s
             raise self._limit(wait_s)
         if status >= 500:
-            self._down[host] = f"{host} has an outage (HTTP {status})"
-            raise Passing(self._down[host])
+            outage = f"{host} has an outage (HTTP {status})"
+            if status > 500:  # One broken repository must not hold up the others.
+                self._down[host] = outage
+            raise Passing(outage)
         if status in (401, 403):
             who = "the pull Secret" if self._login else "a client without a pull Secret"
             raise EdgekError(f"{host} refuses {who}, or has no such image (HTTP {status})")

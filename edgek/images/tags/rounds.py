@@ -166,6 +166,6 @@ def _outcome(policy: Object | None, project: Project, snapshot: Snapshot, node: 
     if policy and (what := following.listed(it for it in ended if it[1].state == UPDATED)):
         notices.append(Notice(policy, "Normal", UPDATED, f"Updated {what}"))
     if policy and (what := following.listed(it for it in ended if it[1].state == UNDONE)):
-        why = "; ".join(sorted(faults - {""}))
+        why = min(faults - {""}, default="")  # The members of a group repeat one fault.
         notices.append(Notice(policy, "Warning", UNDONE, f"Undid {what}: {why}"))
     return Result(tuple(writes), tuple(notices))

@@ -161,3 +161,10 @@ async def test_a_registrys_own_authority_is_trusted(hosts, tmp_path, monkeypatch
         (tmp_path / "certs.d" / host / "edgek.crt").write_text(authority)
         assert (await hosts.client.look(f"{host}/web:latest", [], {})).digest == hosts.old
         nursery.cancel_scope.cancel()
+
+
+async def test_an_error_in_one_repository_does_not_stop_the_check_of_others(hosts):
+    down, hosts.answer = {}, lambda _, url, __: Response(500, {}, b"") if "bad" in url else None
+    with pytest.raises(Passing, match="outage"):
+        await hosts.client.look("reg.test/bad:latest", [], down)
+    assert (await hosts.client.look(WEB, [], down)).digest == hosts.old
