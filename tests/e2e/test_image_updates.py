@@ -71,6 +71,7 @@ done
 """
 pytestmark = [
     pytest.mark.long,
+    pytest.mark.alone,
     pytest.mark.timeout(600),
     pytest.mark.skipif(
         not all(map(shutil.which, ("debootstrap", "docker-registry", "skopeo"))),
