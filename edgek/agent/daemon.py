@@ -408,10 +408,14 @@ class _Agent:
         await Task(self.tags.get(), self.who.cluster_id).run()
 
     def _build_checker(self, store: LmdbStore) -> Checker:
+        from edgek.images.imported import Imported
         from edgek.images.tags.checks import Checker
         from edgek.images.tags.registry import Registries
 
-        return Checker(self.cache, store, self.config.node_name, Registries(), time.time)
+        return Checker(
+            self.cache, store, self.config.node_name, Registries(), time.time,
+            lambda: Imported(self.config.state_dir).names,
+        )  # fmt: skip
 
     async def run_backup_schedules(self, store: LmdbStore) -> None:
         await self.cache.wait_for_any((KINDS.by_name["BackupSchedule"].cls,))

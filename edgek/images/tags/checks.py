@@ -50,8 +50,10 @@ _Tags = dict[tuple[str, tuple[Credentials, ...]], list[Use]]  # by full name and
 class Checker:
     def __init__(
         self, cache: Cache, store: Store, node: str, registries: Registries,
-        wall: Callable[[], float],
+        wall: Callable[[], float], imported: Callable[[], Sequence[str]] = tuple,
     ) -> None:  # fmt: skip
+        """`imported` gives this host's imported names. A host on its own has no Images for them."""
+        self._imported = imported
         self.cache, self.node, self.wall = cache, node, wall
         self._store, self._registries = store, registries
 
@@ -68,7 +70,8 @@ class Checker:
             raise Unsupported(
                 "image updates need feature level 4", hint=f"upgrade {', '.join(older)}"
             )
-        found = {workload.key: _uses(workload, snapshot) for workload in workloads}
+        imported = set(self._imported())
+        found = {workload.key: _uses(workload, snapshot, imported) for workload in workloads}
         uses, by_registry = [use for each in found.values() for use in each], dict[str, _Tags]()
         for use in (use for use in uses if use.old):
             name = image_names.full(use.image)
@@ -115,11 +118,12 @@ class Checker:
         return evolve(await tag.compare(use.old, ids, hosts), seen=seen, was=was)
 
 
-def _uses(workload: Workload, snapshot: Snapshot) -> list[Use]:
+def _uses(workload: Workload, snapshot: Snapshot, imported: set[str]) -> list[Use]:
     """An imported or built image is left out, because no pull would ask a registry for it."""
     pinned, found = digests.every(workload), []
     for image in digests.keys_of(workload.template()):
-        if not (image.startswith(image_names.LOCAL) or snapshot.indexed(Image, "reference", image)):
+        is_own = image.startswith(image_names.LOCAL) or imported & {*image_names.meanings(image)}
+        if not (is_own or snapshot.indexed(Image, "reference", image)):
             old = pinned.get(image) or _pulled(workload, image, snapshot)
             found.append(Use(workload, image, old))
     return found

@@ -33,7 +33,7 @@ class Site:
     def __init__(self, hosts, own):
         self.hosts, self.own, self.began = hosts, own, trio.current_time()
         self.store, self.cache = MemoryStore(Config(node_name="n1"), clock=self.wall), Cache()
-        self.scope = trio.CancelScope()
+        self.scope, self.imported = trio.CancelScope(), []
 
     def wall(self):
         return MIDNIGHT + trio.current_time() - self.began
@@ -42,7 +42,12 @@ class Site:
         self.scope.cancel()
         self.scope = scope = trio.CancelScope()
         self.checker = Checker(
-            self.cache, self.store, "n1", registry.Registries(self.own), self.wall
+            self.cache,
+            self.store,
+            "n1",
+            registry.Registries(self.own),
+            self.wall,
+            self.imported.copy,
         )
 
         async def run():
@@ -249,3 +254,14 @@ async def test_an_update_that_a_person_has_undone_is_not_taken_again(site):
         await s.checker.commit(edit(web, digests.undone(web, "", "n1")))
         await trio.sleep(2 * DAY)
         assert s.runs("web") == old
+
+
+async def test_an_image_that_only_this_host_has_imported_is_not_checked(site):
+    async with site() as s:
+        await s.run("web", "web")
+        s.push("web", "2")
+        s.imported.append("reg.test/web:latest")
+        assert (await s.checker.check([s.get("web")]), offers.of(s.get("web"))) == ({}, {})
+        s.imported.clear()
+        await s.checker.check([s.get("web")])
+        assert offers.of(s.get("web"))
