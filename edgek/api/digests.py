@@ -95,14 +95,15 @@ def taken(workload: Workload, digests: Mapping[str, str], node: str) -> Workload
     return with_record(workload, record, node)
 
 
-def undone(workload: Workload, stamp: str, node: str) -> Workload:
+def undone(workload: Workload, stamp: str, node: str, *, is_update: bool = True) -> Workload:
     """Return the workload with the digests of the earlier revision that had this stamp."""
     old, keys = record_of(workload), keys_of(workload.template())
     others = {key: digest for key, digest in old.taken.items() if key not in keys.values()}
     back = {keys[image]: digest for image, digest in _entries(stamp).items() if image in keys}
     if others | back == old.taken:
         return workload
-    record = evolve(old, count=old.count + 1, taken=others | back, template=_hash(workload))
+    template = _hash(workload) if is_update else ""
+    record = evolve(old, count=old.count + 1, taken=others | back, template=template)
     return with_record(workload, record, node)
 
 

@@ -111,6 +111,19 @@ def as_run(obj: T) -> T:
     return with_template(obj, update.good)
 
 
+def without_failed_digests(workload: Workload, node: str) -> Workload:
+    """Return the workload itself, unless it was edited after its new images were rolled back. That
+    edit is meant for the images that run."""
+    update = update_of(workload)
+    if not (update and update.good and update.state == ROLLED_BACK):
+        return workload
+    is_asked = workload.metadata.annotations.get(RETRY) == str(update.number)
+    if is_asked or digests.is_taken(workload) or (update.group and update.group.is_led):
+        return workload
+    stamp = update.good.metadata.annotations.get(digests.STAMP, "")
+    return digests.undone(workload, stamp, node, is_update=False)
+
+
 def with_template(obj: T, template: PodTemplateSpec) -> T:
     """Return a workload that wants exactly this earlier template, which has its own stamp."""
     workload: Any = obj

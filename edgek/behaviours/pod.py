@@ -11,6 +11,7 @@ from edgek.api.advice import command, namespace_flag
 from edgek.api.container import Container
 from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, host_command
+from edgek.api.groups import REVERTING, SWITCHING
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import (
     CONFIG_CURRENT,
@@ -35,7 +36,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.devices import views_of_dev
 from edgek.api.podspec.options import HEALTHCHECK, RESTART
 from edgek.api.selectors import matches
-from edgek.api.updates import ROLLED_BACK, update_of
+from edgek.api.updates import ROLLED_BACK, group_of, update_of
 from edgek.api.workload import NEXT_IMAGES, Workload
 from edgek.behaviours.base import Behaviour, Host
 from edgek.behaviours.registry import settled
@@ -275,7 +276,10 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         return Settled(UNSETTLED, reason, since_s, remedy=remedy)
     if (first := unready_since(pod, snapshot)) < podstate.created_at(pod):
         since_s = max(since_s, now - first)
-        reason += "; the pods that it replaces were not ready either"
+        group = group_of(top_workload(pod, snapshot))  # Its update replaces pods that never ran.
+        reason += "; the pods that it replaces were not ready either" * (
+            not (group and group.is_led)
+        )
     if since_s <= PATIENCE_S:
         return Settled(SETTLING, reason, since_s)
     causes = remedies.unmountable(pod, snapshot)
@@ -305,6 +309,9 @@ def _warnings(pod: Pod, snapshot: Snapshot) -> tuple[Caution, ...]:
 
 def _unbound(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     condition = get_condition(pod.status.conditions, SCHEDULED)
+    group = group_of(top_workload(pod, snapshot))
+    if group and group.phase in (SWITCHING, REVERTING):  # Its predecessor may still have its ports.
+        return Settled(SETTLING, "its group is being updated")
     if condition is not None and condition.status == "False":
         message = condition.message or ""
         return evolve(

@@ -35,7 +35,15 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import DEPENDS_ON, entries
-from edgek.api.updates import OFF, RETRY, group_of, update_of, wanted, with_template
+from edgek.api.updates import (
+    OFF,
+    RETRY,
+    group_of,
+    update_of,
+    wanted,
+    with_template,
+    without_failed_digests,
+)
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
@@ -201,6 +209,8 @@ def recorded(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
 def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     """Return the attempt that the members ask for, or None if none with a rule has changed."""
     members = [w for w in workloads(namespace, snapshot) if policy_of(w, snapshot) == policy]
+    if any(without_failed_digests(member, "") is not member for member in members):
+        return None  # That member's controller writes first.
     parts, cause = asked_of(members, snapshot)
     rules = (rollback_of(part.workload, snapshot) for part in parts if part.changes)
     if (rule := next(filter(None, rules), None)) is None:
@@ -224,17 +234,20 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
 def asked_of(members: Sequence[Workload], snapshot: Snapshot) -> tuple[list[Part], str]:
     """Return what each member would run in a new attempt, and the last failure's cause.
 
-    Templates that were rolled back are tried again with any change by a person, or with a new
-    image for the member that failed. Another member's new image leaves them alone."""
+    All that was rolled back is tried again with a retry, or with a new image for the member that
+    failed. A person's other changes leave the images alone, and another member's new image all."""
     parts = [part_of(workload, snapshot) for workload in members]
     due = [part for part in parts if not (part.fault or probation.is_same(part.good, part.new))]
     causes = sorted({group.cause for group in map(group_of, members) if group} - {""})
-    by_hand = (
-        w for w in (part.workload for part in due) if is_retried(w) or not digests.is_taken(w)
-    )
-    if any(by_hand) or any(part.uid in causes for part in due):
-        return [evolve(part, new=wanted(part.workload), fault="") for part in parts], ""
-    return parts, next(iter(causes), "")
+    edits = {part.uid for part in parts if not digests.is_taken(part.workload)}
+    is_all = any(is_retried(p.workload) or p.uid in {*causes} - edits for p in due)
+    again = edits if any(part.uid in edits for part in due) else ()
+    parts = [
+        evolve(part, new=wanted(part.workload), fault="") if is_all or part.uid in again else part
+        for part in parts
+    ]
+    is_left = any(part.fault for part in parts) or not (is_all or again)
+    return parts, next(iter(causes), "") if is_left else ""
 
 
 def is_retried(workload: Workload) -> bool:

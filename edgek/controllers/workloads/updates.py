@@ -11,12 +11,13 @@ from edgek.api.core import ConfigMap, Secret
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.restarts import is_concerned
-from edgek.api.updates import OFF, group_of, update_of
+from edgek.api.updates import OFF, group_of, update_of, without_failed_digests
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.home import Gate
 from edgek.controllers.partition.policy import policy_for, rollback_of
 from edgek.controllers.runtime.types import Controller, Result
+from edgek.controllers.runtime.writes import edit
 
 
 def with_updates(controller: Controller, cls: type[Workload], node_name: str) -> Controller:
@@ -49,6 +50,8 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
             return controller.reconcile(snapshot, key, now)
         from edgek.controllers.workloads import probation
 
+        if (plain := without_failed_digests(workload, node_name)) is not workload:
+            return Result(edit(workload, plain, expected=True))
         step = _group_step(workload, snapshot, now, node_name)
         step = step or probation.step(workload, snapshot, now, node_name)
         if step.writes:

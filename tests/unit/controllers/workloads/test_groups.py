@@ -186,6 +186,22 @@ def test_another_members_new_image_does_not_try_a_failed_digest_again():
     assert taken(bench, "web") == "c"
 
 
+@pytest.mark.parametrize("ruled", [False, True])
+@pytest.mark.parametrize("edited", ["web", "db"])
+def test_an_edit_does_not_try_a_failed_digest_again(edited, ruled):
+    def add_argument(doc):
+        doc["spec"]["template"]["spec"]["containers"][0]["args"] = ["new"]
+
+    bench = Project(*database(), web(1), policy=group_policy(ruled=ruled))
+    take(bench, "web", "a")
+    fail(bench)
+    bench.edit(type(bench.deployment(edited)), edited, add_argument)
+    bench.work()
+    assert taken(bench, "web") == " "
+    bench.work(PROBATION_S + 61)
+    assert (taken(bench, "web"), bench.pod_of(edited).spec.containers[0].args) == (" ", ("new",))
+
+
 def test_a_group_without_claims_restarts_only_what_has_changed():
     bench = Project(member("db"), member("api"), web(1))
     db = bench.pod_of("db")

@@ -8,7 +8,7 @@ from edgek.admission import chain
 from edgek.admission.request import Request
 from edgek.api import digests
 from edgek.api.codec import structure_lenient, unstructure
-from edgek.api.updates import PASSED, PROBATION, ROLLED_BACK, wanted
+from edgek.api.updates import PASSED, ROLLED_BACK, wanted
 from edgek.behaviours.registry import explain
 from edgek.controllers.partition.policy import SAFE_UPDATE, rollback_of
 from edgek.controllers.runtime.writes import edit
@@ -66,14 +66,15 @@ def test_the_first_digest_restarts_nothing_and_stays():
     assert digests.of(restored) == {"img:1": ONE}
 
 
-def test_a_bad_digest_is_rolled_back_with_no_rule_and_a_later_edit_is_guarded_too():
+def test_a_bad_digest_is_rolled_back_with_no_rule_and_a_later_edit_does_not_try_it():
     bench = pinned()
     bench.crash(take(bench))
     assert (bench.update.state, running(bench)) == (ROLLED_BACK, {"img:1": [ONE]})
     assert digests.of(bench.web) == {"img:1": TWO}
     bench.apply(changed(container={"args": ["other"]}))
     bench.settle()
-    assert (bench.update.state, digests.is_taken(bench.web)) == (PROBATION, False)
+    assert (running(bench), digests.is_taken(bench.web)) == ({"img:1": [ONE]}, False)
+    assert bench.live()[0].spec.containers[0].args == ("other",)
 
 
 def test_a_passed_digest_outlasts_an_edit_and_an_undo_brings_back_the_first():
