@@ -52,6 +52,9 @@ def item(workload: Workload, snapshot: Snapshot, now: float, problems: Problems 
         message = taking.hindrance(workload, snapshot)
         state = "Skipped" if message else "Offered"
         notes += () if message else _cautions(workload, snapshot)
+        ran = {key.partition(" ")[2] for key in digests.record_of(workload).ids}
+        again = (image for image, offer in newer.items() if offer.digest in ran)
+        notes += (f"it has run this {image} before, and went back" for image in again)
     elif not state and update and update.state == ROLLED_BACK and digests.is_taken(workload):
         state, message = "RolledBack", f"it was rolled back: {update.fault}"
         retry = command("rollout retry", key)

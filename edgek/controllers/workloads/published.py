@@ -1,4 +1,4 @@
-"""In an update of its images, a service without a health check is judged by its published ports.
+"""In an update of its images or group, a service with no health check is judged by its ports.
 
 One open port is enough, since images publish ports of features that are off. The pod's node reads
 its sockets (`pods/probes/listening.py`). The functions are pure.
@@ -9,6 +9,7 @@ from __future__ import annotations
 from edgek.api import digests
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec.hostports import as_docker, host_ports
+from edgek.api.updates import group_of
 from edgek.api.workload import Workload
 from edgek.controllers.networking.backends import sockets_of
 
@@ -24,6 +25,7 @@ def probed(template: Pod | PodTemplateSpec) -> set[int]:
 def fault(workload: Workload, pod: Pod) -> str:
     """Return a sentence if none of those ports is open, and otherwise ""."""
     closed = set(sockets_of(pod).closed)
-    if not (closed and (ports := probed(pod)) and ports <= closed and digests.is_taken(workload)):
+    is_judged = digests.is_taken(workload) or group_of(workload)
+    if not (closed and (ports := probed(pod)) and ports <= closed and is_judged):
         return ""
     return f"nothing listens on its published port {', '.join(map(str, sorted(ports)))}"

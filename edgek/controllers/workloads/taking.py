@@ -14,10 +14,11 @@ from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.groups import REVERTING
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.workloadpolicy import KEEP
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec import state as podstate
-from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.podspec.options import COMPOSE_PROJECT, DEPENDS_ON, entries
 from edgek.api.updates import update_of
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
@@ -103,6 +104,11 @@ def hindrance(workload: Workload, snapshot: Snapshot) -> str:
         return f"it is stopped; run `{command('start', workload.key)}` first"
     if isinstance(workload, Deployment) and workload.spec.paused:
         return f"it is paused; run `{command('rollout resume', workload.key)}` first"
+    if job := _migration(workload, snapshot):
+        return (
+            f"the Job {job}, which it waits for, has the same image and would not run again; to "
+            "update both, change their tag in the file (`update` in x-edgek adds a rollback)"
+        )
     new, update = digests.taken(workload, {}, ""), update_of(workload)
     if (rule := probation.rule_of(new, snapshot)) is None:
         return "its update strategy is OnDelete, so nothing could undo the update"
@@ -114,6 +120,16 @@ def hindrance(workload: Workload, snapshot: Snapshot) -> str:
     pods = (pod for some in probation.pods_of(workload, snapshot) for pod in some)
     if not (update and update.good) and not any(map(podstate.is_ready, pods)):
         return f"it is not ready, so there is no good version to go back to; {waive}"
+    return ""
+
+
+def _migration(workload: Workload, snapshot: Snapshot) -> str:
+    needs = entries(workload.template().metadata.annotations, DEPENDS_ON)
+    awaited = {other for _, other, goal in needs if goal == "completed"}
+    images = digests.keys_of(workload.template())
+    for job in snapshot.list(Job, workload.key.namespace) if awaited else ():
+        if any(c.name in awaited and c.image in images for c in job.template().spec.containers):
+            return job.key.name
     return ""
 
 

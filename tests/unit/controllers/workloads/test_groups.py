@@ -16,6 +16,7 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.api.updates import PREFIX, RETRY, merged, update_of
 from edgek.controllers.runtime.writes import edit, put_status
 from edgek.controllers.storage.move_checks import why_immovable
+from edgek.controllers.workloads import taking
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import Project, database, group_policy, member
 from tests.support.rollbackkit import DEADLINE_S, PROBATION_S
@@ -308,6 +309,14 @@ def test_a_migration_runs_after_the_snapshot_and_its_failure_is_rolled_back():
     bench.apply(web(3, needs=needs))
     bench.work()
     assert bench.state().remedy == "apply the project again"
+
+
+@pytest.mark.parametrize(("image", "is_skipped"), [("web:1", True), ("migrate:1", False)])
+def test_a_new_image_is_not_taken_if_its_migration_would_not_run(image, is_skipped):
+    job = member("migrate", kind="Job").replace("migrate:1", image)
+    bench = Project(*database(), job, web(1, needs="migrate=completed"))
+    why = taking.hindrance(bench.deployment("web"), bench.snapshot)
+    assert ("would not run again" in why) == is_skipped
 
 
 def test_the_pods_that_updates_replace_are_no_churn():
