@@ -18,10 +18,7 @@ def place(draft: Draft) -> None:
         is_single = unit.workload["spec"].get("replicas", 1) == 1
         is_placed = unit.pod.keys() & {"nodeName", "affinity"}
         if is_single and not is_placed and networks.has_peers(draft, unit):
-            # On another host, its address would change.
-            selector = {"matchExpressions": [{"key": SERVICE, "operator": "Exists"}]}
-            near = {"labelSelector": selector, "topologyKey": "kubernetes.io/hostname"}
-            unit.pod["affinity"] = {"podAffinity": _preferred(podAffinityTerm=near)}
+            unit.pod["affinity"] = _near(draft.site.node)  # Another host changes its address.
 
 
 def _pin_host_data(draft: Draft) -> None:
@@ -49,12 +46,21 @@ def _keep_ports_here(draft: Draft, unit: Unit) -> None:
     if may_leave and is_bound and "nodeSelector" not in unit.pod:
         unit.pod["nodeName"] = node
         return
-    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
     if may_leave and "affinity" not in unit.pod and unit.workload["kind"] != "Job":
         spec = {"targets": {"selector": {"matchLabels": dict(unit.selector)}}, "rebalance": True}
         name, at = f"{unit.name}-ports", unit.node["ports"]
         draft.add("edgek.dev/v1", "WorkloadPolicy", name, at, unit.name, spec=spec)
-    unit.pod["affinity"] = {"nodeAffinity": _preferred(preference=term)}
+    unit.pod["affinity"] = _near(node)
+
+
+def _near(node: str) -> Doc:
+    """Prefer the node, or else the project's other pods, which may be placed at the same moment."""
+    if node:
+        term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+        return {"nodeAffinity": _preferred(preference=term)}
+    selector = {"matchExpressions": [{"key": SERVICE, "operator": "Exists"}]}
+    peers = {"labelSelector": selector, "topologyKey": "kubernetes.io/hostname"}
+    return {"podAffinity": _preferred(podAffinityTerm=peers)}
 
 
 def _preferred(**term: Doc) -> Doc:
