@@ -76,7 +76,7 @@ def _fault(
     now: float,
 ) -> tuple[float, str]:  # fmt: skip
     """Return the seconds until the pod has failed by its template's fault, and that fault.
-    `closed` says that its published ports stand in for a health check, and do not answer. A run
+    `closed` says that it has no health check, and that its published ports do not answer. A run
     that began before `own_since` may have ended because another member of its group was down."""
     verdict, statuses = settled(pod, snapshot, now), podstate.container_statuses(pod)
     stuck = any(map(_can_never_start, statuses))

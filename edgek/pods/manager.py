@@ -370,7 +370,7 @@ class _PodManager:
                     worker.wake()
         elif key.kind == WorkloadPolicy.KIND:
             self.wake_all()
-        elif key.kind in _REVISIONED or saved.is_copy(key):  # Other values may be in force now.
+        elif key.kind in _REVISIONED or saved.is_copy(key):  # Pods may need other values now.
             found = self._deps.snapshot.find(key)
             if saved.is_copy(key) or (
                 found and self._deps.snapshot.owned(Secret, found.metadata.uid or "")

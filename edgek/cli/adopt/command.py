@@ -223,7 +223,7 @@ class _Run:
     def _or_going_back(self, old: Record) -> Iterator[None]:
         try:
             yield
-        except BaseException as error:
+        except BaseException as error:  # Ctrl-C or a bug must not leave the project stopped.
             if old.state == ADOPTING:
                 _say(old.project, _indented(str(error) or "interrupted"))
                 self._go_back(old)
@@ -234,7 +234,7 @@ class _Run:
     def _go_back(self, old: Record) -> None:
         try:
             go_back.carry_out(old, partial(_say, old.project), self.timeout_s)
-        except BaseException:
+        except BaseException:  # Whatever ends it, also Ctrl-C, the person needs this command.
             _say(old.project, f"it is not back in Docker yet. To finish that, run: {_undo(old)}")
             raise
         _say(old.project, "it runs in Docker again")

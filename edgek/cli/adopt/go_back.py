@@ -273,7 +273,7 @@ def _replace(directory: Path, claim: Place) -> Path:
             if unpacking.wait():
                 said.seek(0)
                 raise Failure(f"write {new}: {said.read().decode(errors='replace').strip()}")
-    except BaseException:
+    except BaseException:  # Also after Ctrl-C, the partial copy must not fill Docker's disk.
         remove(new)
         raise
     kept = directory.with_name(f"{directory.name}.before-{time.strftime('%Y%m%d-%H%M%S')}")

@@ -66,8 +66,9 @@ def _why_job_waits(pod: Pod, snapshot: Snapshot) -> str:
 def ready_since(workload: Workload, snapshot: Snapshot, patient: bool) -> float | None:
     """Return since when a failure of the member is its own, or None while what it needs is down.
 
-    It needs what it depends on. If it names nothing, it may need any member that has data and names
-    nothing either. Two of those can wait for each other, so that counts only while `patient`."""
+    It needs the members in its `depends_on`. Without any, it may need each member that has a claim
+    and no `depends_on`. Two such members could wait for each other for ever, so one that is not
+    ready delays the result only if `patient` is true."""
     group = group_of(workload)
     found = groups.recorded(workload.key.namespace, group.policy, snapshot) if group else None
     part = next((p for p in found.parts if p.workload.key == workload.key), None) if found else None

@@ -15,7 +15,7 @@ from edgek.controllers.networking.backends import sockets_of
 
 
 def probed(template: Pod | PodTemplateSpec) -> set[int]:
-    """Return the container ports that stand in for a health check."""
+    """Return the published container ports that are probed if there is no health check."""
     pod = Pod(metadata=template.metadata, spec=template.spec)
     if not as_docker(pod) or any(c.readiness_probe for c in pod.spec.containers):
         return set()

@@ -69,7 +69,7 @@ def probed(annotations: StrMap, spec: Container, declared: str) -> tuple[Contain
         spec = evolve(spec, readiness_probe=probe, startup_probe=first)
     elif own := spec.readiness_probe:
         interval, retries = own.period_seconds or interval, own.failure_threshold or retries
-    # Docker's first check that counts comes after the start period, or else after one interval.
+    # Docker counts failed checks only after the start period, or else after one interval.
     return spec, (start_s or interval) + (retries - 1 - SPREAD) * interval
 
 
