@@ -10,10 +10,11 @@ from edgek.access.authorizer import Access
 from edgek.admission.request import Denied, Request
 from edgek.api import digests
 from edgek.api.apps import Deployment
+from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import ObjectKey
-from edgek.api.updates import OFF, group_of, update_of
+from edgek.api.updates import OFF, failed_digests, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache import update_marks
 from edgek.errors import FieldError
@@ -58,7 +59,10 @@ def record_images(request: Request) -> Request:
         and isinstance(workload, Workload)
         and digests.has_record(workload)
     ):
-        said = digests.undone(workload, stamp, request.config.node_name).metadata.annotations
+        old = structure_lenient(request.old or request.doc)
+        failed = failed_digests(old) if isinstance(old, Workload) else {}
+        new = digests.undone(workload, stamp, request.config.node_name, failed)
+        said = new.metadata.annotations
         stated |= {key: text for key, text in said.items() if key.startswith(digests.PREFIX)}
     doc = {**request.doc, "metadata": {**request.doc["metadata"], "annotations": stated}}
     return evolve(request, doc=doc, validated=None)

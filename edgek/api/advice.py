@@ -2,7 +2,17 @@
 
 from __future__ import annotations
 
-from edgek.api.meta import ObjectKey
+import json
+import re
+from collections.abc import Sequence
+
+from edgek.api.meta import ObjectKey, ObjectMeta
+from edgek.api.podspec.options import COMPOSE_SERVICE
+
+LOGIN = (
+    "if it is private, run `edgek create secret docker-registry NAME --docker-server {} "
+    "--docker-username USER` and name it in imagePullSecrets"
+)
 
 
 def command(verb: str, key: ObjectKey, arguments: str = "") -> str:
@@ -10,6 +20,18 @@ def command(verb: str, key: ObjectKey, arguments: str = "") -> str:
     kind = "hpa" if key.kind == "HorizontalPodAutoscaler" else key.kind.lower()
     target = key.name if verb == "logs" else f"{kind}/{key.name}"
     return f"edgek {verb} {target} {arguments}".rstrip() + namespace_flag(key)
+
+
+def login_for(text: str, meta: ObjectMeta, secrets: Sequence[str]) -> str:
+    """Adapt `LOGIN` in a message to a Compose service, which has no imagePullSecrets. The patch
+    replaces the account's list, so it repeats the `secrets` that the service has."""
+    if COMPOSE_SERVICE not in meta.labels:
+        return text
+    name, where = f"login-{len(secrets) + 1}", f"-n {meta.namespace}"
+    refs = json.dumps({"imagePullSecrets": [{"name": each} for each in (*secrets, name)]})
+    new = f"{name} {where}", f"` and `edgek patch sa/default {where} -p '{refs}'`"
+    old = r"NAME( --docker-server \S+ \S+ USER)` and name it in imagePullSecrets"
+    return re.sub(old, lambda found: found[1].join(new), text)
 
 
 def namespace_flag(key: ObjectKey) -> str:

@@ -41,6 +41,9 @@ class Digests:
     template: str = ""  # the hash of the template that the last update was made for
     ids: dict[str, str] = field(factory=dict)  # "ARCHITECTURE DIGEST" -> the image's id
     proven: dict[str, list[str]] = field(factory=dict)  # by image: the last two that ran well
+    # By image: every digest of one that was rolled back, once the template no longer asks for it.
+    failed: dict[str, list[str]] = field(factory=dict)
+    versions: dict[str, str] = field(factory=dict)  # by digest: the image's version label
 
 
 def record_of(workload: Object) -> Digests:
@@ -92,18 +95,23 @@ def taken(workload: Workload, digests: Mapping[str, str], node: str) -> Workload
     old, keys = record_of(workload), keys_of(workload.template())
     new = {keys[image]: digest for image, digest in digests.items() if image in keys}
     record = evolve(old, count=old.count + 1, taken=old.taken | new, template=_hash(workload))
-    return with_record(workload, record, node)
+    failed = {image: each for image, each in old.failed.items() if image not in digests}
+    return with_record(workload, evolve(record, failed=failed), node)
 
 
-def undone(workload: Workload, stamp: str, node: str, *, is_update: bool = True) -> Workload:
+def undone(
+    workload: Workload, stamp: str, node: str, failed: Mapping[str, list[str]], *,
+    is_update: bool = True,
+) -> Workload:  # fmt: skip
     """Return the workload with the digests of the earlier revision that had this stamp."""
     old, keys = record_of(workload), keys_of(workload.template())
     others = {key: digest for key, digest in old.taken.items() if key not in keys.values()}
     back = {keys[image]: digest for image, digest in _entries(stamp).items() if image in keys}
-    if others | back == old.taken:
+    bad = old.failed | {image: each for image, each in failed.items() if image in keys}
+    if others | back == old.taken and (bad == old.failed or not is_update):
         return workload
     template = _hash(workload) if is_update else ""
-    record = evolve(old, count=old.count + 1, taken=others | back, template=template)
+    record = evolve(old, count=old.count + 1, taken=others | back, template=template, failed=bad)
     return with_record(workload, record, node)
 
 

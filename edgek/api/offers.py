@@ -16,6 +16,8 @@ from edgek.api import digests, records
 from edgek.api.workload import Workload
 
 PREFIX = f"{records.PREFIX}offers-"  # followed by a hash of the writing node's name
+SPARED = "edgek.dev/update-only-by-name"  # on a workload; the value is what asks for that
+NO_LOGIN = "a client without a pull Secret"  # in a problem: whom the registry refuses
 TAKEN, UPDATED, UNDONE = "Taken", "Updated", "Undone"
 
 
@@ -37,12 +39,14 @@ class Offer:
     problem: str = ""  # why the last scheduled check failed
 
 
-def of(workload: Workload) -> Mapping[str, Offer]:
-    """Return the newer images, by the image as it is written in the template."""
+def of(workload: Workload, *, failed: bool = False) -> Mapping[str, Offer]:
+    """Return the newer images, by the image as it is written in the template. One that has been
+    rolled back counts only with `failed`."""
     return {
         image: offer
         for image, offer in known(workload).items()
         if offer.is_new and offer.over in digests.every(workload).get(image, [offer.over])
+        if failed or offer.digest not in digests.record_of(workload).failed.get(image, ())
     }
 
 

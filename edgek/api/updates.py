@@ -121,7 +121,16 @@ def without_failed_digests(workload: Workload, node: str) -> Workload:
     if is_asked or digests.is_taken(workload) or (update.group and update.group.is_led):
         return workload
     stamp = update.good.metadata.annotations.get(digests.STAMP, "")
-    return digests.undone(workload, stamp, node, is_update=False)
+    return digests.undone(workload, stamp, node, failed_digests(workload), is_update=False)
+
+
+def failed_digests(workload: Workload) -> dict[str, list[str]]:
+    """Return the digests that the workload asks for, and that a rollback keeps from running."""
+    update = update_of(workload)
+    if not (update and update.good and update.state == ROLLED_BACK):
+        return {}
+    good = digests.run_by(update.good, digests.record_of(workload))
+    return {i: own for i, own in digests.every(workload).items() if own[0] not in good.get(i, ())}
 
 
 def with_template(obj: T, template: PodTemplateSpec) -> T:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from edgek.access.accounts import pull_secret_names
 from edgek.api import digests, offers
-from edgek.api.advice import command
+from edgek.api.advice import LOGIN, command, login_for
 from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import HEALTHCHECK
 from edgek.api.updates import ROLLED_BACK, as_run, update_of
@@ -18,16 +20,21 @@ from edgek.controllers.workloads import groups, probation, published, snapshots,
 from edgek.document import Document
 from edgek.explain.settled import SETTLED
 from edgek.printers.ages import human
+from edgek.runtime import image_names
 from edgek.util.humanize import binary_size
 
 RETURN_S = 120.0  # For this long, a rollback counts as under way until an old pod is ready.
 Problems = Mapping[tuple[ObjectKey, str], str]  # why the check of a workload's image failed
 
 
-def item(workload: Workload, snapshot: Snapshot, now: float, problems: Problems | None) -> Document:
-    """Without `problems`, those of the last scheduled check are shown."""
-    key, known, newer = workload.key, offers.known(workload), offers.of(workload)
-    runs = digests.run_by(as_run(workload).template(), digests.record_of(workload))
+def item(
+    workload: Workload, snapshot: Snapshot, now: float, problems: Problems | None, *,
+    named: bool = False,
+) -> Document:  # fmt: skip
+    """Without `problems`, those of the last scheduled check are shown. `named` is as for `take`."""
+    key, known, newer = workload.key, offers.known(workload), offers.of(workload, failed=True)
+    record, due = digests.record_of(workload), offers.of(workload, failed=named)
+    runs = digests.run_by(as_run(workload).template(), record)
     failed = {i: d for i, d in digests.of(workload).items() if d not in runs.get(i, ())}
     images, notes = [], list[str]()
     for image in digests.keys_of(workload.template()):
@@ -35,8 +42,13 @@ def item(workload: Workload, snapshot: Snapshot, now: float, problems: Problems 
         problem = offer.problem if problems is None else problems.get((key, image), "")
         if problem := problem if workload.desired() else "":
             notes.append(f"{image} could not be checked: {problem}")
+        if offers.NO_LOGIN in problem:
+            pod = Pod(metadata=workload.metadata, spec=workload.template().spec)
+            hint = LOGIN.format(image_names.full(image).partition("/")[0])
+            notes.append(login_for(hint, pod.metadata, pull_secret_names(pod, snapshot)))
         own = runs.get(image) or [offer.over]
         versions = {offer.over: offer.was, offer.digest: offer.version}
+        versions = record.versions | {digest: text for digest, text in versions.items() if text}
         running = next(filter(None, map(versions.get, own)), _short(own[0]))
         entry: dict[str, object] = {"image": image, "running": running, "problem": problem}
         if image in newer or (image in failed and failed[image] == offer.digest):
@@ -49,11 +61,15 @@ def item(workload: Workload, snapshot: Snapshot, now: float, problems: Problems 
     state, message = _progress(workload, snapshot, now)
     update = update_of(workload)
     if not state and newer:
-        message = taking.hindrance(workload, snapshot)
+        if not due:
+            retry = command("update", key)
+            message = f"that image was rolled back; to try it again, run `{retry}`"
+        message = message or ("" if named else taking.spared(workload))
+        message = message or taking.hindrance(workload, snapshot)
         state = "Skipped" if message else "Offered"
         notes += () if message else _cautions(workload, snapshot)
-        ran = {key.partition(" ")[2] for key in digests.record_of(workload).ids}
-        again = (image for image, offer in newer.items() if offer.digest in ran)
+        ran = {key.partition(" ")[2] for key in record.ids}
+        again = (image for image, offer in due.items() if offer.digest in ran)
         notes += (f"it has run this {image} before, and went back" for image in again)
     elif not state and update and update.state == ROLLED_BACK and digests.is_taken(workload):
         state, message = "RolledBack", f"it was rolled back: {update.fault}"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from edgek.api.kinds.workloadpolicy import APPLY, PIN, RESTORE, TELL
 from edgek.api.machinery.fields import did_you_mean
+from edgek.api.offers import SPARED
 from edgek.compose.draft import Draft, Node, Unit
 from edgek.document import Doc
 
@@ -48,10 +49,13 @@ def _own(draft: Draft, unit: Unit) -> Doc:
         at = given.get("follow", next(iter(given.values())))
         missing = "add `follow: tell` or `follow: apply`"
         draft.refuse(at, "expected tell, apply or false" if "follow" in given else missing)
+    spared = "`update: false`" if follow == PIN else ""
+    if "follow" not in own and _label(unit, MONITOR_ONLY) in ("true", "t", "1"):
+        follow, spared = TELL if follow == APPLY else follow, "Watchtower's label monitor-only=true"
     if "follow" not in own and _label(unit, ENABLE) in ("false", "f", "0"):
-        follow = PIN
-    if "follow" not in own and _label(unit, MONITOR_ONLY) in ("true", "t", "1") and follow == APPLY:
-        follow = TELL
+        follow, spared = PIN, "Watchtower's label enable=false"
+    if spared and ("WorkloadPolicy", "images") in draft.objects:
+        unit.workload["metadata"].setdefault("annotations", {})[SPARED] = spared
     if follow in (None, PIN):
         return {"images": {"follow": PIN}}
     images, rollback = Doc(follow=follow), Doc(probation=PROBATION, data=RESTORE)

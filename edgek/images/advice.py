@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from edgek.api.advice import LOGIN
 from edgek.runtime import image_names
 
 _DENIED = re.compile(
@@ -50,11 +51,7 @@ def advice(reference: str, error: str, stored: Iterable[str]) -> str:
     if name in stored:
         bring = "set imagePullPolicy: IfNotPresent, which runs the copy that is here"
     if _DENIED.search(error):
-        return (
-            f"if it is private, run `edgek create secret docker-registry NAME --docker-server "
-            f"{registry} --docker-username USER` and name it in imagePullSecrets; if it is your "
-            f"own, {bring}"
-        )
+        return f"{LOGIN.format(registry)}; if it is your own, {bring}"
     return f"check the name, or {bring}"
 
 

@@ -19,6 +19,7 @@ from attrs import evolve, frozen
 
 from edgek.access import accounts
 from edgek.api import digests, restarts
+from edgek.api.advice import login_for
 from edgek.api.container import Container, EphemeralContainer
 from edgek.api.core import Secret, Service
 from edgek.api.grant import HOST_NETWORK, PRIVILEGED
@@ -156,8 +157,8 @@ class ActionRunner:
             return
         failures = state.failures[target] = state.failures.get(target, 0) + 1
         if isinstance(error, ImageUnavailable):
-            retry_at = now + self._pull_delay_s(failures)
-            state.blocked[target] = WaitingReason(error.waiting_reason, error.message, retry_at)
+            retry_at, message = now + self._pull_delay_s(failures), self._advised(error.message)
+            state.blocked[target] = WaitingReason(error.waiting_reason, message, retry_at)
             self._context.event("Warning", "Failed", f"Error: {error.waiting_reason}")
             if error.waiting_reason == "ErrImagePull":
                 self._context.background(self._turn_into_back_off, target)
@@ -265,7 +266,7 @@ class ActionRunner:
 
         def event(type_: str, reason: str, message: str) -> None:
             """The container's status also shows where the image comes from, except on a retry."""
-            self._context.event(type_, reason, message)
+            self._context.event(type_, reason, self._advised(message))
             if reason == "Pulling" and (message.startswith("Copying") or first):
                 now = trio.current_time()
                 state.blocked[action.target] = WaitingReason("ContainerCreating", message, now)
@@ -287,6 +288,11 @@ class ActionRunner:
 
             image = await with_check(image, self._deps.runtime, partial(event, "Warning", "Failed"))
         state.images[action.image] = image
+
+    def _advised(self, message: str) -> str:
+        pod = self._state.pod
+        names = accounts.pull_secret_names(pod, self._deps.snapshot)
+        return login_for(message, pod.metadata, names)
 
     def _pull_secrets(self) -> list[Secret]:
         """Return the pull secrets that exist. Missing ones only cause an Event, as in kubelet."""

@@ -8,7 +8,7 @@ Source: the grammar of github.com/distribution/reference.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 HUB = "docker.io"
 LOCAL = "localhost/"  # Podman puts this before the name of what it builds
@@ -16,6 +16,7 @@ BY_DIGEST = "by-digest.invalid/"  # followed by a digest: see `storable`
 NAME_CHARS_MAX = 255
 _PART = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
 _TAGGED = re.compile(rf"[A-Za-z0-9.-]+(?::\d+)?(?:/{_PART})+:\w[\w.-]{{0,127}}", re.ASCII)
+_VERSION = "org.opencontainers.image.version"
 _ID = re.compile(r"(?:sha256:)?([0-9a-f]{12,64})")
 
 
@@ -69,3 +70,9 @@ def as_id(name: str) -> str:
     """The digits, if the name looks like an image's id or the beginning of one; otherwise ""."""
     found = _ID.fullmatch(name)
     return found[1] if found else ""
+
+
+def version(labels: Iterable[object]) -> str:
+    """Return the first plausible version in these sets of an image's labels or annotations."""
+    stated = (str(each.get(_VERSION, "")) for each in labels if isinstance(each, dict))
+    return next((text for text in stated if re.fullmatch(r"[\w.+~-]{1,40}", text, re.ASCII)), "")

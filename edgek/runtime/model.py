@@ -116,6 +116,7 @@ class StoredImage:
     read_only: bool = False  # of a store that Podman only reads
     digests: tuple[str, ...] = ()  # "repository@sha256:..."
     created: int = 0  # when it was built, in seconds since the epoch
+    version: str = ""  # its label org.opencontainers.image.version
 
 
 @frozen

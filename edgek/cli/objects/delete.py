@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import sys
+from contextlib import suppress
 from typing import Any
 
 import click
 
 from edgek.cli import options
 from edgek.cli.client import complete
-from edgek.cli.client.http import Client
+from edgek.cli.client.http import Client, warn
 from edgek.cli.client.selection import chosen
 from edgek.cli.client.targets import Target
 from edgek.cli.failure import Failure
@@ -90,6 +91,9 @@ def delete(
         body["dryRun"] = ["All"]
     going, missing = [], []
     for target, where in wanted:
+        if files and target.kind.name == "Deployment":
+            with suppress(Failure):  # The user may lack the right to read it.
+                _warn_of_pull(client.get(target.kind.path(where, target.name)), target, where)
         try:
             uid = _delete(client, target, where, body)
         except Failure as failure:  # A missing object does not stop the other deletions.
@@ -105,6 +109,20 @@ def delete(
         _wait_gone(client, going, timeout_s)
     if missing and not ignore_not_found:
         raise Failure("\n".join(missing), reason="NotFound")
+
+
+def _warn_of_pull(doc: dict[str, Any], target: Target, namespace: str) -> None:
+    """The recorded digests of a Compose service go with it, while its data stays."""
+    from edgek.api.podspec.options import COMPOSE_PROJECT
+
+    for each in doc["spec"]["template"]["spec"]["containers"]:
+        pulls = each.get("imagePullPolicy") == "Always" and "@" not in each["image"]
+        if pulls and COMPOSE_PROJECT in doc["metadata"].get("labels", ()):
+            warn(
+                f"{target}: the next apply pulls {each['image']}, and starts even a newer or "
+                "failed image on the data, with no rollback; to avoid that, first remove "
+                f"`pull_policy: always`, and later update with `edgek update -n {namespace}`"
+            )
 
 
 def _delete(client: Client, target: Target, namespace: str, body: dict[str, Any]) -> str:

@@ -164,14 +164,27 @@ def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: st
 @_object_argument
 @options.namespace_option
 def retry(args: tuple[str, ...], namespace: str) -> None:
-    """Try a template again that was rolled back."""
+    """Try a template or an image again that was rolled back."""
     target, client = _with_history(args), Client()
-    update = update_of(client.get(target.kind.path(namespace, target.name)))
+    update = update_of(doc := client.get(target.kind.path(namespace, target.name)))
+    if update and update.state != ROLLED_BACK and _has_failed_offer(doc):
+        query = f"namespace={namespace}&workload={target.kind.name}/{target.name}"
+        client.request("POST", f"/apis/edgek.dev/v1/updates/take?{query}")
+        output.write(f"{target} tries its image again\n")
+        return
     if update is None or update.state != ROLLED_BACK:
         hint = f"to replace its pods, run: edgek rollout restart {target} -n {namespace}"
         raise Failure(f"{target} is not rolled back", hint)
     _patch(client, target, namespace, {"metadata": {"annotations": {RETRY: str(update.number)}}})
     output.write(f"{target} tries its template again\n")
+
+
+def _has_failed_offer(doc: Doc) -> bool:
+    """After an undo or an edit, only the record of digests knows of an image's rollback."""
+    from edgek.api import codec, offers
+
+    workload: Any = codec.structure_lenient(doc)
+    return offers.of(workload, failed=True) != offers.of(workload)
 
 
 @rollout.command(epilog=options.examples("""

@@ -21,16 +21,18 @@ Ran = Mapping[str, tuple[str, Sequence[str]]]  # by image as written: its id and
 
 
 def noted(
-    workload: Workload, pod: Pod, ran: Ran, snapshot: Snapshot, node: str, architecture: str
-) -> Workload:
+    workload: Workload, pod: Pod, ran: Ran, snapshot: Snapshot, node: str, architecture: str,
+    labels: Mapping[str, str] | None = None,
+) -> Workload:  # fmt: skip
     """Return the workload with what this pod has shown. A tag that was never updated is released
-    when no policy keeps it any more."""
+    when no policy keeps it any more. `labels` has the versions of the host's images, by id."""
     old, said = digests.record_of(workload), workload.metadata.annotations
     if not (old.count or digests.FIRST in said or policy_for(workload, "images", snapshot)):
         rest = {key: text for key, text in said.items() if not key.startswith(digests.PREFIX)}
         return evolve(workload, metadata=evolve(workload.metadata, annotations=rest))
     first, taken, ids, proven = dict(old.first), dict(old.taken), dict(old.ids), dict(old.proven)
     pinned, update = digests.run_by(pod, old), update_of(workload)
+    versions = dict(old.versions)
     current, others = pods_of(workload, snapshot)
     is_proven = podstate.is_ready(pod) and (update is None or update.state in (PASSED, OFF))
     is_proven = is_proven and any(each.key == pod.key for each in current)
@@ -42,12 +44,14 @@ def noted(
             continue
         digest = pinned[image][0]
         ids.setdefault(f"{architecture} {digest}", id)
+        if labels and labels.get(id):
+            versions.setdefault(digest, labels[id])
         is_start = image not in proven and pinned[image] == first.get(key)
         if (is_proven or is_start) and proven.get(image, [""])[-1] != digest:
             proven[image] = [*proven.get(image, ())[-1:], digest]
         if is_proven and key != image:  # The template may lose its restart, or its pull policy.
             taken[image] = digest
-    new = evolve(old, first=first, taken=taken, ids=ids, proven=proven)
+    new = evolve(old, first=first, taken=taken, ids=ids, proven=proven, versions=versions)
     good = (update.good,) if update and update.good else ()
     templates = (wanted(workload), *good, pod, *current, *others)
     new = _pruned(new, {key for each in templates for key in digests.keys_of(each).values()})
@@ -65,4 +69,7 @@ def _pruned(record: Digests, keys: set[str]) -> Digests:
     used = {*taken.values(), *(d for each in (*first.values(), *proven.values()) for d in each)}
     dropped = [key for key in record.ids if key.partition(" ")[2] not in used][:-OLD_MAX]
     ids = {key: id for key, id in record.ids.items() if key not in dropped}
+    failed = {image: each for image, each in record.failed.items() if image in images}
+    versions = {digest: text for digest, text in record.versions.items() if digest in used}
+    record = evolve(record, failed=failed, versions=versions)
     return evolve(record, first=first, taken=taken, proven=proven, ids=ids)

@@ -44,21 +44,23 @@ def take(
     snapshot: Snapshot,
     node: str,
     is_due: Callable[[offers.Offer], bool] = lambda _: True,
+    *,
+    named: bool = False,
 ) -> Taking:
     """Take the offers that are due. Annotations that the caller has added to a workload that is
-    updated are written too."""
+    updated are written too. `named` says that a person has named each of the workloads."""
     if older := levels.lacking(LEVEL, snapshot.list(Member)):
         return Taking(refusal=f"upgrade edgek on {', '.join(older)} first")
     writes, notices, skipped = list[Write](), list[Notice](), dict[ObjectKey, str]()
     for workload in workloads:
-        due = {image: offer for image, offer in offers.of(workload).items() if is_due(offer)}
+        due = {i: it for i, it in offers.of(workload, failed=named).items() if is_due(it)}
         if not due:
             continue
         for other in project_of(workload, snapshot):
             if state := under_way(other, snapshot):
                 why = command("why", other.key)
                 return Taking(refusal=f"another update is under way ({state}); see `{why}`")
-        if reason := hindrance(workload, snapshot):
+        if reason := (not named and spared(workload)) or hindrance(workload, snapshot):
             skipped[workload.key] = reason
             continue
         new = digests.taken(workload, {image: offer.digest for image, offer in due.items()}, node)
@@ -96,6 +98,12 @@ def under_way(workload: Workload, snapshot: Snapshot) -> str:
     if (group := groups.state_of(workload, snapshot)) and group.phase == REVERTING:
         return "it is being rolled back"
     return "it is on probation" if update.is_open and update.good else ""
+
+
+def spared(workload: Workload) -> str:
+    """Return why the workload is updated only when it is named, with that command, or ""."""
+    why = workload.metadata.annotations.get(offers.SPARED, "")
+    return why and f"it has {why}; to update it anyway, run `{command('update', workload.key)}`"
 
 
 def hindrance(workload: Workload, snapshot: Snapshot) -> str:

@@ -23,9 +23,10 @@ import orjson
 import trio
 from attrs import evolve
 
-from edgek.api.offers import Offer
+from edgek.api.offers import NO_LOGIN, Offer
 from edgek.errors import EdgekError
 from edgek.images.tags.places import Place, places
+from edgek.runtime import image_names
 from edgek.runtime.credentials import Credentials
 from edgek.scheduling.images import runs
 from edgek.util.http_client import HTTPError, Response, fetch
@@ -40,7 +41,6 @@ _ACCEPT = (
     "application/vnd.docker.distribution.manifest.v2+json"
 )
 _DIGEST = re.compile("sha256:[0-9a-f]{64}")
-_VERSION = "org.opencontainers.image.version"
 _MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
 
 Platforms = dict[str, list[str]]  # by architecture, the digests that a host would choose from
@@ -116,9 +116,9 @@ class Tag:
         except _MALFORMED:
             raise EdgekError(f"{self._host} has sent a manifest that is not valid") from None
         with suppress(EdgekError, *_MALFORMED):
-            if not _version(labels):
+            if not image_names.version(labels):
                 labels.append((await self._get("blobs", config))["config"]["Labels"])
-        return evolve(same, is_new=True, size=size, version=_version(labels))
+        return evolve(same, is_new=True, size=size, version=image_names.version(labels))
 
     async def _differs(self, new: Platforms, old: Sequence[str], hosts: Collection[str]) -> bool:
         if len(old) > 1 or any(old[0] in each for each in new.values()):  # One is a platform's.
@@ -240,7 +240,7 @@ class Tag:
                 self._down[host] = outage
             raise Passing(outage)
         if status in (401, 403):
-            who = "the pull Secret" if self._login else "a client without a pull Secret"
+            who = "the pull Secret" if self._login else NO_LOGIN
             raise EdgekError(f"{host} refuses {who}, or has no such image (HTTP {status})")
         if status != 200:
             what = "has no such tag" if status == 404 else "gives an unexpected answer"
@@ -274,8 +274,3 @@ def _platforms(index: Any, architectures: Collection[str]) -> Platforms:
             built.setdefault(platform["architecture"], []).append(entry["digest"])
     usable = ((host, name) for host in architectures for name in built if runs(host, name))
     return {host: sorted(built.get(host, built[name])) for host, name in usable}
-
-
-def _version(labels: Sequence[Any]) -> str:
-    stated = (str(each.get(_VERSION, "")) for each in labels if isinstance(each, dict))
-    return next((text for text in stated if re.fullmatch(r"[\w.+~-]{1,40}", text, re.ASCII)), "")

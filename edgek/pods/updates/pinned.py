@@ -96,10 +96,13 @@ async def _note(
         return
     if not (digests.has_record(top) or policy_for(top, "images", snapshot)):
         return
-    stored = collector.images if collector.images is not None else await collector.refresh()
-    newest = (state.observed.newest(c.name) for c in pod.spec.every_container)
+    newest = [state.observed.newest(c.name) for c in pod.spec.every_container]
+    stored = collector.images
+    if stored is None or {c.image_id for c in newest if c} - {image.id for image in stored}:
+        stored = await collector.refresh()  # The last listing may be older than the pull.
     ran = {c.image: (c.image_id, _digests(c.image, c.image_id, stored, deps)) for c in newest if c}
-    new = pins.noted(top, pod, ran, snapshot, deps.config.node_name, OWN)
+    labels = {image.id: image.version for image in stored}
+    new = pins.noted(top, pod, ran, snapshot, deps.config.node_name, OWN, labels)
     if writes := edit(top, new, expected=True):
         await deps.store.commit(writes)
 

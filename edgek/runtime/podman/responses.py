@@ -17,6 +17,7 @@ from typing import Any
 from attrs import frozen
 
 from edgek.errors import RuntimeUnavailable
+from edgek.runtime import image_names
 from edgek.runtime.interface import Contents, Info, Listed
 from edgek.runtime.model import Image, Phase, StoredImage
 from edgek.util.humanize import abridged
@@ -139,6 +140,7 @@ def stored(found: Any) -> StoredImage:
         read_only=bool(found.get("ReadOnly")),
         digests=tuple(str(digest) for digest in found.get("RepoDigests") or ()),
         created=max(0, int(found.get("Created") or 0)),
+        version=image_names.version([found.get("Labels")]),
     )
 
 

@@ -36,8 +36,9 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
     elif route.rest:
         await _take(context, request)
     snapshot, now, fresh = context.cache.snapshot, context.now(), {w.key for w in checked}
+    named = bool(request.query.get("workload"))
     items = [
-        item(w, snapshot, now, problems if w.key in fresh else None)
+        item(w, snapshot, now, problems if w.key in fresh else None, named=named)
         for w in sorted(_chosen(context, request), key=lambda w: (w.key.namespace, w.key.name))
     ]
     return Reply.json({"items": items})
@@ -66,7 +67,7 @@ async def _take(context: Context, request: Request) -> None:
         raise BadRequest("take updates: projects update one at a time, so name a namespace")
     snapshot, node, now = context.cache.snapshot, context.config.node_name, context.now()
     chosen = _chosen(context, request)
-    result = taking.take(chosen, snapshot, node)
+    result = taking.take(chosen, snapshot, node, named=bool(request.query.get("workload")))
     for workload in (w for w in chosen if any(n.about.key == w.key for n in result.notices)):
         _require(context, taking.project_of(workload, snapshot))
     if result.refusal:

@@ -251,7 +251,7 @@ async def test_an_update_that_a_person_has_undone_is_not_taken_again(site):
         old, _ = s.runs("web"), s.push("web", "2")
         await trio.sleep(5 * HOUR)
         web = s.get("web")
-        await s.checker.commit(edit(web, digests.undone(web, "", "n1")))
+        await s.checker.commit(edit(web, digests.undone(web, "", "n1", {})))
         await trio.sleep(2 * DAY)
         assert s.runs("web") == old
 

@@ -13,10 +13,11 @@ from attrs import evolve
 
 from edgek.api.codec import structure_lenient, unstructure_part
 from edgek.api.meta import ObjectKey, get_condition
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.config import Config
 from edgek.controllers.nodes import disk_pressure
-from edgek.errors import NetworkUnavailable
+from edgek.errors import NetworkUnavailable, RuntimeFailed
 from edgek.mounts.prepare import empty_dir, pod_dir
 from edgek.node.health import RUNTIME
 from edgek.pods.files import PodFiles, log_end
@@ -413,6 +414,21 @@ async def test_missing_image_backs_off_and_heals(tmp_path, autojump_clock):
         assert seen == ["ErrImagePull", "ImagePullBackOff"]
         rig.runtime.remote["example.org/none:1"] = rig.runtime.local["localhost/busybox:1"]
         await rig.until_phase("web", "Running")
+
+
+async def test_a_compose_service_is_told_how_to_log_in(tmp_path, autojump_clock):
+    async def refuse(*_, **__):
+        raise RuntimeFailed("unauthorized")
+
+    async with running_rig(tmp_path) as rig:
+        rig.runtime.pull = refuse
+        doc = pod_document("web", container={"image": "example.org/none:1"})
+        doc["metadata"]["labels"] = {COMPOSE_SERVICE: "web"}
+        rig.create(doc)
+        await rig.until(lambda: "ErrImagePull" in str(rig.status("web")))
+        for said in (str(rig.status("web")), str(rig.events("Failed"))):
+            assert "docker-registry login-1 -n default --docker-server example.org" in said
+            assert "`edgek patch sa/default -n default -p " in said
 
 
 async def test_image_policies(tmp_path, autojump_clock):

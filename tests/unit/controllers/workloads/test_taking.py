@@ -4,10 +4,12 @@ import pytest
 import yaml
 from attrs import evolve
 
+from edgek.admission import chain
+from edgek.admission.request import Request
 from edgek.api import digests, levels, offers
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
-from edgek.api.codec import unstructure_part
+from edgek.api.codec import structure_lenient, unstructure, unstructure_part
 from edgek.api.meta import ObjectMeta
 from edgek.api.podspec.hostports import AS_DOCKER
 from edgek.api.podspec.options import COMPOSE_PROJECT
@@ -15,8 +17,10 @@ from edgek.api.updates import PASSED, PROBATION, ROLLED_BACK, update_of
 from edgek.behaviours.newer_images import item
 from edgek.controllers.networking.backends import Sockets
 from edgek.controllers.runtime.writes import create, edit, with_annotations
-from edgek.controllers.workloads import taking
+from edgek.controllers.workloads import pins, taking
+from edgek.runtime.podman import responses
 from edgek.store.api import PutStatus
+from edgek.util.revisions import RESTORE_IMAGES
 from tests.support.controllerkit import controllers, facts
 from tests.support.groupkit import Project, database, group_policy, member
 from tests.support.historykit import HistoryBench
@@ -71,6 +75,13 @@ class Site(HistoryBench):
         return item(self.deployment(name), self.snapshot, self.now, None)
 
 
+def undo(site):
+    doc = unstructure(web := site.deployment())
+    asked = unstructure(with_annotations(web, {RESTORE_IMAGES: ""}))
+    undone = chain.undo_images(Request(asked, doc, site.snapshot, site.config)).doc
+    site.commit(*edit(web, structure_lenient(undone)))
+
+
 def test_an_update_needs_no_policy_and_ends_after_its_probation():
     site = Site(service("web"))
     site.offer()
@@ -101,6 +112,43 @@ def test_a_failed_image_is_no_offer_until_the_tag_moves():
     site.offer(digest=NEWER)
     assert site.said()["state"] == "Offered"
     assert site.take().writes
+
+
+@pytest.mark.parametrize("then", ["edit", "undo"])
+def test_a_failed_image_is_remembered_until_its_workload_is_named(then):
+    site = Site(service("web"))
+    site.offer()
+    site.take()
+    site.crash(site.new_pod())
+    site.run_all()
+    if then == "edit":
+        site.apply(service("web", hostname="other"))
+    else:
+        undo(site)
+    for _ in range(3):
+        site.run_all()
+        site.finish_deletions()
+        site.advance(65)
+    assert digests.of(site.deployment()) == {"img:1": OLD}
+    assert site.take() == taking.Taking()
+    assert site.said()["state"] == "Skipped"
+    assert "`edgek update deployment/web`" in site.said()["message"]
+    assert item(site.deployment(), site.snapshot, site.now, None, named=True)["state"] == "Offered"
+    retry = taking.take([site.deployment()], site.snapshot, "n1", named=True)
+    assert retry.writes
+    site.offer(digest=NEWER)
+    assert site.take().writes
+
+
+def test_the_running_image_is_shown_by_its_version_label():
+    site = Site(service("web"))
+    site.offer()
+    web = site.deployment()
+    web = digests.with_record(web, evolve(digests.record_of(web), count=1), "n1")
+    image = responses.stored({"Id": "a", "Labels": {"org.opencontainers.image.version": "1.4"}})
+    ran, labels = {"img:1": ("a", [OLD])}, {image.id: image.version}
+    web = pins.noted(web, site.live()[0], ran, site.snapshot, "n1", "amd64", labels)
+    assert item(web, site.snapshot, site.now, None)["images"][0]["running"] == "1.4"
 
 
 def test_a_project_has_one_update_at_a_time():
@@ -201,3 +249,23 @@ def test_in_a_group_only_the_changed_member_shows_progress():
     assert states() == ["Updating", "Current"]
     group.work()
     assert states() == ["RolledBack", "Current"]
+
+
+@pytest.mark.parametrize("ruled", [False, True])
+def test_a_member_tries_its_failed_image_again_after_an_undo(ruled):
+    group = Project(*database(), member("web"), policy=group_policy(ruled=ruled))
+    offer = offers.Offer(digest=NEW, over=OLD, is_new=True)
+    text = offers.text(web := group.deployment(), {"web:1": offer})
+    new = digests.with_record(web, digests.Digests(first={"web:1": [OLD]}), "n1")
+    group.commit(*edit(web, with_annotations(new, {f"{offers.PREFIX}n1": text})))
+    for _ in range(2):
+        group.commit(*taking.take([group.deployment()], group.snapshot, "n1", named=True).writes)
+        group.work()
+        assert NEW in group.pod_of("web").metadata.annotations[digests.STAMP]
+        group.advance(10)
+        group.crash("web")
+        group.work()
+        undo(group)
+        group.work(125)
+        assert update_of(group.deployment()).state != ROLLED_BACK  # `rollout retry` relies on it.
+        assert taking.take([group.deployment()], group.snapshot, "n1") == taking.Taking()
