@@ -176,7 +176,7 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
             publish("2.0")
             before, listed = requests(), second.edgek("update")
             print(f"\n$ edgek update\n{listed}requests: {dict(requests() - before)}")
-            assert re.search(r"deployment/app .* 2\.0", listed)
+            assert re.search(r"deployment/app .* 1\.0 +2\.0", listed)
             assert "deployment/db" not in listed
             assert update("2.0")[1] < BEYOND_S
 
