@@ -9,26 +9,32 @@ from attrs import evolve
 from edgek.access.authorizer import Access
 from edgek.admission.request import Denied, Request
 from edgek.api import digests
+from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.codec import structure_lenient
+from edgek.api.groups import PASSED, PROBATION, UNDO, Group
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import StatefulSet
+from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import ObjectKey
 from edgek.api.updates import OFF, failed_digests, group_of, update_of
-from edgek.api.workload import Workload
+from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache import update_marks
 from edgek.errors import FieldError
 from edgek.util.revisions import RESTORE_DATA, RESTORE_IMAGES
+
+BY_HAND = "undo it without the data; `edgek volume snapshots` lists what you can restore by hand"
 
 
 def record(request: Request) -> Request:
     """Refuse unless every claim that another revision has used can be restored."""
     stated = dict(request.doc["metadata"]["annotations"])
     revision, workload = stated.pop(RESTORE_DATA), request.typed()
+    if not request.apply and (update := update_of(workload)) and update.group:
+        _check_group(request, update.group, is_last=revision == str(update.number))
+        return _with(request, {**stated, UNDO: revision})
     if request.apply or not isinstance(workload, Deployment | StatefulSet):
         _deny(request, "only `edgek rollout undo` of a Deployment or StatefulSet can ask for that")
-    if group := group_of(workload):
-        _deny(request, f"it updates together with the others of WorkloadPolicy {group.policy}")
     if (update := update_of(workload)) is None or update.state == OFF:
         _deny(request, "it has no snapshots from its updates")
     volumes = dict(update_marks.volumes_of(workload, workload.template().spec, request.view.find))
@@ -46,13 +52,19 @@ def record(request: Request) -> Request:
             _deny(request, why)
         names |= {taken.name} if taken else set()
     stated[update_marks.RESTORE_RECORD] = " ".join((revision, str(update.number), *sorted(names)))
-    doc = {**request.doc, "metadata": {**request.doc["metadata"], "annotations": stated}}
-    return evolve(request, doc=doc, validated=None)
+    return _with(request, stated)
 
 
 def record_images(request: Request) -> Request:
     workload, stated = request.typed(), dict(request.doc["metadata"]["annotations"])
     stamp = stated.pop(RESTORE_IMAGES)
+    if (
+        isinstance(workload, Workload)
+        and not group_of(workload)
+        and _shares_data(request, workload)
+    ):
+        warning = f"{request.key}: the old version will run on the new version's data"
+        request = evolve(request, warnings=(*request.warnings, warning))
     if (
         request.config
         and not request.apply
@@ -64,11 +76,47 @@ def record_images(request: Request) -> Request:
         new = digests.undone(workload, stamp, request.config.node_name, failed)
         said = new.metadata.annotations
         stated |= {key: text for key, text in said.items() if key.startswith(digests.PREFIX)}
+    return _with(request, stated)
+
+
+def _shares_data(request: Request, workload: Workload) -> bool:
+    """For a member with a group's record, `edgek rollout undo` has warned already."""
+    namespace, labels = request.key.namespace, workload.template().metadata.labels
+    together = (p for p in request.view.list(WorkloadPolicy, namespace) if p.spec.together)
+    is_member = any(policy.selects(workload.KIND, labels) for policy in together)
+    return is_member and bool(request.view.list(PersistentVolumeClaim, namespace))
+
+
+def _check_group(request: Request, group: Group, *, is_last: bool) -> None:
+    """The group's leader checks the snapshots (`controllers/workloads/group_undo.py`)."""
+    namespace, see = request.key.namespace, f"see `{command('why', request.key)}`"
+    if not group.claims:
+        _deny(request, "its group has no claim", "undo it without --with-data")
+    if group.phase == PROBATION:
+        hint = (
+            "undo the changed member without --with-data; until it passes, the data goes back too"
+        )
+        _deny(request, "its group's update is on probation", hint)
+    if group.phase != PASSED or not group.leader:
+        _deny(request, "its group's last change is not an update that has passed", see)
+    if not is_last or request.doc["spec"] != (request.old or {}).get("spec"):
+        _deny(request, "a group can only undo its last update", "run it without --to-revision")
+    if group.leader in request.view.presence.away:
+        _deny(request, f"node {group.leader} is unreachable", "bring it back first")
+    if request.rights is not None:
+        for each in (w for cls in WORKLOADS.values() for w in request.view.list(cls, namespace)):
+            if each.metadata.uid in group.members:
+                request.rights.require(Access.to("patch", each.key))
+        for name in group.claims:
+            key = ObjectKey(PersistentVolumeClaim.KIND, namespace, name)
+            request.rights.require(Access.to("update", key, "files"))
+
+
+def _with(request: Request, stated: dict[str, str]) -> Request:
     doc = {**request.doc, "metadata": {**request.doc["metadata"], "annotations": stated}}
     return evolve(request, doc=doc, validated=None)
 
 
-def _deny(request: Request, why: str) -> NoReturn:
-    hint = "undo it without the data; `edgek volume snapshots` lists what you can restore by hand"
+def _deny(request: Request, why: str, hint: str = BY_HAND) -> NoReturn:
     cause = FieldError(f"metadata.annotations[{RESTORE_DATA}]", why, hint)
     raise Denied(f"undo {request.key} with its data: {why}", cause)

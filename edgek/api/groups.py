@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from attrs import frozen
 
+from edgek.api import records
 from edgek.api.duration import Duration
 from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS, RESTORE, PolicyRollback
 
@@ -15,6 +16,9 @@ PHASES = (
     "Waiting", "Fetching", "Stopping", "Switching", "Probation", "Reverting", "RolledBack", "Passed"
 )  # fmt: skip
 WAITING, FETCHING, STOPPING, SWITCHING, PROBATION, REVERTING, ROLLED_BACK, PASSED = PHASES
+# On a member: the number of a passed attempt to roll back. The leader may add why it refuses.
+UNDO = f"{records.PREFIX}undo"
+UNDONE = "a person undid the update with its data"  # the fault of that rollback
 
 
 @frozen(kw_only=True)
@@ -32,6 +36,7 @@ class Group:
     keep: int = KEEP_SNAPSHOTS
     cause: str = ""  # the uid of the member that failed last
     fault: str = ""
+    earlier: tuple[str, ...] = ()  # once passed: "UID HASH" of each template that it replaced
 
     @property
     def is_led(self) -> bool:

@@ -8,6 +8,7 @@ from edgek.api import levels
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
+from edgek.api.groups import UNDO
 from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.networkpolicy import unused_rules
@@ -115,7 +116,7 @@ def _faults(host: Host) -> Controller:
 
 
 def _groups(host: Host) -> Controller:
-    """Its keys are those of the policies that the members' open records name."""
+    """Its keys are those of the policies that the members' open or undone records name."""
     members = (Deployment, StatefulSet, DaemonSet)
 
     def keys(obj: Object, snapshot: Snapshot) -> set[ObjectKey]:
@@ -124,9 +125,9 @@ def _groups(host: Host) -> Controller:
         )
         if not isinstance(obj, (Pod, *members)):
             found = (w for cls in members for w in snapshot.list(cls, obj.key.namespace or None))
-        records = ((w.key.namespace, group) for w in found if w and (group := group_of(w)))
-        named = ((namespace, group.policy) for namespace, group in records if not group.is_over)
-        return {ObjectKey(WorkloadPolicy.KIND, *each) for each in named}
+        records = ((w, group) for w in found if w and (group := group_of(w)))
+        due = ((w, g) for w, g in records if not g.is_over or UNDO in w.metadata.annotations)
+        return {ObjectKey(WorkloadPolicy.KIND, w.key.namespace, g.policy) for w, g in due}
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         from edgek.controllers.workloads import group_leader

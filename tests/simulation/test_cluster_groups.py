@@ -61,6 +61,14 @@ def test_a_group_ends_well(shape, trial):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("shape", [TAGS, FILES])
+@pytest.mark.parametrize("accident", trials.ACCIDENTS, ids=name_of)
+def test_an_undo_by_hand_survives_an_accident(shape, accident):
+    for seed in seeds(2):
+        assert group.run(seed, shape, group.undone_by_hand, accident) == "", seed
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("name", BUGS)
 def test_the_right_checker_finds_a_planted_bug(name):
     checker, *trial = BUGS[name][1]

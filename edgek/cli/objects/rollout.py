@@ -134,7 +134,13 @@ def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: st
     target, client = _with_history(args), Client()
     known = _revisions(client, target, namespace)
     doc = client.get(target.kind.path(namespace, target.name))
-    runs = known[-1][0] if known and (u := update_of(doc)) and u.state == ROLLED_BACK else 0
+    update = update_of(doc)
+    if group := update.group if update and update.group and update.group.claims else None:
+        from edgek.cli.objects import group_undo
+    if update and group and with_data and not to_revision:
+        group_undo.with_data(client, target, namespace, update.number, group)
+        return
+    runs = known[-1][0] if known and update and update.state == ROLLED_BACK else 0
     to_revision = to_revision or runs  # After a rollback, the previous template already runs.
     if not to_revision:
         if len(known) < 2:
@@ -153,6 +159,8 @@ def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: st
             raise Failure(same, "to take only its data back, use `edgek volume restore`")
         output.write(same + "\n")
         return
+    if group and group.is_over and not with_data and to_revision != runs:
+        group_undo.warn(target, namespace, group)
     patch = revisions.undo_patch(doc, earlier, data=with_data)
     _patch(client, target, namespace, patch, "application/json-patch+json")
     output.write(f"{target} rolled back to revision {to_revision}\n")

@@ -19,6 +19,10 @@ from edgek.cli.volumes.places import Place, one_line
 
 Item = dict[str, Any]
 EMPTY, BACKUP = "empty", "backup"
+FAILED = (
+    "is the data of the failed version, whose update was rolled back. Recovering it changes only "
+    "this claim: the group's members keep the old version, and its other claims their data"
+)
 
 
 @click.command(
@@ -62,6 +66,10 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     if not source:
         return
     chosen = {"id": EMPTY, "node": node} if source == EMPTY else _choose(listing, source, node)
+    if chosen.get("failedUpdate"):
+        sys.stderr.write(f"Warning: {chosen['id']} {FAILED}.\n")
+        if asks:
+            click.confirm("Go on?", abort=True)
     if listing["risk"] and chosen.get("losesSince", True) and asks and not force:
         force = click.confirm(
             f"Warning: {listing['risk']}.\nIs that host switched off?", abort=True
@@ -116,6 +124,7 @@ def _table(items: list[Item]) -> str:
         name = one_line(item["name"] + _whose(item))
         rows.append((item["id"], item["node"] or "-", time, loss, name))
         notes += f"{item['id']}: {one_line(why)}\n" if why else ""
+        notes += f"{item['id']} {FAILED}.\n" if item.get("failedUpdate") else ""
         for span in () if why else item["lostWrites"]:
             notes += (
                 f"{item['id']} has the writes from {span['since']} to {span['until']}, "

@@ -30,6 +30,7 @@ from edgek.api.groups import (
     ROLLED_BACK,
     STOPPING,
     SWITCHING,
+    UNDONE,
     WAITING,
     Group,
 )
@@ -44,7 +45,7 @@ from edgek.controllers.partition.policy import rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import delete
-from edgek.controllers.workloads import groups, next_images, probation
+from edgek.controllers.workloads import group_undo, groups, next_images, probation
 from edgek.controllers.workloads.groups import Attempt, Part
 from edgek.store.api import Write
 
@@ -80,7 +81,7 @@ def member_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
 def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result:
     """Every node calls this with the key of the policy, which need not exist any more."""
     attempt = groups.current(key.namespace, key.name, snapshot)
-    if attempt is None or attempt.group.is_over:
+    if attempt is None or (attempt.group.is_over and not group_undo.asker(attempt)):
         return DONE
     named = (
         attempt.group.leader,
@@ -92,6 +93,8 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result
     if not attempt.is_whole or home.may_be_stale(attempt.parts[0].workload, snapshot):
         return Result(requeue_after_s=home.RETRY_S)
     leader = Leader(attempt, snapshot, now, me)
+    if asker := group_undo.asker(attempt):
+        return leader.undo(asker)
     return (
         leader.prepare() if attempt.group.phase in (WAITING, FETCHING, STOPPING) else leader.judge()
     )
@@ -162,6 +165,12 @@ class Leader:
             return self._revert(*found)
         return Result(requeue_after_s=min(left_s, probation.RECHECK_S))
 
+    def undo(self, asker: Part) -> Result:
+        if isinstance(found := group_undo.reopened(self.attempt, self.snapshot), str):
+            return Result(group_undo.refuse(self.attempt, asker, found))
+        self.attempt = evolve(found, number=found.number + AHEAD)
+        return self._revert(min(found.changed(), key=lambda p: p.uid != asker.uid), UNDONE)
+
     def _passes_in_s(self, part: Part) -> float:
         """A member that a person has stopped counts only if it has a new template."""
         update, rule = update_of(part.workload), probation.rule_of(part.workload, self.snapshot)
@@ -213,6 +222,7 @@ class Leader:
         attempt = self.attempt
         told = sorted(attempt.changed(), key=lambda part: part.uid != self.group.cause)
         if phase == PASSED:
+            self.group = evolve(self.group, earlier=group_undo.earlier(attempt))
             self.attempt = evolve(attempt, parts=[evolve(p, good=p.new) for p in attempt.parts])
         type_, text = probation.EVENTS[phase]
         told = told if phase == PASSED else told[:1]
@@ -237,7 +247,8 @@ class Leader:
         if not (self.group.fault and part.changes):
             return part.fault
         causes = (p.name for p in self.attempt.parts if p.uid == self.group.cause != part.uid)
-        return "".join(f"{name} failed: " for name in causes) + self.group.fault
+        fault = self.group.fault
+        return "".join(f"{name} failed: " for name in causes if fault != UNDONE) + fault
 
 
 def _aim(attempt: Attempt) -> object:

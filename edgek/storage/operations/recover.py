@@ -47,6 +47,7 @@ from edgek.controllers.storage.known_copies import (
     TRASH,
     KnownCopy,
 )
+from edgek.controllers.workloads.groups import LOSS
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
@@ -109,10 +110,13 @@ async def listing(
     for copy in known_copies.ranked(every):
         since = recovery.lost_since(claim, copy, snapshot, now, every)
         item = {**_described(copy), "losesSince": since and times.epoch_to_wire(since)}
+        own = [
+            loss for loss in losses.of(claim) if (loss.node, loss.copy) == (copy.node, copy.name)
+        ]
+        item |= {"failedUpdate": True} if any(loss.cause == LOSS for loss in own) else {}
         has = [
             {"since": times.epoch_to_wire(loss.since), "until": times.epoch_to_wire(loss.until)}
-            for loss in losses.of(claim)
-            if (loss.node, loss.copy) == (copy.node, copy.name)
+            for loss in own
         ]
         items.append({**item, "lostWrites": has, "covered": known_copies.is_covered(copy, every)})
     return {

@@ -6,9 +6,11 @@ import pytest
 import trio
 
 from edgek.api.codec import structure_lenient
+from edgek.api.groups import PASSED, UNDO, Group
 from edgek.api.meta import ObjectKey
-from edgek.api.updates import PREFIX, RETRY, ROLLED_BACK, Update
+from edgek.api.updates import PREFIX, RETRY, ROLLED_BACK, Update, wanted
 from edgek.controllers.runtime import task as runtime
+from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.workloads import daemonset, statefulset
@@ -137,6 +139,35 @@ async def test_an_undo_with_data_that_has_no_snapshots_changes_nothing(world, tm
     assert "img:2" in await edgek("get", "sts/app", "-o", "yaml")
     same = await edgek("rollout", "undo", "sts/app", "--with-data", "--to-revision=2", code=1)
     assert "edgek volume restore" in same
+
+
+async def test_a_members_undo_tells_its_leaders_refusal_and_a_plain_one_warns(world, tmp_path):
+    edgek, key = Edgek(world, tmp_path), ObjectKey("StatefulSet", "default", "app")
+    for version in (1, 2):
+        await edgek("apply", "-f", "-", stdin=manifest("sts", version))
+        await edgek("rollout", "status", "sts/app")
+    sts = structure_lenient(world.store.get(key))
+    group = Group(
+        policy="all", phase=PASSED, leader="n1", members=(sts.metadata.uid,), claims=("tables",)
+    )
+    revision, good = template_hash(wanted(sts)), wanted(sts)
+    record = Update(number=7, state=PASSED, since=0, revision=revision, good=good, group=group)
+    await world.store.commit(edit(sts, with_annotations(sts, {f"{PREFIX}n1": record.text()})))
+
+    async def refuse():
+        with world.store.watch() as watcher:
+            while (
+                UNDO not in (asked := structure_lenient(world.store.get(key))).metadata.annotations
+            ):
+                await watcher.batch()
+        await world.store.commit(edit(asked, with_annotations(asked, {UNDO: "7 it is gone"})))
+
+    world.nursery.start_soon(refuse)
+    said = await edgek("rollout", "undo", "sts/app", "--with-data", code=1)
+    assert "stops statefulset/app, and puts their versions and the claims tables back" in said
+    assert ("nothing was undone: it is gone" in said, images(world)) == (True, ["img:2"])
+    said = await edgek("rollout", "undo", "sts/app")
+    assert "the old version will run on the new version's data in tables" in said
 
 
 async def test_a_partition_ends_the_rollout_early_and_on_delete_has_none(world, tmp_path):

@@ -125,3 +125,16 @@ async def test_older_agents_are_named(tmp_path, monkeypatch):
         assert (silent["node"], "older version" in silent["message"]) == ("old", True)
         monkeypatch.setattr(route, "_recover", older)
         assert "this agent is of an older" in await edgek("volume", "recover", "data", code=1)
+
+
+@pytest.mark.parametrize(("answer", "recovered"), [("n", 0), ("y", 1)])
+def test_a_failed_versions_data_is_marked(posted, monkeypatch, capsys, answer, recovered):
+    listing = {"items": [{**ITEMS[0], "failedUpdate": True}], "silent": [], "risk": ""}
+    monkeypatch.setattr(recover, "_listing", lambda *_: listing)
+    run(["volume", "recover", "data"])
+    assert "replica-0 is the data of the failed version" in capsys.readouterr().out
+    monkeypatch.setattr(options, "on_terminal", lambda *_: True)
+    monkeypatch.setattr("click.termui.visible_prompt_func", lambda _: answer)
+    run(["volume", "recover", "data", "--from", "replica-0"])
+    assert "members keep the old version" in capsys.readouterr().err
+    assert len(posted) == recovered

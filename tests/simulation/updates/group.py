@@ -23,9 +23,12 @@ from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit
 from edgek.controllers.workloads import next_images
 from edgek.pods.options import gate
+from edgek.store.api import Replace
+from edgek.util.revisions import RESTORE_DATA
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_manifests import Doc
+from tests.simulation.cluster_operators import _admit
 from tests.simulation.cluster_pods import FETCH_S, STOP_S, Container
 from tests.simulation.cluster_stateful_trials import expect
 from tests.simulation.cluster_world import small_limits
@@ -251,6 +254,27 @@ def disk_full(world: GroupWorld) -> None:
     world.apply(world.agents[0], "crashes:2")
     trials._await_outcome(world, "crashes:2")
     expect(2 not in world.data.began, "the new version has started without a snapshot")
+
+
+def undone_by_hand(world: GroupWorld, accident) -> None:
+    """A person takes a passed update back, and some host has an accident during the rollback."""
+    world.apply(world.agents[0], "sound:2")
+    trials._await_outcome(world, "sound:2")
+    world.net.run(30.0)
+    agent = world.rng.choice(world.agents)
+    number = updates.update_of(agent.snapshot.find(world.key)).number
+    old = agent.store.get(world.key)
+    asked = {**old["metadata"]["annotations"], RESTORE_DATA: str(number)}
+    doc = {**old, "metadata": {**old["metadata"], "annotations": asked}}
+    world.ledger.undone_by_hand.add("sound:2")
+    agent.commit(Replace(world.key, _admit(agent, doc, old), base=old), who="person")
+    agent.pump()
+    world.await_(lambda: "sound:2" not in world.ledger.passed, "the undo does not begin")
+    world.net.run(world.rng.uniform(0.0, 2.0))
+    accident(world, world.rng.choice(world.staying))
+    world.await_(lambda: world.running() == [FIRST] * 2, "the first version does not return")
+    world.calm()
+    expect(world.running() == [FIRST] * 2, f"{world.running()} run")
 
 
 def run(seed: int, shape: str, trial, *arguments: object) -> str:

@@ -125,7 +125,9 @@ class Decisions(Ledger):
                 raise Broken(f"broken: {agent.name} lets {image} pass")
             self.passed.add(image)
         elif update.state == updates.ROLLED_BACK:
-            if not is_broken(image):
+            if image in self.undone_by_hand and update.group:
+                self.passed.discard(image)
+            elif not is_broken(image):
                 raise Broken(f"healthy: {agent.name} rolls back {image}: {update.fault}")
             self.failed[update.number] = image
             self.doomed |= set(self.images.values())

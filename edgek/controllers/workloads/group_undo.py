@@ -1,0 +1,56 @@
+"""Reopens a group's passed update when a person undoes it with its data. The functions are pure.
+
+`admission/undo.py` records the request on one member. The leader then rolls the group back as if
+the update had failed, or adds its refusal to the request, so that none takes effect later.
+"""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from edgek.api.apps import ReplicaSet
+from edgek.api.groups import PASSED, PROBATION, UNDO
+from edgek.api.kinds.controllerrevision import ControllerRevision
+from edgek.api.updates import wanted
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.runtime.naming import template_hash
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.workloads import groups, history, probation
+from edgek.controllers.workloads.groups import Attempt, Part
+from edgek.store.api import Write
+
+
+def asker(attempt: Attempt) -> Part | None:
+    parts = attempt.parts if attempt.group.phase == PASSED else ()
+    number = str(attempt.number)
+    return next((p for p in parts if p.workload.metadata.annotations.get(UNDO) == number), None)
+
+
+def earlier(attempt: Attempt) -> tuple[str, ...]:
+    """Return `Group.earlier` for an attempt that passes."""
+    return tuple(f"{part.uid} {probation.identity(part.good)}" for part in attempt.changed())
+
+
+def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
+    """Return the attempt as it was on probation, or why it cannot be rolled back."""
+    group, parts = attempt.group, list[Part]()
+    same = {p.uid for p in attempt.parts if p.revision == template_hash(wanted(p.workload))}
+    for workload in groups.workloads(attempt.namespace, snapshot):
+        if workload.metadata.uid in {*group.members} - same:
+            return f"{workload.KIND} {workload.key.name} has changed since the update"
+    before = dict(each.split() for each in group.earlier)
+    for part in attempt.parts:
+        known = [probation.without_hash(r.template()) for r in snapshot.owned(ReplicaSet, part.uid)]
+        known += map(history.template_of, snapshot.owned(ControllerRevision, part.uid))
+        good = next((t for t in known if probation.identity(t) == before.get(part.uid)), None)
+        if part.uid in before and good is None:
+            return f"{part.name} no longer has its revision from before the update"
+        parts.append(evolve(part, good=good or part.good))
+    found = evolve(attempt, parts=parts, group=evolve(group, phase=PROBATION, judged=()))
+    if not found.changed():
+        return "no member that the update changed is left"
+    return next((awaited for awaited, _ in groups.waits(found, snapshot)), found)
+
+
+def refuse(attempt: Attempt, part: Part, why: str) -> tuple[Write, ...]:
+    return edit(part.workload, with_annotations(part.workload, {UNDO: f"{attempt.number} {why}"}))
