@@ -31,6 +31,8 @@ class Group:
     claims: tuple[str, ...] = ()  # what a rollback restores. If there are none, nothing is stopped.
     snapshot: str = ""  # the name of each claim's snapshot
     jobs: tuple[str, ...] = ()  # the uids of the awaited Jobs that had ended before the snapshot
+    migrations: tuple[str, ...] = ()  # the names of the Jobs that a rollback runs again
+    replaced: tuple[str, ...] = ()  # the uids of the Jobs that were replaced to run new digests
     probation: str = ""  # This and the next two are for the members that have no rule.
     deadline: str = ""
     keep: int = KEEP_SNAPSHOTS

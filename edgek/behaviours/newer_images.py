@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from edgek.access.accounts import pull_secret_names
 from edgek.api import digests, offers
 from edgek.api.advice import LOGIN, command, login_for
+from edgek.api.kinds.job import Job
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
@@ -16,7 +17,7 @@ from edgek.api.workload import Workload
 from edgek.behaviours.registry import settled
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import places
-from edgek.controllers.workloads import groups, probation, published, snapshots, taking
+from edgek.controllers.workloads import groups, migrations, probation, published, snapshots, taking
 from edgek.document import Document
 from edgek.explain.settled import SETTLED
 from edgek.printers.ages import human
@@ -118,6 +119,9 @@ def _cautions(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
         unless = "unless its image has one, " * (HEALTHCHECK in template.metadata.annotations)
         ports = " and its published TCP ports" * bool(published.probed(template))
         yield f"{unless}it has no health check, so an update is judged only by its exits{ports}"
+    for job in snapshot.list(Job, workload.key.namespace):
+        if migrations.is_awaited(job, template) and not migrations.shared(job, template):
+            yield f"the Job {job.key.name} has another image, so an update does not run it again"
     for place in places.of(snapshot, workload):
         if place.claim is None and not place.waived:
             yield f"a rollback cannot restore {place.title()}; see `edgek help protecting-data`"

@@ -23,6 +23,7 @@ from edgek.api.advice import login_for
 from edgek.api.container import Container, EphemeralContainer
 from edgek.api.core import Secret, Service
 from edgek.api.grant import HOST_NETWORK, PRIVILEGED
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
 from edgek.api.podspec import options, references
@@ -30,7 +31,7 @@ from edgek.api.podspec.devices import classes
 from edgek.api.podspec.spec import HostAlias
 from edgek.api.podspec.state import is_evicted
 from edgek.api.updates import update_of
-from edgek.api.workload import GOOD_IMAGES, Workload
+from edgek.api.workload import GOOD_IMAGES, WORKLOADS, Workload
 from edgek.errors import (
     ConfigError,
     EdgekError,
@@ -274,7 +275,10 @@ class ActionRunner:
 
         first = action.target not in state.failures and not state.observed.containers
         image, top = None, top_workload(state.pod, self._deps.snapshot)
-        if digests.STAMP in state.pod.metadata.annotations or (top and digests.has_record(top)):
+        kinds = WORKLOADS.values() if isinstance(top, Job) else ()  # It may be one's migration.
+        others = (w for cls in kinds for w in self._deps.snapshot.list(cls, state.key.namespace))
+        is_stamped = digests.STAMP in state.pod.metadata.annotations
+        if is_stamped or (top and any(map(digests.has_record, (top, *others)))):
             from edgek.pods.updates import pinned
 
             image = await pinned.ensure(state.pod, top, action.image, self._deps, event, known)

@@ -45,7 +45,7 @@ from edgek.controllers.partition.policy import rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import delete
-from edgek.controllers.workloads import group_undo, groups, next_images, probation
+from edgek.controllers.workloads import group_undo, groups, migrations, next_images, probation
 from edgek.controllers.workloads.groups import Attempt, Part
 from edgek.store.api import Write
 
@@ -118,7 +118,7 @@ class Leader:
             if problem := next(filter(None, problems), ""):
                 self.group = evolve(group, cause=attempt.changed()[0].uid, fault=problem)
                 return self._end(ROLLED_BACK)
-            return DONE if self.waits else self._enter(SWITCHING)
+            return DONE if self.waits else self._switch()
         for part in attempt.changed():
             if requests := next_images.hold(part.tried(), part.pods(snapshot), (), snapshot)[1]:
                 return Result(tuple(requests))
@@ -135,8 +135,9 @@ class Leader:
             group, judged=tuple(part.uid for part in judged if group.claims or part.changes),
             snapshot=f"update-{attempt.number}-{short_hash(group.members, self.now, length=8)}",
             jobs=tuple(job.metadata.uid or "" for job in ended),
+            migrations=tuple(job.key.name for job in migrations.established(attempt, snapshot)),
         )  # fmt: skip
-        return self._enter(STOPPING if group.claims else PROBATION)
+        return self._enter(STOPPING) if group.claims else self._switch()
 
     def judge(self) -> Result:
         attempt, group, snapshot = self.attempt, self.group, self.snapshot
@@ -157,7 +158,7 @@ class Leader:
             more = (part.uid for part in asked.changed() if part.workload.desired())
             self.group = evolve(group, judged=tuple(dict.fromkeys((*group.judged, *more))))
             self.attempt = evolve(asked, number=attempt.number + 1)
-            return self._enter(SWITCHING if group.claims else PROBATION)
+            return self._switch()
         judged = [part for part in attempt.parts if part.uid in group.judged]
         if (left_s := max(map(self._passes_in_s, judged), default=0.0)) == 0:
             return self._end(PASSED)
@@ -211,12 +212,24 @@ class Leader:
         return Result((*writes, *self._enter(FETCHING).writes))
 
     def _revert(self, cause: Part, fault: str) -> Result:
-        """A Job that ran on the new data must run again in the next attempt."""
+        """A Job that ran on the new data is deleted. A migration runs again as it was before."""
         self.group = evolve(self.group, cause=cause.uid, fault=fault)
-        jobs = (
-            j for j in self.attempt.jobs(self.snapshot) if j.metadata.uid not in self.group.jobs
-        )
-        return Result((*self._enter(REVERTING).writes, *map(delete, jobs)))
+        writes = list(self._enter(REVERTING).writes)
+        for job in self.attempt.jobs(self.snapshot):
+            if job.metadata.uid not in self.group.jobs:
+                stays = job.key.name in self.group.migrations and not job.metadata.finalizers
+                copy = migrations.again(job, self.attempt.number, REVERTING)
+                writes += copy if stays else (delete(job),)
+        return Result(tuple(writes))
+
+    def _switch(self) -> Result:
+        """Give the members their new templates, and run the migrations of their new digests."""
+        phase = SWITCHING if self.group.claims else PROBATION
+        jobs = list(migrations.outdated(self.attempt, self.snapshot))
+        uids = (job.metadata.uid or "" for job in jobs)
+        self.group = evolve(self.group, replaced=(*self.group.replaced, *uids))
+        copies = (w for job in jobs for w in migrations.again(job, self.attempt.number, phase))
+        return Result((*self._enter(phase).writes, *copies))
 
     def _end(self, phase: str) -> Result:
         attempt = self.attempt

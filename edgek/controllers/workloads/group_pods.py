@@ -16,12 +16,11 @@ from edgek.api.machinery import times
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.podspec.options import DEPENDS_ON, entries
 from edgek.api.updates import as_run, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache.node_liveness import away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.workloads import groups, probation
+from edgek.controllers.workloads import groups, migrations, probation
 
 
 def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> tuple[str, bool]:
@@ -30,7 +29,7 @@ def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> tuple[str, bool]:
     The leader leaves a phase only after it has heard from each volume's node. So what such a node
     knows is never older than its own data."""
     if isinstance(top, Job):
-        return _why_job_waits(pod, snapshot), False
+        return _why_job_waits(top, snapshot), False
     group = group_of(top)
     if not (group and group.claims and isinstance(top, Workload)):
         return "", False
@@ -48,17 +47,19 @@ def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> tuple[str, bool]:
     return "" if pod.key in own else "its group's data is another revision's", stops
 
 
-def _why_job_waits(pod: Pod, snapshot: Snapshot) -> str:
+def _why_job_waits(job: Job, snapshot: Snapshot) -> str:
     """A Job that a member waits for, such as a migration, belongs to the new templates."""
-    for workload in groups.workloads(pod.key.namespace, snapshot):
-        needs = entries(workload.template().metadata.annotations, DEPENDS_ON)
-        awaited = {other for _, other, goal in needs if goal == "completed"}
-        state = (
-            groups.state_of(workload, snapshot) if awaited & groups.containers(pod.spec) else None
-        )
+    is_copy = migrations.MADE_IN in job.metadata.annotations
+    for workload in groups.workloads(job.key.namespace, snapshot):
+        if not migrations.is_awaited(job, workload.template()):
+            continue
+        state = groups.state_of(workload, snapshot)
+        if state and migrations.is_ahead(job, workload):
+            return "its group is being updated"
         if state and state.phase not in (PROBATION, PASSED):
             members = filter(None, map(snapshot.find, state.members))
-            if not state.is_over or any(u and u.fault for u in map(update_of, members)):
+            is_undone = not is_copy and any(u and u.fault for u in map(update_of, members))
+            if not state.is_over or is_undone:
                 return "it runs when its group is updated, after the snapshots"
     return ""
 

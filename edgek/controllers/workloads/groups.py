@@ -362,12 +362,14 @@ def has_run(pod: Pod) -> bool:
 
 
 def _job_pods(attempt: Attempt, snapshot: Snapshot) -> Iterator[Pod]:
-    """Yield the pods of the Jobs that a rollback has deleted."""
-    names = attempt.awaited_jobs() if attempt.group.phase == REVERTING else set()
+    """Yield the pods of the Jobs that the leader has deleted or replaced."""
+    names, group = attempt.awaited_jobs(), attempt.group
     for pod in snapshot.list(Pod, attempt.namespace) if names else ():
         ref = pod.metadata.controller_ref()
-        is_new = ref and ref.kind == Job.KIND and ref.uid not in attempt.group.jobs
-        if is_new and names & containers(pod.spec) and not podstate.is_terminal(pod):
+        if not (ref and ref.kind == Job.KIND and names & containers(pod.spec)):
+            continue
+        is_undone = group.phase == REVERTING and ref.uid not in group.jobs
+        if (is_undone or ref.uid in group.replaced) and not podstate.is_terminal(pod):
             yield pod
 
 

@@ -18,14 +18,14 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.workloadpolicy import KEEP
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec import state as podstate
-from edgek.api.podspec.options import COMPOSE_PROJECT, DEPENDS_ON, entries
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.updates import update_of
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.types import Notice
 from edgek.controllers.runtime.writes import edit
-from edgek.controllers.workloads import groups, probation, snapshots
+from edgek.controllers.workloads import groups, migrations, probation, snapshots
 from edgek.store.api import Write
 
 LEVEL = 4
@@ -114,8 +114,8 @@ def hindrance(workload: Workload, snapshot: Snapshot) -> str:
         return f"it is paused; run `{command('rollout resume', workload.key)}` first"
     if job := _migration(workload, snapshot):
         return (
-            f"the Job {job}, which it waits for, has the same image and would not run again; to "
-            "update both, change their tag in the file (`update` in x-edgek adds a rollback)"
+            f"the Job {job}, which it waits for, has the same image and would not run again; "
+            "that needs a policy with `together: true`, and a Job without finalizers"
         )
     new, update = digests.taken(workload, {}, ""), update_of(workload)
     if (rule := probation.rule_of(new, snapshot)) is None:
@@ -132,11 +132,10 @@ def hindrance(workload: Workload, snapshot: Snapshot) -> str:
 
 
 def _migration(workload: Workload, snapshot: Snapshot) -> str:
-    needs = entries(workload.template().metadata.annotations, DEPENDS_ON)
-    awaited = {other for _, other, goal in needs if goal == "completed"}
-    images = digests.keys_of(workload.template())
-    for job in snapshot.list(Job, workload.key.namespace) if awaited else ():
-        if any(c.name in awaited and c.image in images for c in job.template().spec.containers):
+    """Return the name of a migration that no group would run again, or ""."""
+    for job in snapshot.list(Job, workload.key.namespace):
+        is_fixed = job.metadata.finalizers or not _group(workload, snapshot)
+        if is_fixed and migrations.shared(job, workload.template()):
             return job.key.name
     return ""
 

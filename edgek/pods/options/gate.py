@@ -71,8 +71,10 @@ def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
             get_condition(job.status.conditions, "Complete")
             for job in snapshot.list(Job, pod.key.namespace)
             if any(c.name == other for c in job.template().spec.containers)
+            and not (group and job.metadata.uid in group.replaced)
         ]
-        return bool(ends) and all(end and end.status == "True" for end in ends)
+        is_undone = bool(group and group.phase == PASSED and not group.leader)  # It may be deleted.
+        return (is_undone or bool(ends)) and all(end and end.status == "True" for end in ends)
     is_own = any(c.name == other for c in pod.spec.containers)
     return any(
         c.ready if goal == "healthy" else _has_started(c)

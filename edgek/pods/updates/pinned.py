@@ -14,13 +14,15 @@ import trio
 from edgek.api import digests
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image as SharedImage
+from edgek.api.kinds.job import Job
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.policies import WorkloadPolicy
+from edgek.api.updates import as_run
 from edgek.api.workload import Workload
 from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.writes import edit
-from edgek.controllers.workloads import pins
+from edgek.controllers.workloads import migrations, pins
 from edgek.errors import Conflict, EdgekError
 from edgek.explain.findings import top_workload
 from edgek.images.architectures import OWN
@@ -43,8 +45,9 @@ async def ensure(
     known: Sequence[Credentials],
 ) -> Image | None:  # fmt: skip
     """Return the recorded image, or None if the name decides. Raises ImageUnavailable."""
-    record = digests.record_of(top or pod)
-    found = digests.run_by(pod, record).get(reference, [])
+    source = migrations.source(top, reference, deps.snapshot) if isinstance(top, Job) else None
+    record = digests.record_of(source or top or pod)
+    found = digests.run_by(as_run(source).template() if source else pod, record).get(reference, [])
     if found and _is_imported(adopted := BY_DIGEST + found[0], deps):
         with suppress(ImageUnavailable):  # It may be for another architecture.
             return await deps.images.ensure(adopted, "Never", event)

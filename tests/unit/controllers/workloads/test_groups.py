@@ -315,6 +315,7 @@ def test_a_migration_runs_after_the_snapshot_and_its_failure_is_rolled_back():
 def test_a_new_image_is_not_taken_if_its_migration_would_not_run(image, is_skipped):
     job = member("migrate", kind="Job").replace("migrate:1", image)
     bench = Project(*database(), job, web(1, needs="migrate=completed"))
+    bench.delete(WorkloadPolicy, "project")
     why = taking.hindrance(bench.deployment("web"), bench.snapshot)
     assert ("would not run again" in why) == is_skipped
 

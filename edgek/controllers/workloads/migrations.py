@@ -1,0 +1,91 @@
+"""A migration is a Job that a workload waits for, and that has one of its image tags. Pure.
+
+Its pods run the digest that the workload runs. When a group's update changes that digest, the
+leader replaces the Job with a copy, and a rollback does so again. The copy keeps the name and the
+spec, so an apply finds it unchanged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from attrs import evolve
+
+from edgek.api import digests, records
+from edgek.api.groups import PHASES
+from edgek.api.kinds.job import Job, JobStatus
+from edgek.api.pod import Pod, PodTemplateSpec
+from edgek.api.podspec.options import DEPENDS_ON, entries
+from edgek.api.updates import as_run, update_of
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.runtime.writes import create, delete
+from edgek.controllers.workloads import groups
+from edgek.store.api import Write
+
+MADE_IN = "edgek.dev/made-in-update"  # on a copy: "NUMBER PHASE" of the attempt
+
+
+def is_awaited(job: Job, template: PodTemplateSpec) -> bool:
+    needs = entries(template.metadata.annotations, DEPENDS_ON)
+    names = groups.containers(job.template().spec)
+    return any(other in names and goal == "completed" for _, other, goal in needs)
+
+
+def shared(job: Job, template: PodTemplateSpec) -> set[str]:
+    """Return the tags that the Job has in common with a template that waits for it."""
+    both = digests.keys_of(job.template()).keys() & digests.keys_of(template).keys()
+    return both if is_awaited(job, template) else set()
+
+
+def source(job: Job, image: str, snapshot: Snapshot) -> Workload | None:
+    """Return the workload whose digest the Job runs: one in an update, or the most updated."""
+
+    def rank(workload: Workload) -> tuple[bool, int]:
+        update = update_of(workload)
+        return bool(update and update.new), digests.record_of(workload).count
+
+    every = groups.workloads(job.key.namespace, snapshot)
+    return max(
+        (w for w in every if image in shared(job, as_run(w).template())), key=rank, default=None
+    )
+
+
+def established(attempt: groups.Attempt, snapshot: Snapshot) -> Iterator[Job]:
+    """Yield the migrations that have run for the good templates, unlike one just applied."""
+    for job in attempt.jobs(snapshot):
+        pods = snapshot.owned(Pod, job.metadata.uid or "")
+        has_run = job.status.conditions or any(map(groups.has_run, pods))
+        is_shared = any(shared(job, part.good) for part in attempt.parts)
+        if is_shared and (has_run or MADE_IN in job.metadata.annotations):
+            yield job
+
+
+def outdated(attempt: groups.Attempt, snapshot: Snapshot) -> Iterator[Job]:
+    """Yield the migrations whose digest the attempt changes."""
+    for job in (job for job in attempt.jobs(snapshot) if not job.metadata.finalizers):
+        for part in attempt.changed():
+            record = digests.record_of(part.workload)
+            old, new = (digests.run_by(each, record) for each in (part.good, part.new))
+            if any(old.get(image) != new.get(image) for image in shared(job, part.new)):
+                yield job
+                break
+
+
+def again(job: Job, number: int, phase: str) -> tuple[Write, ...]:
+    """Return the writes that replace the Job with a copy that has not run."""
+    kept = {k: v for k, v in job.metadata.annotations.items() if not k.startswith(records.PREFIX)}
+    meta = evolve(
+        job.metadata, uid=None, resource_version=None, creation_timestamp=None, generation=None,
+        annotations={**kept, MADE_IN: f"{number} {phase}"},
+    )  # fmt: skip
+    return delete(job), create(evolve(job, metadata=meta, status=JobStatus()))
+
+
+def is_ahead(job: Job, workload: Workload) -> bool:
+    """Return whether this node has a copy, but not yet the record that tells its digest."""
+    number, _, phase = job.metadata.annotations.get(MADE_IN, "").partition(" ")
+    update = update_of(workload)
+    if not (update and number.isdecimal() and phase in PHASES):
+        return False
+    return (update.number, update.progress()[1]) < (int(number), PHASES.index(phase))
