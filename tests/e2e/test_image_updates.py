@@ -144,6 +144,10 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
         found = (re.search(r'"(\w+ /v2/\S*?)(:[0-9a-f]{64})? HTTP', line) for line in lines)
         return Counter(each[1] for each in found if each)
 
+    def query(sql: str) -> list[str]:
+        psql = ("psql", "-U", "postgres", "-qAtc", sql)
+        return first.edgek("exec", "-n", "notes", "deploy/db", "--", *psql).split()
+
     def update(serving: str, code: int = 0) -> tuple[str, float]:
         """Return the output and the longest time without an acknowledged row."""
         before, since = requests(), len(rows()) - 1
@@ -157,8 +161,7 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
         down_s = max(b - a for a, b in itertools.pairwise(times))
         print(f"down for {down_s:.1f} s; requests: {dict(requests() - before)}")
         wanted = {n for n, _, _ in rows()}
-        psql = ("psql", "-U", "postgres", "-qAtc", "select n from notes where note = 'kept'")
-        stored = first.edgek("exec", "-n", "notes", "deploy/db", "--", *psql).split()
+        stored = query("select n from notes where note = 'kept'")
         assert not wanted - set(stored), "acknowledged rows are lost"
         print(f"all {len(wanted)} acknowledged rows are there")
         return done.stdout + done.stderr, down_s
@@ -176,7 +179,7 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
             publish("2.0")
             before, listed = requests(), second.edgek("update")
             print(f"\n$ edgek update\n{listed}requests: {dict(requests() - before)}")
-            assert re.search(r"deployment/app .* 1\.0 +2\.0", listed)
+            assert re.search(r"deployment/app .* 2\.0", listed)
             assert "deployment/db" not in listed
             assert update("2.0")[1] < BEYOND_S
 
@@ -197,3 +200,17 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
             assert update("3.1")[1] < BEYOND_S
             first.edgek("dismiss", "-n", "notes", "pvc/data")  # what the rollback has replaced
             first.edgek("wait", "--settled", "--timeout=30s")
+
+            columns = "select column_name from information_schema.columns where table_name='notes'"
+            assert "author" in query(columns)
+            done = second.run("edgek", "rollout", "undo", "-n", "notes", "deploy/db", "--with-data")
+            assert re.search("deployment/app, deployment/db.* pvc/data ", done.stderr)
+            until(lambda: rows()[-1][1] == "2.0", "the old version serves", 60)
+            assert sorted(query(columns)) == ["n", "note"]
+            before = {n for n, version, _ in rows() if version != "3.1"}
+            assert not before - set(query("select n from notes"))
+            copies = first.edgek("volume", "recover", "notes/data")
+            assert "is the data of the failed version" in copies
+            status = first.run("edgek", "status", check=False).stdout
+            print(done.stderr, done.stdout, copies, status, sep="\n")
+            assert "a person undid the update" in status

@@ -23,7 +23,7 @@ WAIT_S = 600.0
 
 
 def warn(target: Target, namespace: str, group: Group) -> None:
-    text = f"the old version will run on the new version's data in {', '.join(group.claims)}"
+    text = f"the old version will run on the new version's data in {_claims(group)}"
     if group.phase == PASSED and group.leader:
         text += f"; instead, `edgek rollout undo {target.at(namespace)} --with-data` puts both back"
     _ask(text)
@@ -41,7 +41,7 @@ def with_data(client: Client, target: Target, namespace: str, number: int, group
     )
     members = ", ".join(f"{k.lower()}/{m['name']}" for k, m in found if m["uid"] in group.members)
     _ask(
-        f"this stops {members}, and puts their versions and the claims {', '.join(group.claims)} "
+        f"this stops {members}, and puts their versions and {_claims(group)} "
         f"back as they were at the snapshot {group.snapshot}. The present data goes to the trash"
     )
     client.request("PATCH", path, patch, kind="application/merge-patch+json")
@@ -60,6 +60,10 @@ def with_data(client: Client, target: Target, namespace: str, number: int, group
     if not until(client, target.kind, namespace, target.name, is_done, Deadline(WAIT_S)):
         raise Failure("the rollback has not ended yet, and goes on", f"see: edgek why {at}")
     output.write(f"{members} rolled back with their data\n")
+
+
+def _claims(group: Group) -> str:
+    return ", ".join(f"pvc/{name}" for name in group.claims)
 
 
 def _ask(warning: str) -> None:

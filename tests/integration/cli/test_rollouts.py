@@ -164,10 +164,10 @@ async def test_a_members_undo_tells_its_leaders_refusal_and_a_plain_one_warns(wo
 
     world.nursery.start_soon(refuse)
     said = await edgek("rollout", "undo", "sts/app", "--with-data", code=1)
-    assert "stops statefulset/app, and puts their versions and the claims tables back" in said
+    assert "stops statefulset/app, and puts their versions and pvc/tables back" in said
     assert ("nothing was undone: it is gone" in said, images(world)) == (True, ["img:2"])
     said = await edgek("rollout", "undo", "sts/app")
-    assert "the old version will run on the new version's data in tables" in said
+    assert "the old version will run on the new version's data in pvc/tables" in said
 
 
 async def test_a_partition_ends_the_rollout_early_and_on_delete_has_none(world, tmp_path):
