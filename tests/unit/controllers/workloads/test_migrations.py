@@ -14,6 +14,7 @@ from edgek.pods.options import gate
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import Project, database, member
 from tests.support.rollbackkit import PROBATION_S
+from tests.unit.controllers.workloads.test_group_undo import undo
 
 pytestmark = pytest.mark.slow
 
@@ -94,6 +95,15 @@ def test_a_failure_is_undone_and_the_next_attempt_needs_no_apply(culprit, then):
     bench.finish()
     bench.work(PROBATION_S + 1)
     assert (bench.state().phase, bench.starts) == ("Passed", [f"migrate {then}", f"web {then}"])
+
+
+def test_an_undo_with_data_runs_the_earlier_migration():
+    bench = Wiki(*database())
+    bench.take("a")
+    bench.finish()
+    bench.work(PROBATION_S + 1)
+    assert undo(bench) == ""
+    assert (bench.steps[-1], sorted(bench.starts[2:])) == ("Reverting", ["migrate -", "web -"])
 
 
 def test_an_update_of_another_member_does_not_run_it():
