@@ -49,7 +49,7 @@ def item(
             notes.append(login_for(hint, pod.metadata, pull_secret_names(pod, snapshot)))
         own = runs.get(image) or [offer.over]
         versions = {offer.over: offer.was, offer.digest: offer.version}
-        versions = record.versions | {digest: text for digest, text in versions.items() if text}
+        versions = {digest: text for digest, text in versions.items() if text} | record.versions
         running = next(filter(None, map(versions.get, own)), _short(own[0]))
         entry: dict[str, object] = {"image": image, "running": running, "problem": problem}
         if image in newer or (image in failed and failed[image] == offer.digest):

@@ -214,3 +214,4 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
             status = first.run("edgek", "status", check=False).stdout
             print(done.stderr, done.stdout, copies, status, sep="\n")
             assert "a person undid the update" in status
+            assert "(2.0 to 3.1)" in status  # not from 3.0, which was rolled back

@@ -20,6 +20,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.offers import Offer
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.updates import as_run
 from edgek.api.workload import Workload
 from edgek.cache.cache import Cache
 from edgek.cache.snapshot import Snapshot
@@ -112,9 +113,13 @@ class Checker:
         if tag.digest in use.old:
             return Offer()
         hosts = {architecture(node) for node in self.cache.snapshot.list(Node)} - {""} or {OWN}
-        known = digests.record_of(use.workload).ids.items()
+        record = digests.record_of(use.workload)
+        known = record.ids.items()
         ids = {id_.removeprefix("sha256:") for key, id_ in known if key.split()[-1] in use.old}
-        was = {entry.over: entry.was, entry.digest: entry.version}.get(use.old[0], "")
+        # After a rollback, the template still names the failed image, while an earlier one runs.
+        runs = digests.run_by(as_run(use.workload).template(), record).get(use.image, use.old)
+        versions = {entry.over: entry.was, entry.digest: entry.version} | record.versions
+        was = next(filter(None, map(versions.get, runs)), "" if runs == use.old else entry.was)
         return evolve(await tag.compare(use.old, ids, hosts), seen=seen, was=was)
 
 
