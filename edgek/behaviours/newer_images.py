@@ -123,7 +123,9 @@ def _cautions(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
         if migrations.is_awaited(job, template) and not migrations.shared(job, template):
             yield f"the Job {job.key.name} has another image, so an update does not run it again"
     for place in places.of(snapshot, workload):
-        if place.claim is None and not place.waived:
+        if place.claim is not None and place.waived:
+            yield f"{place.title()} is waived, so a rollback does not restore it"
+        elif place.claim is None and not place.waived:
             yield f"a rollback cannot restore {place.title()}; see `edgek help protecting-data`"
 
 

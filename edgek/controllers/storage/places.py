@@ -148,6 +148,15 @@ def of(snapshot: Snapshot, only: Object | None = None) -> list[Place]:
     ]
 
 
+def is_left(place: Place, spec: PodSpec) -> bool:
+    """Return whether a pod with this spec would no longer write to a place that is no claim."""
+    if place.kind == IMAGE:
+        tops = (m.mount_path.rstrip("/") for c in spec.containers for m in c.volume_mounts)
+        return any(f"{place.name}/".startswith(f"{top}/") for top in tops)
+    written = _written(place.namespace, spec, "", [])
+    return place.claim is None and all(other.name != place.name for other in written)
+
+
 def of_documents(docs: Iterable[Document]) -> list[Place]:
     """Return the places of a backup's objects."""
     objects = Index()

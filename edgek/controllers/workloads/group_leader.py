@@ -154,6 +154,10 @@ class Leader:
         withdrawn = [old for old, new in pairs if old.changes and not new.changes]
         if withdrawn and group.claims and not self.waits:  # It must not get the new data.
             return self._revert(withdrawn[0], "its new template was withdrawn during the probation")
+        if not group.claims and attempt.keeps_images() and not asked.keeps_images():
+            plan = groups.planned(attempt.namespace, group.policy, snapshot)
+            if plan and plan.group.claims:  # The data has just moved, and now needs a snapshot.
+                return self._end(PASSED)
         if _aim(asked) != _aim(attempt) and not (withdrawn and group.claims):
             more = (part.uid for part in asked.changed() if part.workload.desired())
             self.group = evolve(group, judged=tuple(dict.fromkeys((*group.judged, *more))))

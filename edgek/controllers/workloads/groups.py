@@ -114,6 +114,9 @@ class Attempt:
     def changed(self) -> list[Part]:
         return [part for part in self.parts if part.changes]
 
+    def keeps_images(self) -> bool:
+        return all(_images(part.good) == _images(part.new) for part in self.parts)
+
     def pods(self, snapshot: Snapshot) -> list[Pod]:
         return [pod for part in self.parts for pod in part.pods(snapshot)]
 
@@ -222,6 +225,8 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     )  # fmt: skip
     since = max((u.since for u in map(update_of, members) if u), default=0.0)
     attempt = Attempt(namespace, group, parts, since=since)
+    if _only_moves_data(attempt, snapshot):
+        return attempt
     restored = (p for p in parts if (rollback_of(p.workload, snapshot) or rule).data != KEEP)
     written = [(p.workload, template.spec) for p in restored for template in (p.good, p.new)]
     jobs = attempt.jobs(snapshot) if rule.data != KEEP else ()
@@ -229,6 +234,18 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     names = {n for w, spec in written for n, _ in update_marks.volumes_of(w, spec, snapshot.find)}
     every = evolve(attempt, group=evolve(group, claims=tuple(sorted(names))))
     return evolve(attempt, group=evolve(group, claims=tuple(every.volumes(snapshot))))
+
+
+def _only_moves_data(attempt: Attempt, snapshot: Snapshot) -> bool:
+    """Return whether no image changes, and a member leaves a place that could not be restored, as
+    when a folder becomes a claim. That needs no snapshot, and the old pod would spoil one."""
+    own = ((at, p.new.spec) for p in attempt.changed() for at in places.of(snapshot, p.workload))
+    return attempt.keeps_images() and any(places.is_left(*each) for each in own)
+
+
+def _images(template: PodTemplateSpec) -> object:
+    names = {container.image for container in template.spec.every_container}
+    return names, template.metadata.annotations.get(digests.STAMP)
 
 
 def asked_of(members: Sequence[Workload], snapshot: Snapshot) -> tuple[list[Part], str]:
@@ -377,6 +394,7 @@ def _obstacles(
     attempt: Attempt, volumes: dict[str, PersistentVolume], snapshot: Snapshot
 ) -> Iterator[Wait]:
     changed, stops = attempt.changed(), bool(attempt.group.claims)
+    moves = _only_moves_data(attempt, snapshot)
     for part in attempt.parts:
         key, data = (
             part.workload.key,
@@ -388,9 +406,11 @@ def _obstacles(
             yield f"{part.name} has the strategy OnDelete", f"run `{command('edit', key)}`"
         if data is None and probation.has_claims(part.workload):
             yield f"{part.name} has a claim", "set its policy's rollback.data to Restore or Keep"
-        for place in places.of(snapshot, part.workload) if data == RESTORE else ():
+        for place in places.of(snapshot, part.workload) if data == RESTORE and not moves else ():
             if place.claim is None and not (place.waived or _is_media(place, part.new.spec)):
                 how = "make it a claim (see `edgek help protecting-data`); or, "
+                if places.is_left(place, part.new.spec):
+                    how = "apply this change with the images that run now first; or, "
                 yield f"edgek could not restore {place.title()}", how + _waiver(attempt, place.name)
         restarts = part.workload.desired() and (stops or part.changes)
         for other in attempt.dependencies(part) if restarts else ():

@@ -236,6 +236,21 @@ def test_a_place_that_cannot_be_restored_needs_a_waiver(path, mount, waits):
     assert bench.running() == {"web:2", "db:1"}
 
 
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_folder_becomes_a_claim_without_a_waiver_unless_an_image_changes_too(number):
+    bench = Project(member("db", volume={"hostPath": {"path": "/srv/data"}}), web(1))
+    bench.apply(*database(), web(number))
+    bench.work()
+    if number == 2:
+        assert "with the images that run now first" in bench.state().remedy
+        bench.apply(web(1))
+        bench.work()
+    assert (bench.steps, bench.pod_of("db").spec.volumes[0].host_path) == ([], None)
+    bench.apply(web(2))  # This comes during the probation, and must get its snapshot.
+    bench.work()
+    assert (bench.steps, bench.running()) == (["Stopping"], {"web:2", "db:1"})
+
+
 def test_it_waits_for_a_stopped_member_only_if_another_needs_it():
     bench = Project(*database(), member("tools"), web(1))
     bench.scale("tools", 0)
