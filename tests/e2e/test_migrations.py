@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -23,7 +24,7 @@ x-service: &service
 services:
   migrate:
     <<: *service
-    command: [sh, -c, "echo migrate-$$VERSION >>/data/log; $$MIGRATION"]
+    command: [sh, -c, "sleep 2; echo migrate-$$VERSION | tee -a /data/log; $$MIGRATION"]
   app:
     <<: *service
     restart: unless-stopped
@@ -60,10 +61,11 @@ def test_the_migration_follows_the_application(tmp_path: Path) -> None:
             argv = ("edgek", "exec", "-n", "wiki", "deploy/app", "--", "cat", "/data/log")
             return node.run(*argv, check=False).stdout.split()
 
-        def update() -> int:
+        def update(code: int) -> str:
             done = node.run("edgek", "update", "-n", "wiki", check=False, timeout=120)
             print(done.stdout, done.stderr)
-            return done.returncode
+            assert done.returncode == code
+            return done.stdout + done.stderr
 
         until(lambda: ":5000 " in node.run("ss", "-ltn").stdout, "the registry listens", 30)
         publish("1")
@@ -71,12 +73,17 @@ def test_the_migration_follows_the_application(tmp_path: Path) -> None:
         node.edgek("rollout", "status", "-n", "wiki", "deploy/app")
 
         publish("2", "false")
-        assert update() == 1
+        printed = re.search(r"exit code 1 \(see `edgek (logs .*?)`", update(1))
+        assert printed
+        logs = printed[1].split()
         until(lambda: len(log()) == 4, "the old version and its migration start again", 40)
-        assert sorted(log()) == ["app-1", "app-1", "migrate-1", "migrate-1"]
+        assert log() == ["migrate-1", "app-1", "migrate-1", "app-1"]
+        assert node.edgek(*logs).split() == ["migrate-2"]
+        print(node.run("edgek", "status", "-n", "wiki", check=False).stdout)
 
         publish("3")
-        assert update() == 0
+        update(0)
+        assert logs[1] not in node.edgek("get", "pods", "-n", "wiki")
         assert log()[4:] == ["migrate-3", "app-3"]
 
         publish("4")

@@ -184,21 +184,20 @@ class Leader:
         new, old = probation.pods_of(part.tried(), self.snapshot)
         return probation.passes_in_s(part.workload, update, rule, new, old, self.snapshot, self.now)
 
-    def _faults(self, judged: list[Part]) -> Iterator[tuple[Part, str]]:
+    def _faults(self, judged: list[Part]) -> Iterator[tuple[Part, str, tuple[Write, ...]]]:
         """Changed members come first, because they are the likelier cause."""
         for job in self.attempt.jobs(self.snapshot):
             failed = get_condition(job.status.conditions, "Failed")
             names = groups.containers(job.template().spec)
             for part in judged if failed and failed.status == "True" else ():
                 if failed and names & part.awaits("completed"):
-                    yield (
-                        part,
-                        f"the Job {job.key.name}, which it waits for, failed: {failed.message}",
-                    )
+                    how, keep = migrations.keep_failed(job, self.group.policy, self.snapshot)
+                    how = how or failed.message or ""
+                    yield part, f"the Job {job.key.name}, which it waits for, failed: {how}", keep
         for part in sorted(judged, key=lambda part: not part.changes):
             for key, text in sorted(part.workload.metadata.annotations.items()):
                 if key.startswith(FAULT_PREFIX) and text.startswith(f"{self.attempt.number} "):
-                    yield part, text.partition(" ")[2]
+                    yield part, text.partition(" ")[2], ()
 
     def _begin(self, plan: Attempt | None) -> Result:
         """Record the plan, and release the members that are no longer in one."""
@@ -215,10 +214,10 @@ class Leader:
         self.attempt, self.group = evolve(plan, number=number), plan.group
         return Result((*writes, *self._enter(FETCHING).writes))
 
-    def _revert(self, cause: Part, fault: str) -> Result:
+    def _revert(self, cause: Part, fault: str, first: tuple[Write, ...] = ()) -> Result:
         """A Job that ran on the new data is deleted. A migration runs again as it was before."""
         self.group = evolve(self.group, cause=cause.uid, fault=fault)
-        writes = list(self._enter(REVERTING).writes)
+        writes = [*first, *self._enter(REVERTING).writes]
         for job in self.attempt.jobs(self.snapshot):
             if job.metadata.uid not in self.group.jobs:
                 stays = job.key.name in self.group.migrations and not job.metadata.finalizers
@@ -233,7 +232,8 @@ class Leader:
         uids = (job.metadata.uid or "" for job in jobs)
         self.group = evolve(self.group, replaced=(*self.group.replaced, *uids))
         copies = (w for job in jobs for w in migrations.again(job, self.attempt.number, phase))
-        return Result((*self._enter(phase).writes, *copies))
+        dropped = migrations.drop_kept(self.attempt, self.snapshot)
+        return Result((*self._enter(phase).writes, *copies, *dropped))
 
     def _end(self, phase: str) -> Result:
         attempt = self.attempt

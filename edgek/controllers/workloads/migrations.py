@@ -12,14 +12,17 @@ from collections.abc import Iterator
 from attrs import evolve
 
 from edgek.api import digests, records
-from edgek.api.groups import PHASES
+from edgek.api.advice import command
+from edgek.api.groups import PHASES, REVERTING
 from edgek.api.kinds.job import Job, JobStatus
+from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.pod import Pod, PodTemplateSpec
+from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import DEPENDS_ON, entries
 from edgek.api.updates import as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.runtime.writes import create, delete
+from edgek.controllers.runtime.writes import controller_of, create, delete, edit
 from edgek.controllers.workloads import groups
 from edgek.store.api import Write
 
@@ -80,6 +83,32 @@ def again(job: Job, number: int, phase: str) -> tuple[Write, ...]:
         annotations={**kept, MADE_IN: f"{number} {phase}"},
     )  # fmt: skip
     return delete(job), create(evolve(job, metadata=meta, status=JobStatus()))
+
+
+def is_rerun(job: Workload | None) -> bool:
+    """Return whether a rollback made the Job."""
+    return bool(job and job.metadata.annotations.get(MADE_IN, "").endswith(REVERTING))
+
+
+def keep_failed(job: Job, policy: str, snapshot: Snapshot) -> tuple[str, tuple[Write, ...]]:
+    """Return how the Job's last pod failed, and the writes that keep the pod for its log.
+
+    The policy becomes its owner, so it goes with the project. Without labels nothing selects it."""
+    owner = snapshot.get(WorkloadPolicy, job.key.namespace, policy)
+    pods = filter(podstate.is_terminal, snapshot.owned(Pod, job.metadata.uid or ""))
+    for pod in sorted(pods, key=podstate.ended_at, reverse=True):
+        for c in podstate.container_statuses(pod):
+            if owner and (end := c.state.terminated) and end.exit_code:
+                refs = (evolve(controller_of(owner), controller=None, block_owner_deletion=None),)
+                kept = evolve(pod, metadata=evolve(pod.metadata, labels={}, owner_references=refs))
+                logs = command("logs", pod.key, f"-c {c.name}")
+                return f"exit code {end.exit_code} (see `{logs}`)", edit(pod, kept)
+    return "", ()
+
+
+def drop_kept(attempt: groups.Attempt, snapshot: Snapshot) -> Iterator[Write]:
+    if owner := snapshot.get(WorkloadPolicy, attempt.namespace, attempt.group.policy):
+        yield from map(delete, snapshot.owned(Pod, owner.metadata.uid or ""))
 
 
 def is_ahead(job: Job, workload: Workload) -> bool:

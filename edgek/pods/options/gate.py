@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from edgek.api.groups import PASSED, PROBATION, REVERTING, ROLLED_BACK
 from edgek.api.kinds.job import Job
-from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
+from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
-from edgek.api.updates import PASSED, PROBATION, group_of
+from edgek.api.updates import group_of
 from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.controllers.workloads.migrations import is_rerun
 
 _GOALS = {"started": "start", "healthy": "become ready", "completed": "complete in its Job"}
 
@@ -65,16 +67,19 @@ def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
     if goal == "completed":
         owner = workload_of(pod, snapshot)
         group = group_of(owner and workload_of(owner, snapshot))
-        if group and group.phase not in (PROBATION, PASSED):
-            return True  # The Job belongs to the templates that its group does not run.
-        ends = [
-            get_condition(job.status.conditions, "Complete")
+        phase = group.phase if group else ROLLED_BACK if is_rerun(owner) else PASSED
+        jobs = [
+            job
             for job in snapshot.list(Job, pod.key.namespace)
             if any(c.name == other for c in job.template().spec.containers)
             and not (group and job.metadata.uid in group.replaced)
         ]
-        is_undone = bool(group and group.phase == PASSED and not group.leader)  # It may be deleted.
-        return (is_undone or bool(ends)) and all(end and end.status == "True" for end in ends)
+        if phase not in (PROBATION, PASSED):  # Other Jobs belong to templates that do not run.
+            reruns = filter(is_rerun, jobs if phase in (REVERTING, ROLLED_BACK) else ())
+            return all(_has_ended(job, or_failed=True) for job in reruns)
+        is_undone = bool(group and phase == PASSED and not group.leader)  # It may be deleted.
+        ends = [_has_ended(job, or_failed=phase == PASSED and is_rerun(job)) for job in jobs]
+        return (is_undone or bool(ends)) and all(ends)
     is_own = any(c.name == other for c in pod.spec.containers)
     return any(
         c.ready if goal == "healthy" else _has_started(c)
@@ -83,6 +88,12 @@ def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
         for c in peer.status.container_statuses
         if c.name == other
     )
+
+
+def _has_ended(job: Job, *, or_failed: bool) -> bool:
+    """A rollback's rerun may fail, because the good templates have run on that data before."""
+    types = ("Complete", "Failed") if or_failed else ("Complete",)
+    return any(c.type in types and c.status == "True" for c in job.status.conditions)
 
 
 def _has_started(c: ContainerStatus) -> bool:

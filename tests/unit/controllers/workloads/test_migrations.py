@@ -80,11 +80,9 @@ def test_a_failure_is_undone_and_the_next_attempt_needs_no_apply(culprit, then):
         bench.fail_pod(bench.pod_of("migrate"))
     bench.starts.clear()
     bench.work()
-    assert (bench.steps, sorted(bench.starts)) == (
-        ["Stopping", "Reverting"],
-        ["migrate -", "web -"],
-    )
+    assert (bench.steps, bench.starts) == (["Stopping", "Reverting"], ["migrate -"])
     bench.finish()
+    assert bench.starts == ["migrate -", "web -"]
     bench.starts.clear()
     if then == "a":
         asked = {RETRY: str(update_of(bench.deployment("web")).number)}
@@ -103,7 +101,18 @@ def test_an_undo_with_data_runs_the_earlier_migration():
     bench.finish()
     bench.work(PROBATION_S + 1)
     assert undo(bench) == ""
-    assert (bench.steps[-1], sorted(bench.starts[2:])) == ("Reverting", ["migrate -", "web -"])
+    assert (bench.steps[-1], bench.starts[2:]) == ("Reverting", ["migrate -"])
+    bench.finish()
+    assert bench.starts[3:] == ["web -"]
+
+
+def test_a_rerun_that_fails_does_not_block_the_good_template():
+    bench = Wiki(*database())
+    bench.take("a")
+    for starts in (["migrate a", "migrate -"], ["migrate a", "migrate -", "web -"]):
+        bench.fail_pod(bench.pod_of("migrate"))
+        bench.work()
+        assert bench.starts == starts
 
 
 def test_an_update_of_another_member_does_not_run_it():
