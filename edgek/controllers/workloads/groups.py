@@ -395,6 +395,8 @@ def _obstacles(
 ) -> Iterator[Wait]:
     changed, stops = attempt.changed(), bool(attempt.group.claims)
     moves = _only_moves_data(attempt, snapshot)
+    held = (job for job in attempt.jobs(snapshot) if not job.status.conditions)
+    due = {name for job in held for name in containers(job.template().spec)}  # They run in it.
     for part in attempt.parts:
         key, data = (
             part.workload.key,
@@ -416,9 +418,9 @@ def _obstacles(
         for other in attempt.dependencies(part) if restarts else ():
             if not other.workload.desired():
                 yield _stopped(other)
-            elif not (other.changes or other.is_up(snapshot)) and (
-                other in attempt.dependencies(part, "healthy")
-            ):
+            elif not (
+                other.changes or other.is_up(snapshot) or other.awaits("completed") & due
+            ) and (other in attempt.dependencies(part, "healthy")):
                 remedy = f"see `{command('why', other.workload.key)}`"
                 yield f"{part.name} needs {other.name}, which is not ready", remedy
     if changed and not any(part.workload.desired() for part in changed):

@@ -27,6 +27,7 @@ from edgek.controllers.workloads import groups
 from edgek.store.api import Write
 
 MADE_IN = "edgek.dev/made-in-update"  # on a copy: "NUMBER PHASE" of the attempt
+ONE_APPLY_S = 30.0
 
 
 def is_awaited(job: Job, template: PodTemplateSpec) -> bool:
@@ -83,6 +84,13 @@ def again(job: Job, number: int, phase: str) -> tuple[Write, ...]:
         annotations={**kept, MADE_IN: f"{number} {phase}"},
     )  # fmt: skip
     return delete(job), create(evolve(job, metadata=meta, status=JobStatus()))
+
+
+def is_first(job: Job, workload: Workload | None) -> bool:
+    """Return whether the Job came with the workload, which therefore never ran without it."""
+    made, since = job.metadata.creation_timestamp, workload and workload.metadata.creation_timestamp
+    is_early = made and since and (made - since).total_seconds() < ONE_APPLY_S
+    return bool(is_early) and MADE_IN not in job.metadata.annotations
 
 
 def is_rerun(job: Workload | None) -> bool:

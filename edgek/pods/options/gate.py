@@ -12,7 +12,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.updates import group_of
 from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.controllers.workloads.migrations import is_rerun
+from edgek.controllers.workloads.migrations import is_first, is_rerun
 
 _GOALS = {"started": "start", "healthy": "become ready", "completed": "complete in its Job"}
 
@@ -66,7 +66,8 @@ def _written(pod: Pod) -> dict[str, set[str]]:
 def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
     if goal == "completed":
         owner = workload_of(pod, snapshot)
-        group = group_of(owner and workload_of(owner, snapshot))
+        top = owner and workload_of(owner, snapshot)
+        group = group_of(top)
         phase = group.phase if group else ROLLED_BACK if is_rerun(owner) else PASSED
         jobs = [
             job
@@ -74,9 +75,10 @@ def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
             if any(c.name == other for c in job.template().spec.containers)
             and not (group and job.metadata.uid in group.replaced)
         ]
-        if phase not in (PROBATION, PASSED):  # Other Jobs belong to templates that do not run.
-            reruns = filter(is_rerun, jobs if phase in (REVERTING, ROLLED_BACK) else ())
-            return all(_has_ended(job, or_failed=True) for job in reruns)
+        if phase in (REVERTING, ROLLED_BACK):  # Other Jobs belong to templates that do not run.
+            return all(_has_ended(job, or_failed=True) for job in jobs if is_rerun(job))
+        if phase not in (PROBATION, PASSED):
+            return all(_has_ended(job, or_failed=False) for job in jobs if is_first(job, top))
         is_undone = bool(group and phase == PASSED and not group.leader)  # It may be deleted.
         ends = [_has_ended(job, or_failed=phase == PASSED and is_rerun(job)) for job in jobs]
         return (is_undone or bool(ends)) and all(ends)

@@ -115,6 +115,19 @@ def test_a_rerun_that_fails_does_not_block_the_good_template():
         assert bench.starts == starts
 
 
+def test_the_application_waits_for_a_first_migration_that_an_update_holds():
+    bench = Project(*database())
+    bench.apply(JOB, WEB, member("proxy", needs="web=healthy"))
+    bench.settle()
+    bench.apply(*database(2))
+    bench.settle()
+    assert "after the snapshots" in bench.why_held(bench.pod_of("migrate"))
+    assert gate.unmet(bench.pod_of("web"), bench.snapshot)
+    bench.work(PROBATION_S + 5)
+    assert bench.running() == {"db:2", "web:1"}  # the Job's image
+    assert bench.pod_of("web").status.phase == "Pending"
+
+
 def test_an_update_of_another_member_does_not_run_it():
     bench = Wiki(*database())
     bench.work(PROBATION_S + 1)
