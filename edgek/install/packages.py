@@ -48,6 +48,9 @@ WITH_SYSTEMD = (
 HAPROXY = Package("haproxy", "haproxy", ("haproxy",))  # Only Ingresses need it.
 AGE = Package("age", "age", ("age",))  # Only backups need it.
 RESTIC = Package("restic", "restic", ("restic",))  # Only off-site backups need it.
+CERTIFICATES = Package(  # Only registries need it.
+    "ca-certificates", "ca-certificates", ("update-ca-certificates", "update-ca-trust")
+)
 RSYNC = Package("rsync", "rsync", ("rsync",))
 RSYNC_REASON = "Copies of volumes to or from edgek 2026.12.1 need rsync."
 KUSTOMIZE = Package("kustomize", "kustomize", ("kustomize", "kubectl"))

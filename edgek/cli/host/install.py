@@ -16,9 +16,18 @@ import click
 from edgek import __version__
 from edgek.cli import options
 from edgek.cli.failure import Failure
-from edgek.install import host, packages, sample
+from edgek.install import host, manager, packages, sample
 from edgek.install.grants import ledger
-from edgek.install.system import MANIFESTS, STATE, USER, VENV, InstallError, has_systemd, run
+from edgek.install.system import (
+    MANIFESTS,
+    STATE,
+    USER,
+    VENV,
+    InstallError,
+    exclusive,
+    has_systemd,
+    run,
+)
 
 _EDGEK = VENV / "bin" / "edgek"
 _TIMEOUT = "--timeout=180s"
@@ -39,16 +48,18 @@ edgek install --root ./image              only write the files below a directory
     type=click.Path(path_type=Path, file_okay=False, resolve_path=True),
     help="Only write the files, below this directory. For packages and disk images.",
 )
-def install(token: str | None, with_sample: bool, root: Path | None) -> None:
+@click.option("--packages", "agreed", is_flag=True, help="Install system packages without asking.")
+def install(token: str | None, with_sample: bool, root: Path | None, agreed: bool = False) -> None:
     """Install edgek on this host and start it.
 
     This creates the user edgek, copies the running program to /opt/edgek and installs the systemd
     units. It is safe to repeat. On a host that has edgek it upgrades or repairs the installation,
     and restarts no pod. If the new agent does not become ready, the previous version is put back.
+    On a terminal, it offers to install the system packages that are missing.
     """
     if root is not None:
-        if token or with_sample:
-            raise click.UsageError("--root starts nothing, so it excludes --join and --sample.")
+        if token or with_sample or agreed:
+            raise click.UsageError("--root excludes --join, --sample and --packages.")
         with as_failure():
             host.write_files(root, _step)
         click.echo(f"The files are below {root}. On the host, finish with: sudo edgek install")
@@ -56,10 +67,13 @@ def install(token: str | None, with_sample: bool, root: Path | None) -> None:
     token = sys.stdin.read(4096).strip() if token == "-" else token
     if has_systemd():  # Otherwise the agent and its pods would inherit this.
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A lost terminal must not stop a rollback.
+    extra = (packages.BUSYBOX,) if with_sample else ()
     with as_failure():
+        if agreed or sys.stdin.isatty():
+            _offer_packages(extra, agreed)
         if with_sample and packages.locate(packages.BUSYBOX):
             image = sample.archive()  # Now: a repair replaces the directory that we run from.
-        host.install(_step, _wait_for_node, also_needed=(packages.BUSYBOX,) if with_sample else ())
+        host.install(_step, _wait_for_node, also_needed=extra)
         if token is not None:
             _join(token)
         _step("Waiting until the node is ready")
@@ -70,6 +84,9 @@ def install(token: str | None, with_sample: bool, root: Path | None) -> None:
             _run_sample(image)
         membership = json.loads(run(_EDGEK, "members", "-o", "json", check=False).stdout or "{}")
     click.echo(f"\nedgek {__version__} is running as node {node}.")
+    if manager.is_packaged():
+        click.echo("dpkg still lists the version of its package edgek. To change that, run:")
+        click.echo(f"  sudo apt install ./edgek_{__version__}_*.deb")
     if packages.lacks_rsync(membership):
         click.echo(f"{packages.RSYNC_REASON} Run: {packages.install_command([packages.RSYNC])}")
     if packages.locate(packages.HAPROXY) is None:
@@ -111,12 +128,30 @@ def uninstall(purge: bool, yes: bool) -> None:
     with as_failure():
         host.uninstall(_step, purge=purge)
     click.echo("edgek is uninstalled.")
+    if manager.is_packaged():
+        click.echo("Its Debian package is still there. To remove it, run: sudo apt remove edgek")
     if not purge and STATE.exists():
         click.echo(f"Its data stays in {STATE}, where `edgek install` will find it again.")
     elif purge and linked:
         click.echo(f"{STATE} was a link. The data in {linked} stays until you delete it.")
     if MANIFESTS.is_dir() and any(MANIFESTS.iterdir()):
         click.echo(f"Your files in {MANIFESTS} stay.")
+
+
+def _offer_packages(extra: tuple[packages.Package, ...], agreed: bool) -> None:
+    absent, needed = manager.offered(extra), packages.missing(extra)
+    if not absent and not manager.was_interrupted():
+        return
+    with exclusive():
+        names = ", ".join(package.apt for package in absent) or "those of an interrupted run"
+        _step(f"System packages are missing: {names}")
+        if agreed or click.confirm("Install them? Their services stay off.", default=True):
+            try:
+                manager.install(absent, _step)
+            except InstallError as error:
+                if needed:
+                    raise
+                _step(f"{error}\nedgek runs without them, so the installation goes on.")
 
 
 def _join(token: str) -> None:
