@@ -182,12 +182,12 @@ def _mirror() -> list[str]:
     return found.split()[:1]
 
 
-def _base() -> Path:
+def _base(suite: str = SUITE) -> Path:
     def build(into: Path) -> None:
         # Its mounts end with the namespace, also if it is interrupted.
-        sh("unshare", "--mount", "debootstrap", "--variant=minbase", SUITE, into, *_mirror())
+        sh("unshare", "--mount", "debootstrap", "--variant=minbase", suite, into, *_mirror())
 
-    return _cached("base", SUITE, build)
+    return _cached("base", suite, build)
 
 
 def _debian(into: Path, packages: str, setup: str = "", base: Path | None = None) -> None:

@@ -24,19 +24,26 @@ def eventually(condition: Callable[[], object], what: str) -> None:
 
 
 class Host(Rig):
-    def attempt(self, script: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+    def attempt(
+        self, script: str, stdin: str = "", timeout_s: float = TIMEOUT_S
+    ) -> subprocess.CompletedProcess[str]:
         command = self.command("bash", "-eo", "pipefail", "-c", script)
         return subprocess.run(
-            command, input=stdin, capture_output=True, text=True, timeout=TIMEOUT_S
+            command, input=stdin, capture_output=True, text=True, timeout=timeout_s
         )
 
-    def run(self, script: str, stdin: str = "") -> str:
-        done = self.attempt(script, stdin)
+    def run(self, script: str, stdin: str = "", timeout_s: float = TIMEOUT_S) -> str:
+        done = self.attempt(script, stdin, timeout_s)
         assert done.returncode == 0, f"{script}: exit {done.returncode}\n{done.stdout}{done.stderr}"
         return done.stdout
 
     def exists(self, path: str) -> bool:
         return self.attempt(f"test -e {path} || test -L {path}").returncode == 0
+
+    def reboot(self) -> None:
+        self.attempt("systemctl poweroff")
+        eventually(lambda: not self._init(), "the shutdown")
+        self.cut_power_and_boot()
 
     def fetch_wheel(self) -> None:
         """Install the wheel into /root/v, which no other user can read."""

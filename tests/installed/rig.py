@@ -13,9 +13,10 @@ import shutil
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
-from tests.installed import cache
+from tests.installed import bare, cache
 from tests.installed.cache import RigError, sh
 
 RUNNING = cache.CACHE / "running"
@@ -98,14 +99,22 @@ class Rig:
         return Path(f"/proc/{self._init()}/root{inside}")
 
     def up(
-        self, switch: str = "", hostname: str = "", wheel: Path | None = None, docker: bool = False
+        self,
+        switch: str = "",
+        hostname: str = "",
+        wheel: Path | None = None,
+        docker: bool = False,
+        debian: int = 0,
     ) -> None:
-        """Boot it, with `wheel` (by default one of the working tree) in /opt/wheels."""
+        """Boot it, with `wheel` (by default one of the working tree) in /opt/wheels.
+
+        With `debian`, 12 or 13, it is a bare system of that version, as bare.py describes."""
         if reason := lacking():
             raise RigError(reason)
         if self.folder.exists():
             raise RigError(f"the rig {self.name} exists: run scripts/rig down --name {self.name}")
         root = cache.system_with_docker if docker else cache.system
+        root = partial(bare.system, debian) if debian else root
         with ThreadPoolExecutor() as pool:
             parts = [pool.submit(part) for part in (root, cache.images, cache.dependencies)]
         system, images, dependencies = (part.result() for part in parts)
@@ -118,8 +127,11 @@ class Rig:
             shutil.copytree(dependencies, wheels, copy_function=os.link)
             if wheel:
                 shutil.copy(wheel, wheels)
-            else:
+            elif not debian:
                 cache.build_wheel(wheels)
+            if debian:
+                (self.folder / "upper/etc/systemd/system/haproxy.service").unlink()
+                sh("cp", "-a", system / "home", self.folder / "home")
             self._plug_in(_checked(switch or self.name))
             self._boot(system, images)
         except BaseException:
