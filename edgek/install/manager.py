@@ -19,7 +19,6 @@ from edgek.install.system import InstallError, has_systemd, run
 from edgek.util import atomic
 
 PRESETS = [Path(f"/etc/systemd/{kind}-preset/00-edgek.preset") for kind in ("system", "user")]
-PRESET = "disable haproxy.service\ndisable podman*\ndisable netavark*\n"
 _PACKAGED = Path("/usr/lib/edgek/edgek")
 _LOCK_WAIT_S = 900
 _APT = ("apt-get", "-y", "--no-remove", "--no-install-recommends")
@@ -41,7 +40,7 @@ def install(wanted: Sequence[packages.Package], report: Callable[[str], None]) -
     resumed = was_interrupted()
     for path in PRESETS:
         path.parent.mkdir(parents=True, exist_ok=True)
-        atomic.write(path, PRESET.encode(), mode=0o644)
+        atomic.write(path, Path(__file__).with_name("packages.preset").read_bytes(), mode=0o644)
     report("Installing system packages. This can take some minutes")
     if shutil.which("apt-get"):
         _run(report, "apt-get", "update", check=False)  # One broken source need not matter.
