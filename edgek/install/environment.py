@@ -1,11 +1,12 @@
 """Builds /opt/edgek/venv, the copy of edgek that the services run.
 
 The services must not depend on where `edgek install` was started from: a checkout, a temporary
-virtual environment or a single file. So the running edgek is copied with its dependencies, which
+virtual environment or the one file. So the running edgek is copied with its dependencies, which
 needs no network. If the copy does not work with the system's Python (it was made for another
-version), pip fetches the dependencies instead. The new environment is built and tried beside the
-old one, and then takes its place by a rename. The old one stays until the new agent has proved
-itself, so that it can be put back.
+version), pip fetches the dependencies instead. The one file brings a whole environment with its own
+Python, which is taken as it is. The new environment is built and tried beside the old one, and then
+takes its place by a rename. The old one stays until the new agent has proved itself, so that it can
+be put back.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import hashlib
 import re
 import shutil
 import sys
+import sysconfig
 import tomllib
 from importlib import metadata
 from pathlib import Path
@@ -25,6 +27,7 @@ from edgek.install.system import PREFIX, VENV, InstallError, run
 
 PACKAGE = Path(__file__).parents[1]
 STAMP = ".edgek-source"  # Marks an environment as ours, and holds the hash of what is in it.
+CONTENTS = "share/contents.txt"  # Only the one file's environment has this list.
 _FRESH, _OLD = PREFIX / "venv.new", PREFIX / "venv.old"
 
 # After an upgrade of the system's Python, the environment's packages are no longer found. The
@@ -69,9 +72,10 @@ def ensure(record: Record) -> bool:
             f"{target} exists, and edgek did not install it. Move it elsewhere and run this "
             f"command again."
         )
-    python, version = _interpreter()
+    whole = Path(sys.prefix) if Path(sys.prefix, CONTENTS).is_file() else None
+    python, version = (whole, sysconfig.get_python_version()) if whole else _interpreter()
     site = Path("lib") / f"python{version}" / "site-packages"
-    stamp = _stamp(python)
+    stamp = (whole / STAMP).read_text() if whole else _stamp(python)
     if is_ours(record) and (target / site / "edgek").is_dir():
         running_from_it = PACKAGE.resolve().is_relative_to(target.resolve())
         if running_from_it or (target / STAMP).read_text() == stamp:
@@ -83,7 +87,10 @@ def ensure(record: Record) -> bool:
     if target.exists() and not record.restart_needed:  # or else only the old one has worked
         forget_previous(record)
     try:
-        _build(python, fresh, site)
+        if whole:
+            _take(whole, fresh)
+        else:
+            _build(python, fresh, site)
         (fresh / STAMP).write_text(stamp)
         run("sync", "--file-system", fresh)
         go_forward(record)
@@ -144,6 +151,14 @@ def _interpreter() -> tuple[Path, str]:
     )
 
 
+def _take(whole: Path, fresh: Path) -> None:
+    """Copy the one file's environment, or link its files if it was unpacked only for this."""
+    remove(fresh)
+    link = ["--link"] if whole.name.startswith(".edgek-unpacked.") else []
+    run("cp", "-RP", "--preserve=mode,timestamps", *link, whole, fresh)
+    _try(fresh)
+
+
 def _build(python: Path, fresh: Path, site: Path) -> None:
     _start(python, fresh, site)
     for distribution in _dependencies():
@@ -154,12 +169,6 @@ def _build(python: Path, fresh: Path, site: Path) -> None:
         _start(python, fresh, site)
         _fetch_dependencies(python, fresh)
         _try(fresh)
-    for name, text in (("edgek", _EDGEK), ("edgek-zygote", _ZYGOTE)):
-        launcher = fresh / "bin" / name
-        launcher.write_text(text.format(venv=VENV, site=VENV / site))
-        launcher.chmod(0o755)
-    shutil.copytree(PACKAGE / "docs", fresh / "share" / "docs", copy_function=shutil.copyfile)
-    shutil.copyfile(sample.FILES / "hello.yaml", fresh / "share" / "hello.yaml")
     # The agent's user cannot write byte code. Some libraries ship files that do not compile.
     compile_all = ("-m", "compileall", "-qq", "-j0", "-s", fresh, "-p", VENV, fresh / site)
     run(fresh / "bin" / "python", "-I", *compile_all, check=False)
@@ -170,6 +179,11 @@ def _start(python: Path, fresh: Path, site: Path) -> None:
     """Make an environment that holds edgek alone."""
     remove(fresh)
     run(python, "-I", "-m", "venv", "--without-pip", fresh)
+    add_program(fresh, site)
+
+
+def add_program(fresh: Path, site: Path) -> None:
+    """Write edgek's own part of an environment. scripts/build calls this too."""
     skip = shutil.ignore_patterns("__pycache__")
     shutil.copytree(PACKAGE, fresh / site / "edgek", ignore=skip, copy_function=shutil.copyfile)
     (fresh / site / "edgek" / "install" / "rootless-env").chmod(0o755)
@@ -178,6 +192,13 @@ def _start(python: Path, fresh: Path, site: Path) -> None:
     lines = ["Metadata-Version: 2.1", "Name: edgek", f"Version: {__version__}"]
     lines += [f"Requires-Dist: {requirement}" for requirement in _requirements()]
     (info / "METADATA").write_text("\n".join(lines) + "\n")
+    (fresh / "bin").mkdir(exist_ok=True)
+    for name, text in (("edgek", _EDGEK), ("edgek-zygote", _ZYGOTE)):
+        launcher = fresh / "bin" / name
+        launcher.write_text(text.format(venv=VENV, site=VENV / site))
+        launcher.chmod(0o755)
+    shutil.copytree(PACKAGE / "docs", fresh / "share" / "docs", copy_function=shutil.copyfile)
+    shutil.copyfile(sample.FILES / "hello.yaml", fresh / "share" / "hello.yaml")
 
 
 def _try(fresh: Path) -> None:

@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+import time
 import tomllib
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -25,7 +26,6 @@ from tests.support import release
 ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("EDGEK_RIG_CACHE", "/var/cache/edgek-rig"))
 SUITE, PYTHON = "trixie", "3.13"
-PEX_PIP = "24.1"
 SYSTEM = (
     "systemd systemd-sysv dbus dbus-user-session libpam-systemd podman crun conmon catatonit "
     "uidmap netavark passt fuse-overlayfs golang-github-containers-common nftables iproute2 "
@@ -350,8 +350,7 @@ def dependencies() -> Path:
         [*project["project"]["dependencies"], *project["build-system"]["requires"]]
         for project in map(tomllib.loads, texts)
     ]
-    # For scripts/build. Pex asks for exactly these companions of its pip.
-    wanted.append(["pex>=2.105,<3", f"pip=={PEX_PIP}", "setuptools==70.1.0", "wheel==0.43.0"])
+    wanted.append(["wheel"])  # Older versions of setuptools ask for it.
 
     def build(into: Path) -> None:
         download = ["download", "--only-binary=:all:", f"--python-version={PYTHON}", "-d", into]
@@ -379,6 +378,24 @@ def build_wheel(into: Path) -> None:
         sh("tar", "-C", tree, "-xf", archive)
         offline = ["--no-index", "--find-links", dependencies()]
         sh(_pip(), "-m", "pip", "wheel", "--no-deps", *offline, "-w", into, tree)
+
+
+def one_file(arch: str = "") -> Path:
+    """The working tree's one file, by default for this machine. It is built once for each tree."""
+    arch = arch or sh("dpkg", "--print-architecture").strip()
+    sources = ("edgek", "systemd", "scripts/build", "scripts/lib", "pyproject.toml")
+    names = sh("git", "-C", ROOT, "ls-files", "-z", "-co", "--exclude-standard", *sources)
+    digest = hashlib.sha256()
+    for name in sorted(name for name in names.split("\0") if (ROOT / name).is_file()):
+        digest.update(name.encode() + (ROOT / name).read_bytes())
+
+    def build(into: Path) -> None:
+        for old in CACHE.glob(f"file-{arch}-*"):
+            if time.time() - old.stat().st_mtime > 86400:
+                shutil.rmtree(old)
+        sh(ROOT / "scripts/build", arch, "--cached", "--file-only", "--into", into)
+
+    return next(_cached(f"file-{arch}", digest.hexdigest(), build).glob(f"edgek-*-{arch}"))
 
 
 def fill() -> None:

@@ -27,8 +27,6 @@ ENVIRONMENT = (
     "HOME=/root",
     "USER=root",
     "LANG=C.UTF-8",
-    "_PEX_USE_PIP_CONFIG=True",  # scripts/build, too, takes its wheels from /opt/wheels
-    f"_PEX_PIP_VERSION={cache.PEX_PIP}",
 )
 # Units that would touch the kernel that the rig shares with this machine, or take edgek's ports.
 MASKED = (

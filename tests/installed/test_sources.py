@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import shlex
+import shutil
 
 import pytest
 
-from tests.installed.cache import ROOT
+from tests.installed.cache import ROOT, one_file
 from tests.installed.host import Host
 
 CHECKOUT = "/opt/edgek"  # where the installation goes, too
@@ -60,9 +61,9 @@ def test_a_git_url_carries_everything_and_root_only_writes_files(host):
 
 
 def test_the_single_file_installs_a_node_that_no_longer_needs_it(host):
-    host.run(f"git clone -q {CHECKOUT} clone && clone/scripts/build")
-    host.run("clone/dist/edgek install --sample")
-    host.run("rm -rf clone .cache .pex && systemctl restart edgek")
+    shutil.copy(one_file(), host.path("/root/edgek"))
+    host.run("./edgek install --sample")
+    host.run("rm edgek && systemctl restart edgek")
     assert_carried(host, "")
     host.settle()
     assert "sources" in host.run("edgek exec deploy/hello -- wget -qO- http://hello/")

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.installed.cache import one_file
 from tests.machine.image import ROOT, build
 from tests.machine.machine import Machine
 
@@ -263,13 +264,10 @@ def test_restarted_agent_under_traffic(machine: Machine) -> None:
 
 
 def test_one_file_does_what_the_installation_does(machine: Machine) -> None:
-    """scripts/build's file, on a machine that has nothing but Python: as the CLI, and as the agent
-    in place of the installed one, over the same pods."""
-    subprocess.run([ROOT / "scripts" / "build"], check=True)
-    machine.run(
-        "cat > /opt/edgek/one && chmod 755 /opt/edgek/one",
-        stdin=(ROOT / "dist" / "edgek").read_bytes(),
-    )
+    """scripts/build's file as the CLI, and as the agent in place of the installed one,
+    over the same pods."""
+    file = one_file("amd64").read_bytes()
+    machine.run("cat > /opt/edgek/one && chmod 755 /opt/edgek/one", stdin=file)
     before = container_ids(machine)
     machine.run("/opt/edgek/one --version", timeout_s=300)  # unpacks itself, for each user once
     as_agent = "runuser -u edgek -- env HOME=/var/lib/edgek"

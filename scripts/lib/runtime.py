@@ -1,0 +1,171 @@
+"""Debian 12's CPython and edgek's dependencies, as a folder that runs wherever it lies."""
+
+import fcntl
+import hashlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import tomllib
+from importlib import metadata
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+CACHE = Path(os.environ.get("EDGEK_BUILD_CACHE") or Path.home() / ".cache/edgek-build").resolve()
+MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
+NATIVE = {machine: arch for arch, machine in MACHINES.items()}.get(os.uname().machine)
+SUITE, GLIBC_MINOR = "bookworm", 36
+LIB = Path("lib/python3.11")
+SITE = LIB / "site-packages"
+# The licences are the main ones. Each package's copyright file has them all.
+PACKAGES = {
+    "python3.11-minimal": "PSF-2.0", "libpython3.11-minimal": "PSF-2.0",
+    "libpython3.11-stdlib": "PSF-2.0", "libssl3": "Apache-2.0", "libexpat1": "MIT",
+    "zlib1g": "Zlib", "libbz2-1.0": "bzip2-1.0.6", "liblzma5": "public domain", "libffi8": "MIT",
+    "libsqlite3-0": "public domain", "libuuid1": "BSD-3-Clause", "libcrypt1": "LGPL-2.1-or-later",
+}  # fmt: skip
+LEFT_OUT = shutil.ignore_patterns(
+    "test", "_test*", "_ctypes_test*", "xx*", "_xx*", "nis.*", "_dbm.*", "readline.*", "_curses*",
+    "curses", "ossaudiodev.*", "sitecustomize.py", "EXTERNALLY-MANAGED",
+)  # fmt: skip
+# glibc, and libgcc_s, which glibc itself needs.
+OF_THE_HOST = re.compile(r"(lib(c|m|dl|rt|util|pthread|gcc_s)|ld-linux-[\w-]+)\.so\.\d")
+HOSTS_CERTIFICATES = """
+
+# Added by edgek's build: only Debian's family keeps its CA certificates where this OpenSSL looks.
+def _set_default_verify_paths(self):
+    _SSLContext.set_default_verify_paths(self)
+    paths = get_default_verify_paths()
+    if not (paths.cafile or paths.capath or paths.openssl_cafile_env in os.environ):
+        for file in ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt",
+                     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+                     "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"):
+            if os.path.isfile(file) and os.path.getsize(file):
+                return self.load_verify_locations(file)
+
+
+SSLContext.set_default_verify_paths = _set_default_verify_paths
+"""
+
+
+def sh(*argv, **options):
+    done = subprocess.run(argv, text=True, capture_output=True, **options)
+    if done.returncode:
+        sys.exit(f"scripts/build: {' '.join(map(str, argv))} failed:\n{done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def _mirror(variable, release):
+    listing = ("indextargets", "--no-release-info", "--format", "$(RELEASE) $(REPO_URI)")
+    found = re.search(rf"^{release} (\S+)", sh("apt-get", *listing), re.M)
+    if uri := os.environ.get(variable) or (found and found[1]):
+        return uri
+    sys.exit(f"scripts/build: apt's sources name no such mirror of Debian. Set {variable}.")
+
+
+def download(arch, packages, into):
+    """Unpack Debian's packages below `into`, and return their versions. apt verifies them."""
+    apt = CACHE / f"apt-{arch}"
+    (apt / "lists/partial").mkdir(parents=True, exist_ok=True)
+    here = re.search("VERSION_CODENAME=(.*)", Path("/etc/os-release").read_text())[1]
+    deb = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]"
+    settings = {
+        "Dir::Etc::SourceList": apt / "sources.list", "Dir::Etc::SourceParts": "-",
+        "Dir::Etc::Preferences": "-", "Dir::Etc::PreferencesParts": "-", "Dir::Cache": apt,
+        "Dir::State::Lists": apt / "lists", "Dir::State::Status": "/dev/null",
+        "APT::Architecture": arch, "APT::Architectures": arch, "APT::Default-Release": "",
+        "Acquire::Languages": "none", "Acquire::IndexTargets::deb::DEP-11::DefaultEnabled": "no",
+    }  # fmt: skip
+    get = ["apt-get", *(f"-o{name}={value}" for name, value in settings.items())]
+    with (apt / "lock").open("w") as lock, tempfile.TemporaryDirectory() as debs:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        (apt / "sources.list").write_text(
+            f"{deb} {_mirror('EDGEK_DEBIAN_MIRROR', here)} {SUITE} main\n"
+            f"{deb} {_mirror('EDGEK_DEBIAN_SECURITY_MIRROR', here + '-security')} "
+            f"{SUITE}-security main\n"
+        )
+        sh(*get, "update", "--error-on=any")
+        sh(*get, "download", *packages, cwd=debs)
+        versions = {}
+        for file in sorted(Path(debs).iterdir()):
+            sh("dpkg-deb", "--extract", file, into)
+            name, versions[name] = sh("dpkg-deb", "--show", file).split()
+    return versions
+
+
+def runtime(arch, cached=False):
+    """Return the folder. It is made again after a day, so that it has the security updates."""
+    needs = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    key = hashlib.sha256(Path(__file__).read_bytes() + repr(needs).encode()).hexdigest()[:12]
+    native = None if arch == NATIVE else runtime(NATIVE, cached)
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with (CACHE / f"{arch}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        folder = CACHE / f"{arch}-{key}"
+        if not folder.exists() or not (cached or time.time() - folder.stat().st_mtime < 86400):
+            print(f"downloading Python and the dependencies for {arch}", file=sys.stderr)
+            with tempfile.TemporaryDirectory(dir=CACHE) as work:
+                tree = Path(work, "tree")
+                _make(arch, needs, Path(work, "debian"), tree, (native or tree) / "bin/python")
+                if folder.exists():
+                    folder.rename(Path(work, "old"))
+                tree.rename(folder)
+    return folder
+
+
+def _make(arch, needs, debian, tree, python):
+    versions = download(arch, [*PACKAGES, "python3-pip-whl", "base-files"], debian)
+    shutil.copytree(debian / "usr" / LIB, tree / LIB, ignore=LEFT_OUT)
+    (tree / "bin").mkdir()
+    shutil.copy(debian / "usr/bin/python3.11", tree / "bin/python")
+    # Unlike a RUNPATH, an RPATH also holds for the modules that the program loads.
+    sh("patchelf", "--force-rpath", "--set-rpath", "$ORIGIN/../lib", tree / "bin/python")
+    for library in debian.glob("**/lib/*-linux-gnu/lib*.so.*"):
+        if not library.is_symlink():
+            shutil.copy(library, tree / "lib" / sh("patchelf", "--print-soname", library).strip())
+    # The host's openssl.cnf is written for another version, and may load that version's modules.
+    crypto = tree / "lib/libcrypto.so.3"
+    before, after = crypto.read_bytes().split(b"\0/usr/lib/ssl\0")
+    crypto.write_bytes(before + b"\0/nonexistent\0" + after)
+    with (tree / LIB / "ssl.py").open("a") as ssl:
+        ssl.write(HOSTS_CERTIFICATES)
+    (tree / "pyvenv.cfg").write_text("include-system-site-packages = false\n")  # nor the user's
+    (tree / LIB / "dist-packages").symlink_to(SITE.name)  # Debian's name for it
+
+    # pip reads the markers of requirements for the Python that runs it.
+    (pip,) = debian.glob("usr/share/python-wheels/pip-*.whl")
+    tags = ["2014", *(f"_2_{minor}" for minor in range(17, GLIBC_MINOR + 1))]
+    platforms = [f"--platform=manylinux{tag}_{MACHINES[arch]}" for tag in reversed(tags)]
+    options = ["--only-binary=:all:", "--no-compile", "--target", tree / SITE, *platforms]
+    sh(python, "-IB", pip / "pip", "install", *options, *needs)
+    shutil.rmtree(tree / SITE / "bin")
+    compile_all(python, tree, tree / LIB)
+
+    binaries = [tree / "bin/python", *tree.rglob("*.so"), *tree.rglob("*.so.*")]
+    for binary in binaries:
+        for name in sh("patchelf", "--print-needed", binary).split():
+            if name not in (b.name for b in binaries) and not OF_THE_HOST.fullmatch(name):
+                sys.exit(f"scripts/build: {binary.name} needs {name}. Add its package to PACKAGES.")
+
+    licences = tree / "share/licences"
+    shutil.copytree(debian / "usr/share/common-licenses", licences / "common-licenses")
+    rows = []
+    for name, licence in PACKAGES.items():
+        text = debian / "usr/share/doc" / name.replace("-stdlib", "-minimal") / "copyright"
+        shutil.copy(text, licences / name)
+        rows.append((name, versions[name], "Debian", licence, f"share/licences/{name}"))
+    for info in sorted((tree / SITE).glob("*.dist-info")):
+        about = metadata.PathDistribution(info).metadata
+        named = [c.split(" :: ")[-1] for c in about.get_all("Classifier", ()) if "License ::" in c]
+        licence = about.get("License-Expression") or ", ".join(named) or about.get("License", "?")
+        row = (about["Name"], about["Version"], "PyPI", licence.splitlines()[0])
+        rows.append((*row, str(info.relative_to(tree))))
+    (tree / "share/contents.txt").write_text("".join("\t".join(row) + "\n" for row in rows))
+
+
+def compile_all(python, tree, folder):
+    """The agent's user cannot write byte code. Some libraries ship files that do not compile."""
+    subprocess.run([python, "-IB", "-m", "compileall", "-qq", "-j0", "-s", tree, folder])
