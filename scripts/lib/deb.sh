@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # Packs a file of scripts/build as edgek_VERSION_ARCH.deb, beside it.
-# Usage: scripts/lib/deb.sh VERSION ARCH FILE
+# Usage: scripts/lib/deb.sh dist/edgek-VERSION-ARCH
 set -euo pipefail
 umask 022
-version=$1 arch=$2 file=$3
+file=$1
+header() { head -n 20 "$file" | sed -n "s/^$1=//p"; }
+version=$(header version) arch=$(header arch)
 package=$(dirname "$file")/edgek_${version}_$arch.deb
 source=$(dirname "$0")/../..
 tree=$(mktemp -d)
@@ -12,6 +14,7 @@ chmod 755 "$tree"
 
 install -D -m 755 "$file" "$tree/usr/lib/edgek/edgek"
 install -D -m 644 "$source/LICENSE" "$tree/usr/share/doc/edgek/copyright"
+[ ! -e "$file.contents.txt" ] || cp "$file.contents.txt" "$tree/usr/share/doc/edgek/contents.txt"
 # apt unpacks this before it configures the dependencies, so those that are new stay disabled.
 for kind in system user; do
   install -D -m 644 "$source/edgek/install/packages.preset" \
