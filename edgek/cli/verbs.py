@@ -83,7 +83,7 @@ SECTIONS = {
         "taint": ("cluster.taint:taint", "Add or remove taints of nodes"),
         "drain": ("cluster.drain:drain", "Evict the pods of nodes before maintenance"),
         "rebalance": ("cluster.rebalance:rebalance", "Spread pods over the nodes again"),
-        "node": ("cluster.node:node", "Remove a host from the cluster"),
+        "node": ("cluster.node:node", "Add, upgrade or remove hosts"),
         "voters": ("cluster.voters:voters", "Show or set the hosts that grant fencing leases"),
         "keys": ("cluster.keys:keys", "List or rotate the keys that encrypt gossip"),
         "backup": (

@@ -1,8 +1,9 @@
-"""`edgek node remove`: removes a host from the cluster permanently."""
+"""`edgek node`: adds hosts and upgrades them over SSH, and removes them from the cluster."""
 
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
@@ -20,15 +21,64 @@ from edgek.util.humanize import counted
 
 @click.group(
     epilog=options.examples("""
-edgek node remove attic         on a terminal, it asks first
+edgek node add pi@attic                install edgek there, and join it to this cluster
+edgek node add pi@raspberrypi --name attic
+./edgek-VERSION-ARCH node upgrade      upgrade every member to that file's version
+edgek node upgrade pi@attic --file ~/Downloads
+edgek node remove attic                on a terminal, it asks first
 edgek node remove attic --yes
 """)
 )
 def node() -> None:
-    """Remove hosts from the cluster.
+    """Add, upgrade and remove hosts.
 
     See also: edgek members, edgek get nodes, edgek cordon, edgek drain.
     """
+
+
+_file_option = click.option(
+    "--file",
+    type=click.Path(exists=True, path_type=Path),
+    help="The file edgek-VERSION-ARCH to install, or a folder of such files.",
+)
+
+
+@node.command(short_help="Install edgek on a host over SSH, and join it to the cluster.")
+@click.argument("destination", metavar="[USER@]HOST")
+@click.option("--name", default="", help="The node name to use, if the host's name is taken.")
+@click.option("--import", "take", is_flag=True, help="Copy the host's objects into the cluster.")
+@click.option("--discard", is_flag=True, help="Discard the host's objects.")
+@_file_option
+def add(destination: str, name: str, take: bool, discard: bool, file: Path | None) -> None:
+    """Install edgek and its system packages on a host, and join it to this cluster.
+
+    This uses your own ssh and its configuration, and sudo on that host. It is safe to repeat.
+    """
+    from edgek.cli.cluster import builds, node_add
+
+    if take and discard:
+        raise click.UsageError("--import and --discard cannot be used together")
+    flags = ["--import"] * take + ["--discard"] * discard
+    name = node_add.add(destination, builds.Builds(file), name, flags)
+    output.write(printable(f"node {name} is ready\n"))
+
+
+@node.command(short_help="Upgrade the members over SSH, one at a time.")
+@click.argument("destinations", metavar="[[USER@]HOST]...", nargs=-1)
+@click.option("--allow-unsettled", is_flag=True, help="Accept what is not Settled at the start.")
+@_file_option
+@options.timeout_option("5m")
+def upgrade(
+    destinations: tuple[str, ...], allow_unsettled: bool, file: Path | None, timeout_s: float
+) -> None:
+    """Upgrade every member to the version of this command, or of --file.
+
+    ssh tries each member's name and then its address, so name only the logins that differ. It stops
+    when the cluster does not settle after a host. It is safe to repeat, and never downgrades.
+    """
+    from edgek.cli.cluster import builds, node_upgrade
+
+    node_upgrade.upgrade(destinations, builds.Builds(file), allow_unsettled, timeout_s)
 
 
 @node.command(short_help="Remove a host from the cluster permanently.")

@@ -1,0 +1,164 @@
+"""Runs commands as root on this host, or on another with the person's own `ssh` and `sudo`."""
+
+from __future__ import annotations
+
+import json
+import os
+import pwd
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack, suppress
+from typing import Any
+
+import click
+
+from edgek.cli.client.http import Client
+from edgek.cli.cluster import common
+from edgek.cli.failure import Failure, printable
+from edgek.cli.output.live import Live
+from edgek.install import packages
+from edgek.install.system import VENV
+
+EDGEK = str(VENV / "bin" / "edgek")
+SSH_FAILED = 255
+_OPTIONS = "ControlMaster=auto ControlPersist=15m ServerAliveInterval=15 RemoteCommand=none"
+_FACTS = "echo; echo $(id -u) $(uname -s) $(uname -m) $(getconf LONG_BIT)"
+_ARCHITECTURES = {"Linux x86_64 64": "amd64", "Linux aarch64 64": "arm64"}
+_CHUNK = 1 << 18
+
+
+def step(message: str) -> None:
+    click.echo(printable(f"==> {message}"))
+
+
+class Cluster:
+    """The person's cluster. It is asked by commands, so that sudo can stand in for the group."""
+
+    def __init__(self) -> None:
+        client = Client()
+        self.is_here = not client.remote
+        self._edgek = [sys.executable, "-PBm", "edgek.cli.main"]
+        try:
+            common.get(client, "tokens")
+        except Failure as failure:
+            if failure.reason != "Forbidden" or client.remote or not shutil.which("sudo"):
+                raise
+            step("This login is not in the group edgek, so sudo is used on this host")
+            self._edgek = ["sudo", *self._edgek, "--socket", client.path]
+
+    def run(self, *argv: str) -> subprocess.CompletedProcess[bytes]:
+        return subprocess.run([*self._edgek, *argv], stdout=subprocess.PIPE)
+
+    def ask(self, *argv: str) -> Any:
+        if (done := self.run(*argv, "-o", "json")).returncode != 0:
+            raise Failure(
+                f"`edgek {argv[0]}` failed here", "correct this and run the command again"
+            )
+        return json.loads(done.stdout)
+
+
+class Host:
+    """One login, which ends with `stack`. Without a destination, it is this host."""
+
+    def __init__(self, stack: ExitStack, destination: str | None) -> None:
+        self.name = "this host" if destination is None else destination
+        self._ssh: list[str] = []
+        self._sudo: list[str] = []
+        self._password = b""
+        self._person: dict[str, Any] = {}
+        if destination is not None:
+            self._prepare(stack)
+        done = self._run(["sh", "-c", _FACTS], stderr=None)
+        if done.returncode != 0:
+            hint = f"make this work first: ssh -- {shlex.quote(self.name)} true"
+            if self._person:
+                hint = f"sudo hides your SSH agent, so run edgek without sudo, or {hint}"
+            raise Failure(f"cannot log in to {self.name}", hint, reason="Unreachable")
+        last = done.stdout.decode(errors="replace").strip().rpartition("\n")[2]
+        uid, _, system = last.partition(" ")
+        if system not in _ARCHITECTURES:
+            message = f"{self.name} is not supported: it runs {system}-bit"
+            raise Failure(message, "edgek needs a 64-bit Linux on amd64 or arm64")
+        self.arch = _ARCHITECTURES[system]
+        if uid != "0":
+            self._become_root()
+
+    def _prepare(self, stack: ExitStack) -> None:
+        if not shutil.which("ssh"):
+            raise Failure(
+                "this host has no ssh", f"run: {packages.install_command([packages.SSH])}"
+            )
+        # A socket's path must be short, which one in TMPDIR may not be.
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="edgek-ssh", dir="/tmp"))
+        if os.geteuid() == 0 and (uid := int(os.environ.get("SUDO_UID", 0))):
+            user = pwd.getpwuid(uid)
+            os.chown(folder, uid, user.pw_gid)
+            env = os.environ | {"HOME": user.pw_dir, "USER": user.pw_name, "LOGNAME": user.pw_name}
+            groups = os.getgrouplist(user.pw_name, user.pw_gid)
+            self._person = {"user": uid, "group": user.pw_gid, "extra_groups": groups, "env": env}
+        step(
+            f"Logging in to {self.name}" + (f" with {user.pw_name}'s keys" if self._person else "")
+        )
+        ssh = ["ssh", "-T", "-S", f"{folder}/socket", *(f"-o{o}" for o in _OPTIONS.split())]
+        self._ssh = [*ssh, "--", self.name]
+        leave = [*ssh, "-O", "exit", "--", self.name]
+        stack.callback(lambda: subprocess.run(leave, capture_output=True, **self._person))
+
+    def _become_root(self) -> None:
+        """Over SSH, sudo reads its password from the first line of each command's input. With -k
+        it always does, so the command never gets that line."""
+        self._sudo = ["sudo", "-kn"] if self._ssh else ["sudo"]
+        done = self._run(["sh", "-c", ":"])
+        for _ in range(3):
+            if done.returncode != 1 or not self._ssh or not sys.stdin.isatty():
+                break
+            password = click.prompt(f"Password for sudo on {self.name}", hide_input=True, err=True)
+            self._sudo, self._password = ["sudo", "-kSp", ""], os.fsencode(password) + b"\n"
+            done = self._run(["sh", "-c", ":"])
+        if done.returncode != 0:
+            said = done.stderr.decode(errors="replace").strip()
+            hint = "a password needs a terminal; or log in as root, or as a user who may use sudo"
+            raise Failure(f"sudo does not work on {self.name}: {said}", hint)
+
+    def _command(self, argv: list[str]) -> list[str]:
+        argv = [*self._sudo, *argv]
+        return [*self._ssh, shlex.join(argv)] if self._ssh else argv
+
+    def _run(
+        self, argv: list[str], stderr: int | None = subprocess.PIPE
+    ) -> subprocess.CompletedProcess[bytes]:
+        pipes: dict[str, Any] = {"input": self._password, "stdout": subprocess.PIPE}
+        return subprocess.run(self._command(argv), stderr=stderr, **pipes, **self._person)
+
+    def output(self, *argv: str) -> str:
+        """What a command prints, whether or not it succeeds."""
+        done = self._run(list(argv))
+        if done.returncode == SSH_FAILED:
+            raise Failure(f"the connection to {self.name} was lost", "run the command again")
+        return done.stdout.decode(errors="replace")
+
+    def ask(self, verb: str) -> Any:
+        """The answer of the edgek that is installed there, or an empty one."""
+        _, brace, rest = self.output(EDGEK, verb, "-o", "json").partition("{\n")  # after a greeting
+        return json.loads(brace + rest or "{}")
+
+    def show(self, *argv: str, data: bytes) -> bool:
+        """Run a command with `data` as its input, print its output, and say if it succeeded."""
+        pipe, live, data = subprocess.PIPE, Live(), self._password + data
+        process: Any
+        with subprocess.Popen(
+            self._command(list(argv)), stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT,
+            **self._person,
+        ) as process:  # fmt: skip
+            with suppress(BrokenPipeError), process.stdin:  # Its output says why.
+                for at in range(0, len(data), _CHUNK):
+                    if at and sys.stderr.isatty():
+                        live.show([f"    {100 * at // len(data)}%"])
+                    process.stdin.write(data[at : at + _CHUNK])
+            live.clear()
+            for line in process.stdout:
+                click.echo(printable(f"    {self.name}: {line.decode(errors='replace').rstrip()}"))
+        return not process.returncode

@@ -1,0 +1,80 @@
+"""The steps of `edgek node add`. Each is skipped if an earlier run has done it."""
+
+from __future__ import annotations
+
+import re
+from contextlib import ExitStack
+from typing import Any
+
+from edgek.cli.cluster.builds import Builds, number
+from edgek.cli.cluster.hosts import EDGEK, Cluster, Host, step
+from edgek.cli.failure import Failure
+
+_PORTS = (
+    "TCP 7373, and TCP and UDP 7946, must be open between the hosts; `sudo edgek doctor` on each "
+    "prints the commands for its firewall"
+)
+
+
+def add(destination: str, builds: Builds, name: str, flags: list[str]) -> str:
+    """Return the node's name once it is ready. `flags` are for `edgek join`."""
+    cluster = Cluster()
+    ours, members = cluster.ask("init")["cluster"], cluster.ask("members")["members"]
+    with ExitStack() as stack:
+        host = Host(stack, destination)
+        found = host.ask("init")
+        if found and found["cluster"] != ours and found["members"] > 1:
+            message = f"{host.name} is a member of another cluster, and was not changed"
+            raise Failure(message, "remove it there, and run on it: sudo edgek uninstall --purge")
+        if not found or (found["cluster"] != ours and _older(found["version"], builds.version)):
+            found = _install(host, builds)
+        if any(member["nodeID"] == found["nodeID"] for member in members):
+            step(f"{host.name} is already a member")
+            name = found["node"]
+        else:
+            name = name or found["node"]
+            # One that was never heard of may be this host, whose join was interrupted.
+            if any(member["name"] == name and member["state"] != "unheard" for member in members):
+                raise Failure(
+                    f"{host.name} cannot join as {name}, because a member has that name",
+                    f"add --name NAME; or, if it replaces that member: edgek node remove {name}",
+                )
+            _join(cluster, host, [f"--name={name}", *flags])
+    if not any(m["name"] == name and m["witness"] for m in cluster.ask("members")["members"]):
+        step(f"Waiting until node {name} is ready")
+        for state in ("create", "condition=Ready"):
+            if cluster.run("wait", f"--for={state}", f"node/{name}", "--timeout=90s").returncode:
+                raise Failure(f"{name} has joined, but is not ready", _PORTS)
+    return name
+
+
+def _older(version: str, than: str) -> bool:
+    return number(version) < number(than)
+
+
+def _install(host: Host, builds: Builds) -> Any:
+    there = re.search(r"^edgek (\S+)$", host.output(EDGEK, "--version"), re.MULTILINE)
+    if not there or not _older(builds.version, there[1]):  # A newer one stays.
+        builds.find(host)
+        step(f"The system packages that edgek needs and {host.name} lacks will be installed")
+        builds.install(host, "--packages")
+    if not (found := host.ask("init")):
+        raise Failure(f"no agent answers on {host.name}", "run there: sudo edgek install")
+    return found
+
+
+def _join(cluster: Cluster, host: Host, flags: list[str]) -> None:
+    # A lone host runs without these ports, but a member's agent would not start.
+    for finding in host.ask("doctor").get("findings", ()):
+        if finding["check"] == "ports" and re.search("(gossip|peer)_port", finding["message"]):
+            raise Failure(f"edgek is installed on {host.name}, but cannot join", finding["message"])
+    step(f"Joining {host.name} to the cluster")
+    token, joined = cluster.ask("token", "create", "--ttl=10m"), False
+    try:
+        joined = host.show(EDGEK, "join", "-", *flags, data=token["token"].encode())
+    finally:
+        if not joined:
+            cluster.run("token", "revoke", token["id"])
+    if not joined:
+        hint = f"correct what it says above, and run the command again. {_PORTS}"
+        raise Failure(f"edgek is installed on {host.name}, but the join did not finish", hint)
