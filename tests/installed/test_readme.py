@@ -16,14 +16,15 @@ from tests.support.storagekit import claim_yaml, manifest, pod_spec
 
 README, DOCS = ROOT / "README.md", ROOT / "edgek" / "docs"
 # Each tour is a page and a heading.
-INSTALL = README, "Install"
+INSTALL = README, "Install"  # in test_bare.py
+WHEEL = DOCS / "install.md", "From a wheel"
 QUICKSTART = README, "From a checkout"
 ONE_HOST = README, "Ten minutes"
 WORKERS = DOCS / "autoscaling.md", "Workers that follow a queue"  # in e2e/test_queue_workers.py
 OVERLAYS = DOCS / "manifests.md", "Overlays"
 TWO_HOSTS = DOCS / "clusters.md", "Add a host"
 CLUSTER = DOCS / "clusters.md", "Three hosts on one machine"
-TOURS = {INSTALL, QUICKSTART, ONE_HOST, WORKERS, OVERLAYS, TWO_HOSTS, CLUSTER}
+TOURS = {INSTALL, WHEEL, QUICKSTART, ONE_HOST, WORKERS, OVERLAYS, TWO_HOSTS, CLUSTER}
 
 
 @dataclass
@@ -83,6 +84,10 @@ def test_every_tour_has_a_test():
     assert {tour for tour in tours() if tour in TOURS or tour[0] == README} == TOURS
 
 
+def test_the_manual_begins_with_the_commands_of_the_readme():
+    assert tours()[WHEEL[0], "Install"] == tours()[INSTALL]
+
+
 def test_the_overlay_that_is_printed_is_the_one_that_is_run():
     overlay = (ROOT / "fixtures/overlay/prod/overlay.yaml").read_text()
     assert f"```yaml\n{overlay}```" in OVERLAYS[0].read_text()
@@ -90,10 +95,10 @@ def test_the_overlay_that_is_printed_is_the_one_that_is_run():
 
 @pytest.fixture(scope="module")
 def first(boot) -> Host:
-    """A host without a checkout, installed as the README says."""
+    """A host without a checkout, installed as the manual says."""
     host = boot("first")
     host.run("cp /opt/wheels/edgek-*.whl .")
-    for step in tours()[INSTALL]:
+    for step in tours()[WHEEL]:
         follow(host, step)
     return host
 
