@@ -1,0 +1,59 @@
+"""The witness image's program: it checks the container, joins once, and runs the agent."""
+
+import os
+import signal
+import sys
+from pathlib import Path
+
+from edgek.cli.host.agent import agent
+from edgek.config import Config
+from edgek.configload import load
+from edgek.errors import EdgekError, Invalid
+from edgek.security import identity, joining, pending, tokens
+
+
+def check(config: Config, root: Path = Path("/")) -> None:
+    state, me = config.state_dir, os.geteuid()
+    if f" {state} " not in (root / "proc/self/mountinfo").read_text():
+        raise EdgekError(f"{state} is not a volume", hint="mount one there for the keys and votes")
+    if (owner := state.stat().st_uid) != me:
+        fix = f'set `user: "{owner}"`' if owner else f"on the host, run chown {me} on its folder"
+        raise EdgekError(f"the volume {state} belongs to uid {owner}, not to {me}", hint=fix)
+    if not os.access(state, os.W_OK):
+        raise EdgekError(f"the volume {state} is read-only", hint="mount it writable")
+    # A host has a network device of its own. A container's devices are linked to the host's.
+    devices = (file.parent for file in root.glob("sys/class/net/*/iflink"))
+    own = {d.name for d in devices if (d / "iflink").read_text() == (d / "ifindex").read_text()}
+    if own == {"lo"} and not config.node_ip:
+        fix = "set `network_mode: host`, or set EDGEK_NODE_IP to the host's address and publish "
+        fix += f"TCP {config.peer_port} and TCP and UDP {config.gossip_port}"
+        raise EdgekError("other hosts cannot reach this container's network", hint=fix)
+
+
+def join(config: Config, token: str) -> None:
+    import trio
+
+    from edgek.peers.newcomer import Newcomer, ask
+
+    if not token:
+        raise EdgekError("a new witness needs EDGEK_TOKEN", hint="run `edgek token create`")
+    name, key = config.node_name, pending.next_key(config.state_dir)
+    network, ranges = joining.network_of(config), config.open_ranges
+    who = Newcomer(name, key, config.node_ip, network, witness=True, open_ranges=ranges)
+    welcome, local = trio.run(ask, tokens.decode(token), who)
+    pending.write(config.state_dir, name, key, welcome, "" if config.node_ip else local)
+    voters = " ".join([*(peer.name for peer in welcome.peers[:2]), name])
+    print(f"joined as {name}. It becomes a voter with the first fenced pod. If the voters were "
+          f"chosen before, run: edgek voters set {voters}", flush=True)  # fmt: skip
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # Process 1 would ignore it.
+    try:
+        check(config := load({}, os.environ))
+        if identity.is_new(config.state_dir):
+            join(config, os.environ.get("EDGEK_TOKEN", "").strip())
+    except EdgekError as error:
+        causes = "".join(f"\n{e}" for e in error.errors) if isinstance(error, Invalid) else ""
+        sys.exit(f"edgek witness: {error}{causes}\nSettings are variables, as EDGEK_NODE_NAME is.")
+    agent()
