@@ -54,6 +54,7 @@ if __name__ == "__main__":
         if identity.is_new(config.state_dir):
             join(config, os.environ.get("EDGEK_TOKEN", "").strip())
     except EdgekError as error:
-        causes = "".join(f"\n{e}" for e in error.errors) if isinstance(error, Invalid) else ""
-        sys.exit(f"edgek witness: {error}{causes}\nSettings are variables, as EDGEK_NODE_NAME is.")
+        more = [*error.errors] if isinstance(error, Invalid) else []
+        note = ["Settings are variables here, such as EDGEK_NODE_NAME."] * ("name" in str(error))
+        sys.exit("\n".join(map(str, [f"edgek witness: {error}", *more, *note])))
     agent()
