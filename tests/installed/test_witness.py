@@ -1,6 +1,6 @@
-"""Two hosts and a NAS whose Docker runs the witness from the manual's Compose file. It is one story.
+"""Two hosts and a NAS whose Docker runs the witness from the manual's Compose file.
 
-Run it with -s to see how long the failover takes.
+It is one story. Run it with -s to see how long the failover takes.
 """
 
 from __future__ import annotations

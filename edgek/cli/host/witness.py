@@ -8,7 +8,7 @@ from pathlib import Path
 from edgek.cli.host.agent import agent
 from edgek.config import Config
 from edgek.configload import load
-from edgek.errors import EdgekError, Invalid
+from edgek.errors import EdgekError
 from edgek.security import identity, joining, pending, tokens
 
 
@@ -54,7 +54,7 @@ if __name__ == "__main__":
         if identity.is_new(config.state_dir):
             join(config, os.environ.get("EDGEK_TOKEN", "").strip())
     except EdgekError as error:
-        more = [*error.errors] if isinstance(error, Invalid) else []
-        note = ["Settings are variables here, such as EDGEK_NODE_NAME."] * ("name" in str(error))
-        sys.exit("\n".join(map(str, [f"edgek witness: {error}", *more, *note])))
+        print(f"edgek witness: {error}", *getattr(error, "errors", ()), sep="\n", file=sys.stderr)
+        ours = type(error) is EdgekError  # The hints of other errors name flags and agent.toml.
+        sys.exit(1 if ours else "In this container, settings are variables like EDGEK_NODE_NAME.")
     agent()
