@@ -5,6 +5,7 @@ import gzip
 import hashlib
 import io
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -51,17 +52,18 @@ def build(arch, base, program, file):
     (program / environment.CONTENTS).write_text(contents)
     write(file.with_name(f"{file.name}.contents.txt"), contents.encode())
     payload = (base / "packed").read_bytes() + packed(program, last=True)
-    header = (HERE / "onefile.sh").read_text()
     files = [path for tree in (base, program) for path in tree.rglob("*") if path.name != "packed"]
-    digest = hashlib.sha256(payload).hexdigest()
+    size = sum(path.lstat().st_blocks * 512 for path in files) + len(payload)
+    write(file, header(arch, payload, size // 10**6 + 10) + payload, 0o755)
+
+
+def header(arch, payload, megabytes):
+    text, digest = (HERE / "onefile.sh").read_text(), hashlib.sha256(payload).hexdigest()
     values = {
         "VERSION": __version__, "ARCH": arch, "MACHINE": MACHINES[arch], "GLIBC": GLIBC_MINOR,
-        "SUM": digest, "SHORT": digest[:12], "LINES": header.count("\n") + 1,
-        "MB": (sum(path.lstat().st_blocks * 512 for path in files) + len(payload)) // 10**6 + 10,
+        "SUM": digest, "SHORT": digest[:12], "LINES": text.count("\n") + 1, "MB": megabytes,
     }  # fmt: skip
-    for name, value in values.items():
-        header = header.replace(f"@{name}@", str(value))
-    write(file, header.encode() + payload, 0o755)
+    return re.sub("@([A-Z]+)@", lambda name: str(values[name[1]]), text).encode()
 
 
 def main():

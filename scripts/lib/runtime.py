@@ -36,15 +36,22 @@ OF_THE_HOST = re.compile(r"(lib(c|m|dl|rt|util|pthread|gcc_s)|ld-linux-[\w-]+)\.
 HOSTS_CERTIFICATES = """
 
 # Added by edgek's build: only Debian's family keeps its CA certificates where this OpenSSL looks.
-def _set_default_verify_paths(self):
-    _SSLContext.set_default_verify_paths(self)
-    paths = get_default_verify_paths()
+def get_default_verify_paths(_built_in=get_default_verify_paths):
+    paths = _built_in()
     if not (paths.cafile or paths.capath or paths.openssl_cafile_env in os.environ):
         for file in ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt",
                      "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
                      "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"):
             if os.path.isfile(file) and os.path.getsize(file):
-                return self.load_verify_locations(file)
+                return paths._replace(cafile=file)
+    return paths
+
+
+def _set_default_verify_paths(self):
+    _SSLContext.set_default_verify_paths(self)
+    paths = get_default_verify_paths()
+    if paths.cafile not in (None, paths.openssl_cafile, os.environ.get(paths.openssl_cafile_env)):
+        self.load_verify_locations(paths.cafile)
 
 
 SSLContext.set_default_verify_paths = _set_default_verify_paths
@@ -160,8 +167,8 @@ def _make(arch, needs, debian, tree, python):
     for info in sorted((tree / SITE).glob("*.dist-info")):
         about = metadata.PathDistribution(info).metadata
         named = [c.split(" :: ")[-1] for c in about.get_all("Classifier", ()) if "License ::" in c]
-        licence = about.get("License-Expression") or ", ".join(named) or about.get("License", "?")
-        row = (about["Name"], about["Version"], "PyPI", licence.splitlines()[0])
+        licence = about.get("License-Expression") or ", ".join(named) or about.get("License")
+        row = (about["Name"], about["Version"], "PyPI", (licence or "see its text").splitlines()[0])
         rows.append((*row, str(info.relative_to(tree))))
     (tree / "share/contents.txt").write_text("".join("\t".join(row) + "\n" for row in rows))
 

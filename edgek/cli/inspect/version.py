@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import re
+import sys
+from pathlib import Path
+
 import click
 
 from edgek import __version__
@@ -17,10 +21,16 @@ edgek version --client
 )
 @click.option("--client", "client_only", is_flag=True, help="Show only this command's version.")
 def version(client_only: bool) -> None:
-    """Show the versions of this command and of the agent."""
+    """Show the versions of this command, of its Python and OpenSSL, and of the agent."""
+    import ssl
+
     from edgek.cli.client.http import Client
 
-    output.write(f"edgek {__version__}\n")
+    python = sys.version.split()[0]
+    if (contents := Path(sys.prefix, "share/contents.txt")).is_file():  # The one file has this.
+        python = re.findall(r"\npython\S+\t(\S+)", contents.read_text())[0]  # with Debian's fixes
+    openssl = " ".join(ssl.OPENSSL_VERSION.split()[:2])
+    output.write(f"edgek {__version__} (Python {python}, {openssl})\n")
     if not client_only:
         agent = Client().get("/version")
         output.write(
