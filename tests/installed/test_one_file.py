@@ -97,9 +97,9 @@ def test_the_helpers_work(host):
     assert host.run("edgek volume export data - | tar -xO --wildcards '*note'") == "kept\n"
     host.run("systemd-run -q -u forward edgek port-forward deploy/hello 8099:8080")
     eventually(lambda: host.attempt("curl -f localhost:8099").returncode == 0, "port-forward")
-    host.run("systemctl stop forward; mkdir /etc/edgek/built")
+    host.run("systemctl stop forward; mkdir /srv/built")
     made = "configMapGenerator: [{name: built, options: {disableNameSuffixHash: true}}]"
-    host.run("cat > /etc/edgek/built/kustomization.yaml", made)
+    host.run("cat > /srv/built/kustomization.yaml; ln -s /srv/built /etc/edgek", made)
     eventually(lambda: host.attempt("edgek get cm built").returncode == 0, "the kustomization")
     host.run("mkdir own; echo 'from edgek import manifests as m' > own/mine.py")
     host.run("cat > app.py", APPLICATION)
