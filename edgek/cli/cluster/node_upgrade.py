@@ -40,7 +40,7 @@ def upgrade(
             host = Host(stack, destination)
             given[id_ := host.ask("init").get("nodeID")] = host
             if all(member["nodeID"] != id_ for member in membership["members"]):
-                hint = "leave it out, as you must the host of a witness in a container"
+                hint = "repair it with `sudo edgek install`, or leave it out, as for a container"
                 raise Failure(f"no member is installed and running on {host.name}", hint)
         hosts, left = {}, []
         for member in behind:
