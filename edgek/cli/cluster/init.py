@@ -33,5 +33,5 @@ def init(form: str) -> None:
         f"CA           sha256:{info['caFingerprint']}\n"
         f"gossip keys  version {info['keyringVersion']}\n"
         f"members      {max(1, info['members'])}\n"
-        "\nTo add a host, run edgek token create here, then edgek join TOKEN on that host.\n"
+        "\nTo add a host, run edgek node add USER@HOST, or edgek token create to join by hand.\n"
     )

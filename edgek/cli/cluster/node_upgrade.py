@@ -49,8 +49,8 @@ def upgrade(
                 hosts[name] = given[member["nodeID"]]
             elif member["witness"] and name != here:
                 left.append(
-                    f"{name} is a witness: load the image of {version}, and recreate its container "
-                    "with the same volume. Without a container, run this again with its USER@HOST."
+                    f"{name} is a witness. Load the image of {version} there, and run "
+                    "`docker compose up -d`. If it is no container, name its USER@HOST here."
                 )
             elif member["state"] in ("dead", "unheard"):
                 left.append(f"{name} does not answer. Run this again when it is back.")

@@ -182,7 +182,7 @@ def _cluster(part: Part) -> list[str]:
     counts = (part.get("gossip") or {}).get("counts") or {}
     members, live = max(counts.get("members", 1), part.get("members", 1)), counts.get("live", 1)
     if members <= 1 and "replication" not in part:
-        out = ["single node (to add a host, run edgek token create)"]
+        out = ["single node (to add a host, run edgek node add USER@HOST)"]
     else:
         step = _sync_state(part.get("replication") or {})
         out = [f"{live} of {counted(members, 'member')} live, {step}"]

@@ -254,7 +254,7 @@ def test_upgrade_names_a_witness_and_a_dead_host_and_goes_on(site, node):
     site.host("nas", OLD, {"witness": True})
     site.host("shed", OLD, {"state": "dead"})
     said = node("upgrade", code=1)
-    assert "recreate its container" in said
+    assert "docker compose up -d" in said
     assert "shed does not answer" in said
     assert site.lines("installs") == ["first amd64 install"]
     node("upgrade", "nas", code=1)
