@@ -15,7 +15,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from edgek.install import packages
-from edgek.install.system import InstallError, has_systemd, run
+from edgek.install.environment import STAMP
+from edgek.install.system import VENV, InstallError, has_systemd, run
 from edgek.util import atomic
 
 PRESETS = [Path(f"/etc/systemd/{kind}-preset/00-edgek.preset") for kind in ("system", "user")]
@@ -72,6 +73,10 @@ def _run(report: Callable[[str], None], *argv: str, check: bool = True) -> None:
         raise InstallError(f"{argv[0]} could not install the system packages:\n{end}")
 
 
-def is_packaged() -> bool:
-    """Whether the host has the Debian package edgek, and this command is not run by its scripts."""
-    return _PACKAGED.exists() and os.environ.get("DPKG_MAINTSCRIPT_PACKAGE") != "edgek"
+def package_differs() -> bool:
+    """Whether the host has the Debian package edgek, and that is not the installed program."""
+    if not _PACKAGED.exists() or os.environ.get("DPKG_MAINTSCRIPT_PACKAGE") == "edgek":
+        return False
+    stamp = VENV / STAMP
+    with _PACKAGED.open("rb") as file:
+        return not stamp.exists() or stamp.read_bytes() not in file.read(4096)

@@ -84,9 +84,9 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
             _run_sample(image)
         membership = json.loads(run(_EDGEK, "members", "-o", "json", check=False).stdout or "{}")
     click.echo(f"\nedgek {__version__} is running as node {node}.")
-    if manager.is_packaged():
-        click.echo("dpkg still lists the version of its package edgek. To change that, run:")
-        click.echo(f"  sudo apt install ./edgek_{__version__}_*.deb")
+    if manager.package_differs():
+        click.echo("dpkg lists another build as the package edgek. To correct that, run:")
+        click.echo(f"  sudo apt install ./edgek_{__version__}_$(dpkg --print-architecture).deb")
     if packages.lacks_rsync(membership):
         click.echo(f"{packages.RSYNC_REASON} Run: {packages.install_command([packages.RSYNC])}")
     if packages.locate(packages.HAPROXY) is None:
@@ -128,7 +128,7 @@ def uninstall(purge: bool, yes: bool) -> None:
     with as_failure():
         host.uninstall(_step, purge=purge)
     click.echo("edgek is uninstalled.")
-    if manager.is_packaged():
+    if manager.package_differs():
         click.echo("Its Debian package is still there. To remove it, run: sudo apt remove edgek")
     if not purge and STATE.exists():
         click.echo(f"Its data stays in {STATE}, where `edgek install` will find it again.")

@@ -1,0 +1,139 @@
+"""From a Debian without Python or Podman to a running cluster, by the one file and by the .deb."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import shlex
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.installed import bare, cache
+from tests.installed.cache import sh
+from tests.installed.host import AS_EDGEK, Host, eventually
+from tests.installed.test_readme import INSTALL, tours
+
+pytestmark = pytest.mark.long
+APT = "DEBIAN_FRONTEND=noninteractive apt-get -y"
+# Holds the lock of apt and dpkg for five seconds, as unattended-upgrades does.
+LOCK = """setsid -f perl -MFcntl -e 'open F, ">/var/lib/dpkg/lock-frontend";
+    fcntl F, F_SETLKW, $lock = pack("s x30", F_WRLCK); sleep 5' > /dev/null 2>&1"""
+
+
+@pytest.fixture(scope="module")
+def file(wheel) -> Path:
+    return cache.one_file("amd64")
+
+
+@pytest.fixture(scope="module")
+def package(file, tmp_path_factory) -> Path:
+    return pack(file.read_bytes(), tmp_path_factory.mktemp("deb"))
+
+
+def pack(content: bytes, folder: Path) -> Path:
+    (folder / "file").write_bytes(content)
+    return Path(sh(cache.ROOT / "scripts/lib/deb.sh", folder / "file").strip())
+
+
+def on_a_terminal(host: Host, line: str, keys: str = "") -> str:
+    return host.run(f"runuser -l pi -c {shlex.quote(f'script -qec {shlex.quote(line)}')}", keys)
+
+
+def assert_serves(host: Host) -> None:
+    eventually(lambda: host.attempt("edgek get service hello").returncode == 0, "the Service")
+    ask = f"exec 3<>/dev/tcp/{host.service_address('hello')}/80"
+    ask += r"; printf 'GET / HTTP/1.0\r\n\r\n' >&3; cat <&3"
+    eventually(lambda: "hello-" in host.attempt(f'timeout 3 bash -c "{ask}"').stdout, "the sample")
+
+
+def assert_services_are_off(host: Host) -> None:
+    host.run("which haproxy age restic")
+    units = "'haproxy*' 'podman*' 'netavark*'"
+    assert host.run(f"systemctl list-units --no-legend --state=active {units}") == ""
+    assert host.run(r"find /etc/systemd -type l | grep -E 'haproxy|podman|netavark' || :") == ""
+
+
+def test_two_commands_give_a_cluster_that_outlives_an_upgrade_of_debian(boot, file, capsys):
+    first, attic = boot("shelf", debian=12), boot("attic", debian=12)
+    shutil.copy(file, first.path("/home/pi"))
+    first.run(f"echo {attic.address} attic >> /etc/hosts; ! which python3 && ! which podman")
+    install, add = (step.command for step in tours()[INSTALL])
+    first.run(LOCK)
+
+    began = time.monotonic()
+    assert "Install them?" in on_a_terminal(first, install, "y\n")
+    on_a_terminal(first, add)
+    assert_serves(attic)
+    took = time.monotonic() - began
+    used = sum(int((h.cgroup / "cpu.stat").read_text().split()[1]) for h in (first, attic)) / 1e6
+    with capsys.disabled():
+        print(
+            f"\nThe two commands took {took:.0f} s, and both hosts {used:.0f} s of processor time."
+        )
+    for host in (first, attic):
+        assert_services_are_off(host)
+
+    assert first.run("podman --version").startswith("podman version 4.3")
+    first.run("sed -i s/bookworm/trixie/ /etc/apt/sources.list")
+    first.run(f"apt-get update && {APT} dist-upgrade", timeout_s=600)
+    assert first.run("podman --version").startswith("podman version 5.4")
+    first.reboot()
+    assert first.run("cat /etc/debian_version").startswith("13.")
+    first.run("systemctl is-active edgek && ! systemctl is-active haproxy")
+    here = f"{AS_EDGEK} podman ps --format '{{{{.Names}}}}'"
+    first.run("edgek scale deployment hello --replicas 4")
+    eventually(lambda: "hello" in first.attempt(here).stdout, "a pod on the upgraded host")
+    first.settle()
+    assert_serves(first)
+
+
+def test_the_package_installs_upgrades_and_leaves_the_data(boot, file, package, tmp_path):
+    host = boot("packaged", debian=13)
+    # Zeros after the archive make it another program, as far as an installation can tell.
+    content = file.read_bytes()
+    payload = content[content.index(b"\x1f\x8b") :]
+    old, new = (hashlib.sha256(data).hexdigest().encode() for data in (payload, payload + b"\0"))
+    content = content.replace(old, new, 1).replace(b"\nversion=", b"\nversion=9", 1)
+    newer = pack(content + b"\0", tmp_path)
+    for path in (file, package, newer):
+        shutil.copy(path, host.path("/srv"))
+
+    host.run(f"apt-get update && {APT} install /srv/{package.name} busybox-static")
+    host.run("edgek wait --for=condition=Ready node/packaged --timeout=1s")
+    assert_services_are_off(host)
+    assert "dpkg" not in host.run("edgek install --sample")
+    workloads, units = host.workloads(), host.invocations()
+
+    failed = host.attempt(f"flock /run/lock/edgek-install.lock env {APT} install /srv/{newer.name}")
+    assert (failed.returncode, host.invocations()) == (100, units)
+    host.run(re.search("sudo dpkg --configure.*", failed.stdout + failed.stderr)[0])
+    assert host.run("cat /opt/edgek/venv/.edgek-source") == new.decode()
+    assert host.invocations() != units
+    assert "sudo apt install ./edgek_" in host.run(f"/srv/{file.name} install")
+    assert host.workloads() == workloads
+
+    uids = host.uids("nodes,deployments")
+    assert "apt remove" not in host.run(f"{APT} remove edgek")
+    assert not host.exists("/opt/edgek")
+    assert host.attempt("systemctl is-active edgek").returncode != 0
+    assert "stay in /var/lib/edgek" in host.run(f"{APT} purge edgek")
+    host.run(f"{APT} install /srv/{newer.name}")
+    assert host.uids("nodes,deployments") == uids
+    host.run(re.search("sudo apt remove.*", host.run("edgek uninstall --purge --yes"))[0] + " -y")
+
+
+def test_the_package_starts_nothing_in_a_chroot(package, tmp_path):
+    script = f"""mkdir upper work root
+        mount -t overlay overlay -o volatile,lowerdir={bare.system(12)},upperdir=upper,workdir=work root
+        cp {package} root/srv
+        mount -t proc -o ro proc root/proc
+        chroot root sh -ec 'apt-get update; {APT} install /srv/*.deb'
+        ! grep -E 'edgek|haproxy|podman' root/proc/[0-9]*/comm
+        """  # noqa: E501
+    output = sh("unshare", "-mpnuf", "sh", "-ec", script, cwd=tmp_path)
+    assert "sudo /usr/lib/edgek/edgek install" in output
+    assert not list(tmp_path.glob("upper/etc/systemd/system/*/haproxy.service"))
+    assert not (tmp_path / "upper/var/lib/edgek").exists()
