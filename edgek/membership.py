@@ -47,6 +47,7 @@ class Peer:
     restarting: bool = False  # alive, and its agent announced a restart
     adrift: bool = False  # alive, but its replication has stalled, so its statuses are stale
     indirect: bool = False  # alive, but it answers only probes that another member relays
+    stalls: bool = False  # stalls of some link were expected when it entered its state
 
     @property
     def live(self) -> bool:

@@ -17,8 +17,9 @@ import signal
 import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import trio
@@ -58,7 +59,7 @@ from edgek.network.links.wireguard import WireGuardConfig
 from edgek.network.links.wireguard_netlink import WireGuardNetlink
 from edgek.network.task import run_dataplane
 from edgek.node import disk, ranges
-from edgek.node.address import device_addresses, node_address
+from edgek.node.address import device_addresses, is_held, node_address, vpn_towards
 from edgek.node.addresswatch import AddressWatch
 from edgek.node.advertised_key import AdvertisedKey
 from edgek.node.devices import Devices
@@ -81,7 +82,7 @@ from edgek.pods.stale_status import correct_stale_statuses
 from edgek.runtime.exec.nsexec import Zygote, open_zygote
 from edgek.security import clone_detection, identity, wirekey
 from edgek.security.nodekey import Identity
-from edgek.security.trust import Trust, chosen_address
+from edgek.security.trust import Trust, choose_address, chosen_network
 from edgek.server import task as server
 from edgek.server.context import Context
 from edgek.server.http.messages import Peer as Client
@@ -233,7 +234,7 @@ class _Agent:
         self.me = MemberSelf(
             name=name, node_id=node_id, public_key=trust.key.public, first=trust.founder
         )
-        self.address = AddressWatch.of(config.node_ip, partial(chosen_address, config.state_dir))
+        self.address = AddressWatch.of(config.node_ip, partial(joined_network, config.state_dir))
         self.ipv6 = AddressWatch.of_ipv6(
             carried=config.network and bool(detect_ipv6(config).prefix)
         )
@@ -469,6 +470,15 @@ class _Agent:
         await self.pods_started.wait()
         assert self.report.pods is not None
         return self.report.pods.storage.volumes.get()
+
+
+def joined_network(state_dir: Path) -> tuple[str, str]:
+    """As `chosen_network`. A VPN's device is saved when it is first seen with that address."""
+    address, vpn = chosen_network(state_dir)
+    if address and not vpn and is_held(address) and (vpn := vpn_towards(address)):
+        with suppress(EdgekError):  # The disk is full. The next look tries again.
+            choose_address(state_dir, address, vpn)
+    return address, vpn
 
 
 def wireguard_config(

@@ -74,6 +74,7 @@ class NodeLiveness:
     changed: float = field(default=0.0, eq=False)
     removed: bool = False  # a member has said that this host was removed
     clock_set: float = field(default=0.0, eq=False)  # when the wall clock was last set, or 0
+    stalls: bool = field(default=False, eq=False)  # membership expects a link to stall
 
     def stable_in_s(self, wait_s: float, now: float) -> float:
         """Return the seconds until the reachable members have been the same for `wait_s`."""
@@ -155,8 +156,9 @@ class LivenessTracker:
         unheard_of, changed = not self._heard_most, wall - (mono - self._changed)
         away, removed = dict(self._away), bool(view.removed_by)
         return NodeLiveness(
-            away, back, self._cut_off, restarting, unheard_of, me, changed, removed, self._clock_set
-        )
+            away, back, self._cut_off, restarting, unheard_of, me, changed, removed,
+            self._clock_set, any(p.stalls for p in view.others()),
+        )  # fmt: skip
 
     def due(self) -> float | None:
         """Return when `look` must be called again even if nothing changes, or None."""

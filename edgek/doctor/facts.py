@@ -234,7 +234,7 @@ def _blocks(
         unchecked.append(("firewall", f"{reason} See `sudo iptables-legacy -S`."))
     flows = firewall.flows(
         config,
-        firewall.read_routes(),
+        firewall.read_routes([peer.address for peer in peers]),
         ipv6=bool(config.ipv6_prefix) and not ipv6_missing(),
         peers=[peer.address for peer in peers],
     )

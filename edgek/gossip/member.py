@@ -11,7 +11,7 @@ from attrs import define, evolve, field
 
 from edgek.gossip.extension import away_s, with_away
 from edgek.gossip.messages import RANK, Address, Alive, Claim
-from edgek.gossip.suspicion import Grudge, Suspicion
+from edgek.gossip.suspicion import Grudge, Stalls, Suspicion
 from edgek.membership import State
 
 INSTANCES_KEPT = 4  # past processes of one member that a clone is recognised by
@@ -27,6 +27,7 @@ class Member:
     incarnation: int  # of the state; the record may be older
     since_s: float
     grudge: Grudge
+    stalls: Stalls
     suspicion: Suspicion | None = None
     rtt_s: float | None = None
     awareness: int = 0  # its own score, as it last said
@@ -40,6 +41,7 @@ class Member:
     past: deque[int] = field(factory=lambda: deque(maxlen=INSTANCES_KEPT))
     comebacks: int = 0
     back_by_s: float | None = None  # its agent is restarting, and is not suspected until then
+    doubted_s: float = float("-inf")  # when it last ceased to be ALIVE
 
     @property
     def node_id(self) -> str:

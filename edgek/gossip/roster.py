@@ -14,6 +14,9 @@ in the table, so that it can learn of the conflict, but appears in no view.
 A member that announces an agent restart (`pause`) stays alive for the announced time. It is not
 probed, and suspicions of that incarnation are ignored. If it is not back in time, it is suspected.
 
+A member whose link stalls repeatedly is suspected for `stall_s`. Each node learns that by itself,
+from how long its suspicions lasted. A new process or a longer outage teaches nothing.
+
 Each process has a random instance id. If an instance reappears after another has replaced it, two
 live processes share a node id. `clones.py` detects this for the local node.
 """
@@ -32,7 +35,7 @@ from edgek.gossip.member import Member
 from edgek.gossip.messages import Address, Alive, Claim, Dead, Known, Suspect
 from edgek.gossip.names import Names
 from edgek.gossip.settings import Settings
-from edgek.gossip.suspicion import Awareness, Grudge, Suspicion, patience
+from edgek.gossip.suspicion import Awareness, Grudge, Stalls, Suspicion, patience
 from edgek.gossip.timers import Timers
 from edgek.membership import Peer, State
 
@@ -66,6 +69,7 @@ class Roster:
         self.dead: set[str] = set()  # node ids in state DEAD
         self.changed_s = now
         self.turned_away = 0  # newcomers beyond MEMBERS_MAX
+        self._stalls = Stalls(settings)  # of any link
         self._timers = timers
         self._news = news
         self._awareness = awareness
@@ -342,7 +346,7 @@ class Roster:
             self.turned_away += 1
             return None
         grudge = Grudge(self.settings.grudge_half_s)
-        member = Member(alive, state, alive.incarnation, since_s, grudge)
+        member = Member(alive, state, alive.incarnation, since_s, grudge, Stalls(self.settings))
         self.members[alive.node_id] = member
         self._names.add(alive.name, alive.node_id)
         if member.live:
@@ -359,6 +363,8 @@ class Roster:
         """Applies a member's newer announcement, which also clears any suspicion."""
         if member.state is not State.ALIVE and alive.instance == member.alive.instance:
             member.grudge.add(now)  # a false suspicion: the same process is alive
+            member.stalls.add(member.doubted_s, now)
+            self._stalls.add(member.doubted_s, now)
         if alive.instance != member.alive.instance:
             self._watch_instance(member, alive)
         name = member.alive.name
@@ -388,6 +394,10 @@ class Roster:
         shortest = self.settings.suspicion_s(self.live_count) * stretch
         needed = max(0, min(self.settings.confirmations, self.live_count - 2))
         longest = shortest * self.settings.suspicion_max_mult
+        if member.stalls.expected(now):
+            shortest = max(shortest, self.settings.stall_s)
+        if self._stalls.expected(now):  # If nobody confirms it, our own link may be the cause.
+            longest = max(longest, self.settings.stall_s)
         self._become(member, State.SUSPECT, suspect.incarnation, now)
         member.suspicion = Suspicion(now, shortest, longest, needed, {suspect.accuser})
         self._timers.set(("suspect", member.node_id), member.suspicion.ends_s)
@@ -402,6 +412,8 @@ class Roster:
 
     def _become(self, member: Member, state: State, incarnation: int, now: float) -> None:
         was_live = member.live
+        if member.state is State.ALIVE:
+            member.doubted_s = now
         if member.state is not state:
             member.since_s = now
         member.state, member.incarnation = state, incarnation
@@ -472,4 +484,5 @@ class Roster:
             restarting=member is not None and member.back_by_s is not None,
             adrift=adrift(alive),
             indirect=member is not None and member.indirect,
+            stalls=member is not None and self._stalls.expected(member.since_s),
         )

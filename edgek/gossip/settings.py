@@ -58,6 +58,10 @@ class Settings:
     # health. Its count of false suspicions halves every `grudge_half_s`.
     patience_max: float = 4.0
     grudge_half_s: float = 60.0
+    # A stall is a silence of at most this long, after which the same process answers. A member that
+    # stalled twice within `stalls_kept_s` is suspected for this long, which delays its failover.
+    stall_s: float = 15.0
+    stalls_kept_s: float = 6 * 3600.0
 
     # --- silence ---------------------------------------------------------------------------
     # After this many probe intervals without any answer, several members are pinged at once.
@@ -129,6 +133,7 @@ WAN = evolve(
     probe_deadline_s=2.5,
     late_s=1.0,
     suspicion_mult=3.0,
+    stall_s=60.0,
     gossip_interval_s=0.5,
     gossip_fanout=4,
     push_pull_interval_s=60.0,

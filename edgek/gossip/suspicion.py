@@ -81,6 +81,23 @@ class Grudge:
         return self._amount * math.exp2(-(now - self._as_of_s) / self.half_s)
 
 
+@define
+class Stalls:
+    """Remembers when the last two stalls ended. A single one may be a cable that was replugged."""
+
+    settings: Settings
+    _ended_s: tuple[float, float] = (-math.inf, -math.inf)
+
+    def add(self, since_s: float, now: float) -> None:
+        """Counts a false suspicion, unless it was too short or too long or overlaps the last."""
+        fits = self.settings.suspicion_s(1) <= now - since_s <= self.settings.stall_s
+        if fits and since_s > self._ended_s[1]:
+            self._ended_s = self._ended_s[1], now
+
+    def expected(self, now: float) -> bool:
+        return now - self._ended_s[0] < self.settings.stalls_kept_s
+
+
 def patience(settings: Settings, grudge: float, their_score: int, our_score: int) -> float:
     """The multiplier for a suspicion timeout, from 1 to patience_max."""
     return min(settings.patience_max, 1.0 + max(grudge, their_score, our_score))

@@ -22,6 +22,7 @@ from edgek.network.links.route_plan import TUNNEL_PORT
 from edgek.network.nftables.expressions import INET, IPV4, IPV6
 from edgek.network.nftables.nfnl import Netfilter
 from edgek.network.nftables.verdicts import ACCEPT, DROP, TCP, UDP, Packet, Walk
+from edgek.node.address import vpn_towards
 from edgek.node.findings import ERROR, WARNING, Finding
 
 _POD, _OTHER_POD = "ek00000000001", "ek00000000002"
@@ -59,9 +60,10 @@ class Block(NamedTuple):
     by_policy: bool = False  # No rule drops it.
 
 
-def read_routes() -> list[Route]:
-    """Return the host's own IPv4 routes, the most specific first."""
-    found = []
+def read_routes(peers: Sequence[str] = ()) -> list[Route]:
+    """Return the host's own IPv4 routes, the most specific first. A VPN may keep its routes to the
+    `peers` in a table of its own."""
+    found = [Route(IPv4Network(p), vpn, "") for p in peers if p and (vpn := vpn_towards(p))]
     for line in Path("/proc/thread-self/net/route").read_text().splitlines()[1:]:
         device, target, gateway, *_, mask = line.split()[:8]
         if not device.startswith(("ek", "edgek", "*")):

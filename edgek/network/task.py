@@ -343,6 +343,8 @@ class _Reconciler:
             if not block or self._is_in_lan(block):
                 return
             await self._thread.run(self._repair, block)
+            # The device by which a peer's packets arrive may have changed.
+            self._foreign_dirty |= self._routes.dirty and bool(self.dataplane.health.firewall)
             self._routes.keep(block, self.tracker.view, first=not self._swept)
             self._link_events.uplinks_matter = self._routes.wanted
             self._link_events.ipv6_matters = self._routes.seeks_ipv6
@@ -439,7 +441,7 @@ class _Reconciler:
 
         flows = firewall.flows(
             self._config,
-            firewall.read_routes(),
+            firewall.read_routes(uses.peers),
             ipv6=bool(self._ipv6.prefix),
             peers=uses.peers,
             node_ports=uses.node_ports,
@@ -506,6 +508,10 @@ class _Reconciler:
             message = "Its pods have no network. " * blocking + overlaps
             self._health.report(
                 PART, ok=False, reason="LanOverlap", message=message, blocking=blocking
+            )
+        elif missing := self._routes.missing:
+            self._health.report(
+                PART, ok=False, reason="AddressMissing", message=missing, blocking=False
             )
         elif health.firewall:
             message = "\n".join(health.firewall)

@@ -2,6 +2,7 @@
 
 It prefers the network that a join chose, then the source address of the default route, then the
 first device that is neither loopback nor edgek's own. Temporary IPv6 addresses are skipped.
+A host that joined through a VPN keeps that address while the VPN's device is missing.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from collections.abc import Iterator
 from ipaddress import IPv6Address
 from pathlib import Path
 
-_SIOCGIFADDR = 0x8915  # netdevice(7)
+_SIOCGIFFLAGS, _SIOCGIFADDR, _IFF_POINTOPOINT = 0x8913, 0x8915, 0x10  # netdevice(7)
 _ANYWHERE = "192.0.2.1"  # TEST-NET-1 (RFC 5737): routed as any other, owned by nobody
 _ANYWHERE_IPV6 = "2001:db8:ffff:ffff::1"  # RFC 3849, likewise
 _ADDRESSES_IPV6 = Path("/proc/thread-self/net/if_inet6")
@@ -23,16 +24,38 @@ _OWN_PREFIXES = {"ek": 13, "eklb": 12}  # pods' host ends, announcements: length
 _OWN_DEVICES = ("edgek0", "edgek-vx", "edgek-wg")
 
 
-def node_address(configured: str = "", chosen: str = "") -> str:
+def node_address(configured: str = "", chosen: str = "", vpn: str = "") -> str:
     """An IPv4 address, or "" while the host has none (a board that boots before its network).
     `chosen` is the address that a join chose. The route to it gives that address while the host has
-    it, and the host's new address in that network after another DHCP lease."""
+    it, and the host's new address in that network after another DHCP lease. `vpn` is the device
+    that had it, if that is a VPN's."""
+    if vpn and not configured:
+        return chosen if is_held(chosen) else _devices().get(vpn, chosen)
     return (
         configured
         or (chosen and _of_route(chosen))
         or _of_route(_ANYWHERE)
         or next(iter(device_addresses()), "")
     )
+
+
+def is_held(address: str) -> bool:
+    """Whether a device of this host has that IPv4 address."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        try:
+            probe.bind((address, 0))
+        except OSError:
+            return False
+    return True
+
+
+def vpn_towards(address: str) -> str:
+    """The point-to-point device, such as WireGuard's or Tailscale's, from whose address this host
+    sends to that one, or "". Every routing table counts."""
+    source = _of_route(address)
+    name = next((name for name, own in _devices().items() if own == source), "")
+    flags = struct.unpack_from("H", _ask(name, _SIOCGIFFLAGS) or bytes(2))[0]
+    return name if flags & _IFF_POINTOPOINT else ""
 
 
 def node_address_ipv6() -> str:
@@ -77,19 +100,25 @@ def _source(family: int, to: str) -> str:
 
 
 def device_addresses() -> tuple[str, ...]:
-    """The first IPv4 address of each device that is neither loopback nor edgek's own."""
-    found = []
+    """The first IPv4 address of each device that is neither loopback nor edgek's own. Docker's
+    bridges come last, because a token has room for only a few addresses."""
+    found = _devices()
+    return tuple(found[n] for n in sorted(found, key=lambda n: n.startswith(("docker", "br-"))))
+
+
+def _devices() -> dict[str, str]:
+    names = (n for _, n in socket.if_nameindex() if n not in ("lo", *_OWN_DEVICES))
+    answers = {name: _ask(name, _SIOCGIFADDR) for name in names if not _is_own(name)}
+    return {name: socket.inet_ntoa(answer[4:8]) for name, answer in answers.items() if answer}
+
+
+def _ask(device: str, request: int) -> bytes:
+    """Empty if the device is gone, or has no such value."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        for _, name in socket.if_nameindex():
-            if name == "lo" or name in _OWN_DEVICES or _is_own(name):
-                continue
-            request = struct.pack("256s", name.encode()[:15])
-            try:
-                answer = fcntl.ioctl(probe.fileno(), _SIOCGIFADDR, request)
-            except OSError:
-                continue  # a device without an IPv4 address
-            found.append(socket.inet_ntoa(answer[20:24]))
-    return tuple(found)
+        try:
+            return fcntl.ioctl(probe, request, struct.pack("256s", device.encode()[:15]))[16:]
+        except OSError:
+            return b""
 
 
 def _is_own(name: str) -> bool:

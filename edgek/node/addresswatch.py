@@ -33,10 +33,10 @@ class AddressWatch:
         self.address = look()
 
     @classmethod
-    def of(cls, configured: str, chosen: Callable[[], str] = str) -> AddressWatch:
+    def of(cls, configured: str, chosen: Callable[[], tuple[str, ...]] = tuple) -> AddressWatch:
         """`configured`: Config.node_ip; when stated, it never changes. `chosen` returns the address
-        that a join chose, or ""."""
-        return cls(lambda: node_address(configured, chosen()))
+        that a join chose and its VPN device, as `node_address` takes them."""
+        return cls(lambda: node_address(configured, *chosen()))
 
     @classmethod
     def of_ipv6(cls, *, carried: bool) -> AddressWatch:

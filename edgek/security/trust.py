@@ -149,20 +149,26 @@ def save_seeds(folder: Path, seeds: Iterable[Seed]) -> None:
 
 
 def chosen_address(state_dir: Path) -> str:
-    """The address that a join chose for this host, or "". An unreadable file counts as none."""
+    return chosen_network(state_dir)[0]
+
+
+def chosen_network(state_dir: Path) -> tuple[str, str]:
+    """The address that a join chose for this host and the VPN device that had it, each or "". An
+    unreadable file counts as none."""
     try:
         data = files.read_private(state_dir / FOLDER / ADDRESS_FILE)
         if data is None:
-            return ""
-        return str(IPv4Address(files.load(data, ADDRESS_FORMAT, ADDRESS_FILE).get("address")))
+            return "", ""
+        saved = files.load(data, ADDRESS_FORMAT, ADDRESS_FILE)
+        return str(IPv4Address(saved.get("address"))), str(saved.get("vpn", ""))
     except (EdgekError, ValueError):
-        return ""
+        return "", ""
 
 
-def choose_address(state_dir: Path, address: str) -> None:
+def choose_address(state_dir: Path, address: str, vpn: str = "") -> None:
     """Saves the choice; "" leaves it to the default route again. Raises StoreUnavailable."""
     path = state_dir / FOLDER / ADDRESS_FILE
     if address:
-        files.write_private(path, files.dump({"address": address}, ADDRESS_FORMAT))
+        files.write_private(path, files.dump({"address": address, "vpn": vpn}, ADDRESS_FORMAT))
     else:
         files.remove(path)

@@ -16,7 +16,8 @@ JOIN_S = 60.0
 class Absences:
     """Counts each absence when it ends, because only then is it known whose it was. A node that is
     cut off sees all others as away, but it counts the absence as its own, as the others do.
-    An absence that begins while either of the two hosts is joining does not count."""
+    An absence that begins while either of the two hosts is joining does not count, nor does a
+    stall that membership expected."""
 
     def __init__(self, me: str, snapshot: Snapshot) -> None:
         self._me, self._snapshot = me, snapshot
@@ -34,13 +35,17 @@ class Absences:
         returned -= joining
         if before.cut_off is not None and presence.cut_off is None:
             only_joins = bool(joining) and joining == before.away.keys()
-            if not only_joins and not self._is_joining(before.cut_off.since, self._me):
+            excused = only_joins or (before.stalls and not before.away)
+            if not excused and not self._is_joining(before.cut_off.since, self._me):
                 returned.add(self._me)
         for name in returned:
             key = ObjectKey(Node.KIND, "", name)
             series = self._snapshot.history.series(key, "away", "NodeFlapping", WINDOW_S)
             series.what = "the host comes and goes: it lost contact with the cluster"
-            series.remedy = f"check its power and network; `edgek drain {name}` keeps pods off it"
+            series.remedy = (
+                f"check its power and network; `edgek drain {name}` keeps pods off it. If its link "
+                'stalls for over 10 s, set gossip_preset = "wan" in every host\'s agent.toml'
+            )
             series.add(now)
 
     def _is_joining(self, at: float, *names: str) -> bool:

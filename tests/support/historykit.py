@@ -52,10 +52,11 @@ class HistoryBench(Bench):
     def findings(self):
         return [(key, f) for key, verdict in self.summary().objects for f in verdict.findings]
 
-    def see_away(self, *names, cut_off=False):
+    def see_away(self, *names, cut_off=False, stalls=False):
         """Make exactly these nodes unreachable."""
         away = {name: Away(self.now) for name in names}
-        self.cache.present(NodeLiveness(away, cut_off=Away(self.now) if cut_off else None))
+        since = Away(self.now) if cut_off else None
+        self.cache.present(NodeLiveness(away, cut_off=since, stalls=stalls))
         self.transitions.absences.look(self.now)
 
     def start_again(self, pod, restarts, *, ran_s=3, reason="Error", waiting=None, timed=True):

@@ -23,6 +23,7 @@ RTM_NEWLINK, RTM_DELLINK, RTM_NEWADDR, RTM_DELADDR, RTM_NEWROUTE, RTM_DELROUTE =
     24,
     25,
 )
+RT_TABLE_MAIN, RT_TABLE_LOCAL = 254, 255
 GROUPS = 1 | 0x10 | 0x40 | 0x100 | 0x400  # RTMGRP_LINK, IPV4_IFADDR, _ROUTE, IPV6_IFADDR, _ROUTE
 _NODE_DEVICE_NAME = NODE_DEVICE.encode() + b"\0"
 _HOST_END = re.compile(rb"ek[0-9a-f]{11}\0")
@@ -64,6 +65,7 @@ class LinkEvents:
             lost = lost or type_ in (RTM_DELADDR, RTM_DELROUTE) or ours
             if type_ == RTM_NEWROUTE:  # The kernel adds its own when a network appears.
                 lost = lost or self.lans_matter or data[21] == RTPROT_KERNEL
+                moved = moved or data[20] not in (RT_TABLE_MAIN, RT_TABLE_LOCAL)  # a VPN's table
             freed = freed or (type_ == RTM_DELROUTE and data[21] != RTPROT_EDGEK)  # rtm_protocol
             # The kernel takes a device's routes with it when it goes down, and says no word of
             # them; so a change of any device that is not a pod's counts.

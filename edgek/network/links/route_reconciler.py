@@ -37,8 +37,8 @@ from edgek.network.links.wireguard import WireGuardConfig, WireGuardLink
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.render import packed, raw
 from edgek.network.pools import allowed_nodes, spans_of
-from edgek.node.address import node_address
-from edgek.security.trust import chosen_address
+from edgek.node.address import is_held, node_address
+from edgek.security.trust import chosen_network
 from edgek.security.wirekey import verified_offer
 
 
@@ -81,6 +81,7 @@ class RouteReconciler:
         self.claims: dict[str, int] = {}  # the addresses that stand here, with their epochs
         self.behind = False  # The store may be stale, so no address is taken or given up.
         self.dirty = True  # something that leads to peers or bars the way may have changed
+        self.missing = ""  # the message while no device has this host's address
         self.lifetime_s = 0  # of the addresses that it carries, unless renewed; 0: none ends
         self.seeks_ipv6 = False  # an address is ours to announce, and no device is on its network
 
@@ -133,13 +134,21 @@ class RouteReconciler:
         if self._around is None:
             self._around = self._read_peers(view)
         key, why = self._encrypt(block)
-        chosen = chosen_address(self._config.state_dir) if self._around else ""
+        chosen, vpn = chosen_network(self._config.state_dir)
+        own = node_address(self._config.node_ip, chosen, vpn) if self._around or vpn else ""
+        self.missing = ""
+        if own and not is_held(own):
+            device = vpn if own == chosen and vpn else "the device that has it"
+            self.missing = (
+                f"This host's address {own} is missing, so other hosts cannot reach it. Bring up "
+                f"{device}, or set node_ip in agent.toml to another address and restart the agent."
+            )
         want = plan(
             self._around,
             encryption=self._config.encryption,
             own_key=key,
             own_block=block,
-            own_address=node_address(self._config.node_ip, chosen) if self._around else "",
+            own_address=own,
             interfaces=self._peers.interfaces() if self._around else (),
             pod_cidr=self._config.pod_cidr,
             ipv6=bool(self._prefix),

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 import trio
 
-from edgek.node.address import device_addresses, node_address, node_address_ipv6
+from edgek.agent.daemon import joined_network
+from edgek.node.address import device_addresses, node_address, node_address_ipv6, vpn_towards
 from edgek.node.addresswatch import AddressWatch
+from edgek.security.trust import ADDRESS_FILE, FOLDER, choose_address, chosen_network
+from edgek.util.files import write_private
 from tests.support.netns import Namespace, skip_unless_possible
 
 pytestmark = pytest.mark.netns
@@ -86,6 +91,38 @@ def test_the_network_that_a_join_chose_wins_over_the_default_route(host: Namespa
     assert node_address("", "198.51.100.7") == "10.0.2.15"
     host.sh("ip address add 198.51.100.8/24 dev eth0")
     assert node_address("", "198.51.100.7") == "198.51.100.8", "another lease"
+
+
+def test_an_address_of_a_vpn_is_kept_while_its_device_is_missing(host: Namespace, tmp_path) -> None:
+    def vpn(address: str) -> None:
+        host.sh("ip tuntap add tun0 mode tun && ip link set tun0 up")
+        host.sh(f"ip address add {address}/32 dev tun0")
+        host.sh("ip route add 100.64.0.2 dev tun0 table 52")
+
+    host.sh("ip address add 10.0.2.15/24 dev eth0 && ip route add default via 10.0.2.2")
+    host.sh("ip rule add lookup 52")
+    host.sh("ip link add br-1 type bridge && ip address add 172.18.0.1/16 dev br-1")
+    vpn("100.64.0.1")
+    assert device_addresses() == ("10.0.2.15", "100.64.0.1", "172.18.0.1")
+    assert [vpn_towards(a) for a in ("100.64.0.2", "10.0.2.2", "::1")] == ["tun0", "", ""]
+    (tmp_path / FOLDER).mkdir()
+    choose_address(tmp_path, "10.0.2.15")
+    assert joined_network(tmp_path) == ("10.0.2.15", "")
+    choose_address(tmp_path, "100.64.0.1")
+    assert joined_network(tmp_path) == ("100.64.0.1", "tun0")
+    host.sh("ip link delete tun0")
+    assert node_address("", *chosen_network(tmp_path)) == "100.64.0.1"
+    assert node_address("10.0.2.15", *chosen_network(tmp_path)) == "10.0.2.15"
+    vpn("100.64.0.9")
+    assert node_address("", *chosen_network(tmp_path)) == "100.64.0.9", "after a new login"
+
+
+@pytest.mark.parametrize(("name", "vpn"), [("address-1.json", ""), ("address-1-vpn.json", "wg0")])
+def test_a_saved_choice_is_read(tmp_path, name: str, vpn: str) -> None:
+    (tmp_path / FOLDER).mkdir()
+    saved = Path(__file__).parents[3] / "fixtures" / "join" / name
+    write_private(tmp_path / FOLDER / ADDRESS_FILE, saved.read_bytes())
+    assert chosen_network(tmp_path) == ("100.64.0.1", vpn)
 
 
 def test_the_ipv6_address_that_others_know_is_one_that_lasts(host: Namespace) -> None:

@@ -314,6 +314,18 @@ def test_a_host_that_comes_and_goes_is_named_by_the_others_and_by_itself(bench, 
             bench.see_away(*names, cut_off=len(names) > 1)
             bench.advance(10)
     assert [(key.name, f.type) for key, f in bench.findings()] == [(blamed, "NodeFlapping")]
+    assert all('gossip_preset = "wan"' in f.remedy for _, f in bench.findings())
+
+
+@pytest.mark.parametrize(
+    ("stalls", "away", "found"), [(True, (), 0), (False, (), 1), (True, ("n2", "n3"), 1)]
+)
+def test_an_expected_stall_is_no_lost_contact_unless_it_lasts(bench, stalls, away, found):
+    for _ in range(3):
+        bench.see_away(*away, cut_off=True, stalls=stalls)
+        bench.advance(5)
+        bench.see_away(stalls=stalls)
+    assert len(bench.findings()) == found
 
 
 @pytest.mark.parametrize(
