@@ -45,7 +45,7 @@ from edgek.cache.history import Finding
 from edgek.cache.node_liveness import away_since, is_back
 from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.lifecycle import podgc
-from edgek.controllers.nodes import taint_eviction
+from edgek.controllers.nodes import image_moves, taint_eviction
 from edgek.controllers.partition import failover, voter_warning
 from edgek.controllers.partition.policy import (
     away_message,
@@ -103,7 +103,7 @@ def _controllers(host: Host) -> Iterator[Controller]:
     name = host.config.node_name
     yield ephemeral.make(name)
     yield from (scheduler.make(name), podgc.make(name), taint_eviction.make())
-    yield _device_moves(name)
+    yield from (_device_moves(name), image_moves.make(name))
     if host.voters is not None:
         yield from (failover.make(name, host.voters), voter_warning.make(host.voters))
 

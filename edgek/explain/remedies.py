@@ -20,12 +20,15 @@ from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.podspec.state import AWAITS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
+from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.storage.matching import why_unmatched
 from edgek.controllers.storage.problems import why_unusable
+from edgek.controllers.workloads.moves import by_hand
 from edgek.explain.findings import top_workload
 from edgek.explain.settled import UNSETTLED, Settled
 from edgek.scheduling.demand import room
 from edgek.scheduling.filters import condition_taints, refusals
+from edgek.scheduling.images import architecture, suits
 from edgek.scheduling.topology import Topology
 
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.
@@ -38,6 +41,7 @@ _MISSING_KEY = re.compile(r"couldn't find key (\S+) in (ConfigMap|Secret) \S+/(\
 _LASTING = re.compile(r"non-existent key|hostPath |edgek-shares/|needs the handler|CDI spec ")
 # A part of the scheduler's message, and what helps. The first that matches counts.
 _UNSCHEDULABLE = (
+    ("is only for", "name another image with `{edit}`, or see why no host takes this one: {why}"),
     (
         "has its volume on node",
         "bring that host back, or follow the claim's line of `edgek status`",
@@ -153,6 +157,10 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
         known = tuple(found.key for found in snapshot.indexed(Image, "reference", image))
         if hint := message.partition(HINT)[2].removesuffix(")"):  # Its node knows more.
             remedy = hint
+        node, built = snapshot.get(Node, "", pod.spec.node_name or ""), built_for(image, snapshot)
+        if node is not None and not suits(architecture(node), built):
+            move = f"{by_hand(pod, snapshot)}, or " * claims.keeps_data_on_node(pod, snapshot)
+            remedy = f"it is only for {' and '.join(sorted(built))}, so {move}{remedy}"
         remedy += f", or correct its name: {edit}"
         return Settled(UNSETTLED, remedy=remedy, causes=known, topic=f"image {image}")
     if missing := _MISSING.search(message):

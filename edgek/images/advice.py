@@ -17,6 +17,7 @@ _DENIED = re.compile(
     re.IGNORECASE,
 )
 _UNKNOWN = re.compile(r"manifest unknown|name unknown|(?:artifact|repository) \S* ?not found")
+NO_PLATFORM = re.compile("no image found in (image index|manifest list) for architecture")
 _RESTART = "to /etc/edgek/agent.toml and restart the agent"
 
 

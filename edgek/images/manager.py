@@ -102,6 +102,7 @@ class Images:
         self.access = Access(imported.state_dir, runtime)
         self.sharing: Callable[[], Shared | None] = lambda: None  # None on a lone host
         self.failed: set[str] = set()  # the references that `ensure` last failed for
+        self.foreign: set[str] = set()  # the ids of images that this host has but cannot run
         self._ensuring: dict[trio.CancelScope, str] = {}  # calls of `ensure`, and for which image
         self.pulled: Callable[[], None] = lambda: None  # called after each pull
         self._runtime = runtime
@@ -131,6 +132,7 @@ class Images:
                     image = await self._ensure(reference, policy, event, known)
                     built = architectures.normalised(image.architecture)
                     if not runs(architectures.OWN, built):
+                        self.foreign.add(image.id)
                         raise ImageUnavailable.wrong_architecture(reference, built, event)
                     self.failed.discard(reference)
                     return image
@@ -182,6 +184,9 @@ class Images:
         except RuntimeFailed as error:
             message = error.message.removeprefix(f"pull image {reference}: ")
             own = name.startswith(image_names.LOCAL)  # it cannot come from a registry
+            if found is None and advice.NO_PLATFORM.search(message):
+                other = "other architectures"
+                raise ImageUnavailable.wrong_architecture(reference, other, event) from error
             refused = not own and advice.is_refusal(reference, message)
             if found is not None and not refused:
                 event("Warning", "PullFailed", f"{error.message}; using the local image")

@@ -24,6 +24,7 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.pod import Pod
 from edgek.cache.cache import Cache
 from edgek.config import Config
+from edgek.controllers.scheduler.architectures import mixed
 from edgek.errors import EdgekError, RuntimeFailed, Unavailable
 from edgek.images import architectures
 from edgek.images.access import is_granted
@@ -80,6 +81,9 @@ class Sharing:
         self._sources: dict[str, object] = {}  # of the references that pods could not get
         self._copying: dict[str, trio.Lock] = {}  # by id
         self._progress: dict[str, tuple[int, int]] = {}  # id -> bytes copied, and their total
+        node = self.snapshot.get(Node, "", self.me)
+        before = (node and node.status.image_store) or NodeImages()
+        self._platforms = {each.image: each for each in before.platforms}
 
     def is_on(self) -> bool:
         """A lone host publishes nothing, so that an older edgek can still open its store."""
@@ -284,6 +288,7 @@ class Sharing:
             nursery.start_soon(self._watch)
             nursery.start_soon(self._copy_missing)
             nursery.start_soon(self._await_peer)
+            nursery.start_soon(self._ask_registries)
             while True:
                 self._due, patience_s = trio.Event(), inf
                 try:
@@ -309,6 +314,14 @@ class Sharing:
         if (current := self._peers.current()) is not None:
             await current.wait()
             self._due.set()
+
+    async def _ask_registries(self) -> None:
+        with self._cache.changes((Node, Member)) as changes:
+            while not mixed(self.snapshot):
+                await changes.wait()
+        from edgek.images import platforms
+
+        await platforms.run(self._cache, self.me, self._platforms, self._report)
 
     async def _round(self) -> None:
         if not self.is_on():
@@ -350,11 +363,14 @@ class Sharing:
         if no_space_for is None:
             no_space_for = (self._health.image_store or NodeImages()).no_space_for
         held = sorted(map(self._held, self._collector.images), key=lambda held: held.id)
-        self._health.report_image_store(NodeImages(images=tuple(held), no_space_for=no_space_for))
+        platforms = tuple(self._platforms.values())
+        store = NodeImages(images=tuple(held), no_space_for=no_space_for, platforms=platforms)
+        self._health.report_image_store(store)
 
     def _held(self, image: StoredImage) -> HeldImage:
         pulled = [name for name in image.names if name not in self._imported.names]
         pulled = [name for name in pulled if not name.endswith("/edgek-transfer:latest")]
+        pulled = [] if image.id in self._images.foreign else pulled
         repositories = {image_names.repository(name) for name in pulled}
         digests = [d for d in image.digests if d.partition("@")[0] in repositories]
         grants = self._images.access.grants(image.id)

@@ -1,4 +1,4 @@
-"""Rules out nodes for which a pod's imported image is not built, and scores the others by the
+"""Rules out nodes for which a pod's image is not built, and scores the others by the
 images that they already have, since a pull can take minutes.
 
 As in kube-scheduler's ImageLocality, the score rises from 0 at MB_MIN to 100 at MB_MAX per
@@ -9,7 +9,7 @@ that have all of its images, whatever their size.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image
@@ -43,16 +43,27 @@ def holders(id: str, nodes: Iterable[Node]) -> list[str]:
     return [name for name, store in stores if store and any(i.id == id for i in store.images)]
 
 
+def has_pulled(node: Node, reference: str) -> bool:
+    names = {prefix + _tagged(reference) for prefix in ("", "docker.io/", "docker.io/library/")}
+    store = node.status.image_store
+    return store is not None and any(names.intersection(held.names) for held in store.images)
+
+
+def suits(host: str, built: Collection[str]) -> bool:
+    """Whether an image with these architectures, or with unknown ones, may go to the host."""
+    return not built or any(runs(host, each) for each in built)
+
+
 def wrong_architecture(
-    pod: Pod, rooms: Sequence[NodeUsage], named: Callable[[str], Sequence[Image]]
+    pod: Pod, rooms: Sequence[NodeUsage], built_for: Callable[[str], Collection[str]]
 ) -> dict[str, str]:
-    """Map each node that cannot run one of the pod's imported images to the reason."""
+    """Map each node that cannot run one of the pod's images to the reason."""
     refused: dict[str, str] = {}
     for container in (*pod.spec.init_containers, *pod.spec.containers):
-        found = named(container.image or "")
+        found = built_for(container.image or "")
         for room in rooms if found else ():
-            if chosen(found, host := architecture(room.node)) is None:
-                built = " and ".join(sorted({image.spec.architecture for image in found}))
+            if not suits(host := architecture(room.node), found):
+                built = " and ".join(sorted(found))
                 reason = f"node(s) were {host}, but image {container.image} is only for {built}"
                 refused.setdefault(room.name, reason)
     return refused

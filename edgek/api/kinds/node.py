@@ -98,9 +98,19 @@ class HeldImage:
 
 
 @frozen(kw_only=True)
+class ImagePlatforms:
+    """What a registry has told the node about an image."""
+
+    image: str  # As pods name it.
+    architectures: tuple[str, ...] = ()  # Those that it is built for. Empty without an answer.
+    serial: int = 0  # If nodes disagree, the highest counts.
+
+
+@frozen(kw_only=True)
 class NodeImages:
     images: tuple[HeldImage, ...] = ()  # All images on the node.
     no_space_for: tuple[str, ...] = ()  # The ids of spare copies that another node must keep.
+    platforms: tuple[ImagePlatforms, ...] = ()  # Only in a cluster of several architectures.
 
 
 @frozen(kw_only=True)

@@ -27,7 +27,7 @@ _NO_DATA = ("/dev/", "/etc/", "/run/", "/sys/", "/var/run/")
 
 
 def reconcile(pod: Pod, lacks: Condition, snapshot: Snapshot, now: float) -> Result:
-    if not podstate.is_active(pod) or _why_it_stays(pod, snapshot):
+    if not podstate.is_active(pod) or why_it_stays(pod, snapshot):
         return DONE
     since = times.to_epoch(lacks.last_transition_time) if lacks.last_transition_time else 0.0
     if (left_s := times.left_s(since, PATIENCE_S, now)) > 0:
@@ -55,12 +55,12 @@ def remedy(pod: Pod, lacks: Condition, snapshot: Snapshot) -> str:
             return f"on node {node}, give its nodes mode 0666 with a udev rule; then run: {again}"
         is_last = pod.spec.restart_policy == "Never" or podstate.is_terminal(pod)
         return grant + f"; then run: {command('delete', pod.key)}" * is_last
-    stays = _why_it_stays(pod, snapshot)
+    stays = why_it_stays(pod, snapshot)
     where = f" (the pod stays there because {stays})" if stays else " or to another granted node"
     return f"attach the device to node {node}{where}; `edgek get devices` shows what each has"
 
 
-def _why_it_stays(pod: Pod, snapshot: Snapshot) -> str:
+def why_it_stays(pod: Pod, snapshot: Snapshot) -> str:
     if pod.metadata.controller_ref() is None or on_node_lost(pod) is OnNodeLost.PER_NODE:
         return "nothing would replace it"
     paths = {v.name: f"{v.host_path.path}/" for v in pod.spec.volumes if v.host_path is not None}

@@ -42,6 +42,7 @@ from edgek.controllers.partition.policy import is_spare
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import put_status
+from edgek.controllers.scheduler import architectures
 from edgek.controllers.scheduler.placement import Placement, Placer
 from edgek.controllers.workloads.creator_grace import MADE_BY, creator_grace_s
 from edgek.scheduling.ownership import claim_shard
@@ -135,13 +136,15 @@ def _by_priority(
 
 
 def _delay_s(pod: Pod, snapshot: Snapshot, node_name: str, now: float) -> float:
-    """Return the seconds to leave the pod to its creator or, if it is surplus, to its ReplicaSet.
+    """Return the seconds to wait for the pod's creator, its registry or, if surplus, its set.
 
     A creator that became unreachable after creating the pod gets no time. One that created it while
     considered unreachable is in fact live, and keeps its grace period.
     """
     if is_spare(pod, snapshot, now) or _is_surplus(pod, snapshot, now):
         return BACK_S  # ReplicaSets delete nothing for this long after a node returns
+    if left_s := architectures.wait_s(pod, snapshot, now):
+        return left_s
     if claim_shard(pod, snapshot.find):
         return 0.0  # Its creator leaves it to the home node of its claim.
     away = snapshot.presence.away.get(pod.metadata.annotations.get(MADE_BY, ""))

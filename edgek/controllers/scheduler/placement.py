@@ -16,13 +16,13 @@ from attrs import frozen
 
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Namespace, Node
-from edgek.api.kinds.image import Image
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.policies import PodDisruptionBudget
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.writes import revision
+from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.scheduler.needs import needs, refusal
 from edgek.controllers.scheduler.priority import may_preempt, priorities
 from edgek.controllers.storage.planner import NO_CLAIMS, Choice, VolumeFit, VolumePlanner
@@ -72,7 +72,7 @@ def _with_images(
     fit: VolumeFit, pod: Pod, rooms: Sequence[NodeUsage], snapshot: Snapshot
 ) -> VolumeFit:
     """Also refuse the nodes of the wrong architecture. As for volumes, preemption cannot help."""
-    wrong = wrong_architecture(pod, rooms, partial(snapshot.indexed, Image, "reference"))
+    wrong = wrong_architecture(pod, rooms, partial(built_for, snapshot=snapshot))
     return attrs.evolve(fit, refused={**fit.refused, **wrong}) if wrong else fit
 
 

@@ -47,7 +47,7 @@ def _places(name: str, own: Path) -> list[Place]:
     tables = {(table.get("prefix") or table["location"]).rstrip("/"): table for table in listed}
     table, head = {}, ""
     for prefix in sorted(tables, key=len):  # The longest one counts.
-        if match := re.match(re.escape(prefix).replace(r"\*", "[^/]*") + "(?=[/:]|$)", name):
+        if match := re.match(re.escape(prefix).replace(r"\*", "[^/]*") + "(?=[/:@]|$)", name):
             table, head = tables[prefix], match[0]
     if table.get("blocked"):
         raise Forbidden(f"{head} is blocked in Podman's registries.conf")
@@ -55,7 +55,8 @@ def _places(name: str, own: Path) -> list[Place]:
     found = []
     for entry in (*(m for m in mirrors if m.get("pull-from-mirror") != "digest-only"), table):
         host, _, rest = (entry.get("location", head).rstrip("/") + name[len(head) :]).partition("/")
-        (path, _, tag), insecure = rest.rpartition(":"), bool(entry.get("insecure"))
+        path, _, tag = rest.rpartition("@" if "@" in rest else ":")
+        insecure = bool(entry.get("insecure"))
         found.append(Place(host, path, tag, insecure, _tls(host, insecure, own)))
     return found
 

@@ -62,6 +62,7 @@ class Registries:
         self.plain: set[str] = set()  # the insecure hosts that have answered without TLS
         self.challenges: dict[str, str] = {}  # by host
         self.limited: dict[tuple[str, Credentials | None], float] = {}  # until when, monotonic
+        self.built: dict[str, list[str]] = {}  # the architectures, by digest
 
     async def look(self, name: str, logins: Sequence[Credentials], down: dict[str, str]) -> Tag:
         """`down` collects the outages of one check, by host. Raises EdgekError."""
@@ -95,6 +96,18 @@ class Tag:
             self.digest = f"sha256:{hashlib.sha256(body).hexdigest()}"
             self._documents[self.digest] = body
         return self
+
+    async def architectures(self) -> list[str]:
+        """Those that the image is built for; none if that is unclear. Raises EdgekError."""
+        built = self._shared.built
+        with suppress(*_MALFORMED):
+            if self.digest not in built:
+                manifest = await self._get("manifests", self.digest)
+                found = [entry["platform"] for entry in manifest.get("manifests", ())]
+                found = found or [await self._get("blobs", manifest["config"]["digest"])]
+                names = {it["architecture"][:20] for it in found if it["os"] == "linux"}
+                built[self.digest] = [name for name in names if name.isalnum()][:20]
+        return built.get(self.digest, [])
 
     async def compare(self, old: Sequence[str], ids: set[str], hosts: Collection[str]) -> Offer:
         """Describe the tag's image for a workload whose own has the digests `old` and one of these
