@@ -87,7 +87,8 @@ def start(record: Record) -> None:
     uid = pwd.getpwnam(USER).pw_uid
     # At shutdown the agent ends its pods, so it must be stopped before their user manager.
     write(record, {_ORDERING: f"[Unit]\nAfter=user@{uid}.service\n".encode()})
-    run("systemctl", "start", "dbus.service", check=False)  # A new one would wait for a boot.
+    if run("systemctl", "is-active", "dbus.service", check=False).returncode != 0:  # It is new.
+        run("systemctl", "restart", "dbus.service", "systemd-logind.service", check=False)
     run("loginctl", "enable-linger", USER)
     run("systemctl", "start", f"user@{uid}.service")
     if record.restart_needed:
