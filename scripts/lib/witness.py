@@ -30,6 +30,7 @@ PACKAGES = {
 # It names no volume: a runtime would make an anonymous one, which a new container does not get.
 CONFIG = {
     "User": f"{USER}:{USER}",
+    "StopSignal": "SIGINT",  # As process 1, Python ignores SIGTERM until the agent has started.
     "Cmd": [f"/{VENV}/bin/python", "-I", "-m", "edgek.cli.host.witness"],
     # /dev/shm is writable even if the root is read-only.
     "Env": [f"PATH=/{VENV}/bin", "EDGEK_WITNESS=true", "EDGEK_RUN_DIR=/dev/shm/edgek",

@@ -1,7 +1,6 @@
 """The witness image's program: it checks the container, joins once, and runs the agent."""
 
 import os
-import signal
 import sys
 from pathlib import Path
 
@@ -48,7 +47,6 @@ def join(config: Config, token: str) -> None:
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # Process 1 would ignore it.
     try:
         check(config := load({}, os.environ))
         if identity.is_new(config.state_dir):
