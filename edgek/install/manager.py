@@ -79,4 +79,4 @@ def package_differs() -> bool:
         return False
     stamp = VENV / STAMP
     with _PACKAGED.open("rb") as file:
-        return not stamp.exists() or stamp.read_bytes() not in file.read(4096)
+        return not stamp.exists() or stamp.read_bytes() not in file.read(65536)

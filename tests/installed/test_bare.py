@@ -96,7 +96,7 @@ def test_the_package_installs_upgrades_and_leaves_the_data(boot, file, package, 
     content = file.read_bytes()
     payload = content[content.index(b"\x1f\x8b") :]
     old, new = (hashlib.sha256(data).hexdigest().encode() for data in (payload, payload + b"\0"))
-    content = content.replace(old, new, 1).replace(b"\nversion=", b"\nversion=9", 1)
+    content = content.replace(old, new).replace(b"\nversion=", b"\nversion=9", 1)
     newer = pack(content + b"\0", tmp_path)
     for path in (file, package, newer):
         shutil.copy(path, host.path("/srv"))
