@@ -98,9 +98,10 @@ def test_the_helpers_work(host):
     host.run("systemd-run -q -u forward edgek port-forward deploy/hello 8099:8080")
     eventually(lambda: host.attempt("curl -f localhost:8099").returncode == 0, "port-forward")
     host.run("systemctl stop forward; mkdir /srv/built")
-    made = "configMapGenerator: [{name: built, options: {disableNameSuffixHash: true}}]"
-    host.run("cat > /srv/built/kustomization.yaml; ln -s /srv/built /etc/edgek", made)
-    eventually(lambda: host.attempt("edgek get cm built").returncode == 0, "the kustomization")
+    made = 'services: {web: {image: "localhost/edgek-hello:1", restart: always}}'
+    host.run("cat > /srv/built/compose.yaml; ln -s /srv/built /etc/edgek", made)
+    eventually(lambda: "web" in host.run("edgek get deploy -A"), "the Compose project")
+    host.settle()
     host.run("mkdir own; echo 'from edgek import manifests as m' > own/mine.py")
     host.run("cat > app.py", APPLICATION)
     assert "from-my-package" in host.run("PYTHONPATH=~/own edgek render -f app.py")
