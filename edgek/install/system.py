@@ -47,5 +47,8 @@ def exclusive() -> Iterator[None]:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise InstallError("Another edgek install, uninstall or host is running.") from None
+            raise InstallError(
+                "An earlier `edgek install`, `edgek uninstall` or `edgek host` is still running on "
+                "this host. Nothing was changed. Try again when it has ended."
+            ) from None
         yield

@@ -48,6 +48,11 @@ class Cluster:
                 raise
             step("This login is not in the group edgek, so sudo is used on this host")
             self._edgek = ["sudo", *self._edgek, "--socket", client.path]
+            if subprocess.run(["sudo", "true"]).returncode != 0:
+                raise Failure(
+                    "only an administrator of the cluster can do this",
+                    "log in as a member of the group edgek, or as a user who may use sudo",
+                ) from None
 
     def run(self, *argv: str) -> subprocess.CompletedProcess[bytes]:
         return subprocess.run([*self._edgek, *argv], stdout=subprocess.PIPE)
@@ -120,7 +125,8 @@ class Host:
             done = self._run(["sh", "-c", ":"])
         if done.returncode != 0:
             said = done.stderr.decode(errors="replace").strip()
-            hint = "a password needs a terminal; or log in as root, or as a user who may use sudo"
+            how = "check the password" if sys.stdin.isatty() else "a password needs a terminal"
+            hint = f"{how}; or log in as root, or as a user who may use sudo"
             raise Failure(f"sudo does not work on {self.name}: {said}", hint)
 
     def _command(self, argv: list[str]) -> list[str]:

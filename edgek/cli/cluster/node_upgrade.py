@@ -90,6 +90,7 @@ def _reach(stack: ExitStack, member: dict[str, Any], is_here: bool) -> Host:
 
 def _accept(cluster: Cluster, unsettled: bool) -> Accepted:
     """The causes that may be there after each host, because they are there now."""
+    step("Checking that the cluster is Settled")
     if not unsettled and not _wait(cluster, set(), BEGIN_S):
         return set()
     causes = _causes(cluster)
