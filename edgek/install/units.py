@@ -87,6 +87,9 @@ def start(record: Record) -> None:
     uid = pwd.getpwnam(USER).pw_uid
     # At shutdown the agent ends its pods, so it must be stopped before their user manager.
     write(record, {_ORDERING: f"[Unit]\nAfter=user@{uid}.service\n".encode()})
+    if not Path(f"/run/user/{uid}").exists():
+        # Podman then starts as after a boot, and cannot restore pods whose locks are still taken.
+        Path(f"/dev/shm/libpod_rootless_lock_{uid}").unlink(missing_ok=True)
     if run("systemctl", "is-active", "dbus.service", check=False).returncode != 0:  # It is new.
         run("systemctl", "restart", "dbus.service", "systemd-logind.service", check=False)
     run("loginctl", "enable-linger", USER)

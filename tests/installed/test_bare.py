@@ -125,6 +125,17 @@ def test_the_package_installs_upgrades_and_leaves_the_data(boot, file, package, 
     host.run(re.search("sudo apt remove.*", host.run("edgek uninstall --purge --yes"))[0] + " -y")
 
 
+def test_pods_run_again_after_an_uninstall_without_a_reboot(boot, file):
+    host = boot("again", debian=12)  # Podman 4.3 cannot recover from locks that were left over.
+    shutil.copy(file, host.path("/srv/edgek"))
+    host.run("/srv/edgek install --packages --sample")
+    pods = host.uids("pods")
+    host.run("edgek uninstall && /srv/edgek install")
+    assert_serves(host)
+    host.settle()
+    assert host.uids("pods") == pods
+
+
 def test_the_package_starts_nothing_in_a_chroot(package, tmp_path):
     script = f"""mkdir upper work root
         mount -t overlay overlay -o volatile,lowerdir={bare.system(12)},upperdir=upper,workdir=work root
