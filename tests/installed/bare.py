@@ -49,7 +49,8 @@ def _repository(root: Path, suite: str) -> None:
     with tempfile.TemporaryDirectory(dir=root) as work:
         for name in ("etc/apt/preferences.d", "var/lib/apt/lists", "var/cache/apt/archives"):
             Path(work, name).mkdir(parents=True)
-        (mirror,) = cache._mirror() or ["http://deb.debian.org/debian"]
+        if not (mirror := "".join(cache._mirror())):
+            raise cache.RigError("apt names no mirror of Debian here: set EDGEK_DEBIAN_MIRROR")
         key = "signed-by=/usr/share/keyrings/debian-archive-keyring.gpg"
         Path(work, "etc/apt/sources.list").write_text(f"deb [{key}] {mirror} {suite} main\n")
         apt = ["apt-get", "-y", f"-oDir={work}", f"-oDir::State::status={root}/var/lib/dpkg/status"]

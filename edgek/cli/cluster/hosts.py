@@ -167,4 +167,7 @@ class Host:
             live.clear()
             for line in process.stdout:
                 click.echo(printable(f"    {self.name}: {line.decode(errors='replace').rstrip()}"))
+        if self._ssh and process.returncode == SSH_FAILED:
+            hint = "what was started there may go on; run the command again in a minute"
+            raise Failure(f"the connection to {self.name} was lost", hint)
         return not process.returncode

@@ -259,3 +259,9 @@ def test_upgrade_names_a_witness_and_a_dead_host_and_goes_on(site, node):
     assert site.lines("installs") == ["first amd64 install"]
     node("upgrade", "nas", code=1)
     assert site.lines("installs")[1:] == ["nas amd64 install"]
+
+
+def test_a_lost_connection_is_not_told_as_a_failed_installation(site, node, monkeypatch):
+    site.host("attic")
+    monkeypatch.setattr(builds, "_INSTALL", "cat > /dev/null; exit 255")
+    assert "the connection to attic was lost" in node("add", "attic", code=1)
