@@ -54,7 +54,10 @@ def _settled(ingress: Ingress, snapshot: Snapshot, now: float) -> Settled:
         return faulty(ingress, found, now)
     if not is_ours(ingress, snapshot):
         return at_rest(ingress, snapshot, now)
-    members = (m for m in snapshot.list(Member) if snapshot.get(Node, "", m.metadata.name))
+    members = [m for m in snapshot.list(Member) if snapshot.get(Node, "", m.metadata.name)]
+    if (older := levels.lacking(4, members)) and (what := next(_of_level_4(ingress, snapshot), "")):
+        reason = f"the older edgek on {named('host', older)} does not know {what}"
+        return faulty(ingress, [Problem("OlderMember", reason, "upgrade edgek there")], now)
     if (newer := annotations_of(ingress).newer) and (older := levels.lacking(3, members)):
         reason = f"the older edgek on {named('host', older)} does not honour {newer[0]}"
         remedy = "upgrade edgek there: that host refuses the requests, or ignores the annotation"
@@ -65,6 +68,16 @@ def _settled(ingress: Ingress, snapshot: Snapshot, now: float) -> Settled:
     )
     parts += (*waits.values(), proxy_verdict(snapshot, ingress.key))
     return combined(ingress, parts, snapshot, now, ignored_message(annotations_of(ingress)))
+
+
+def _of_level_4(ingress: Ingress, snapshot: Snapshot) -> Iterator[str]:
+    if annotations_of(ingress).renames_entry_points:
+        yield "its entry points"
+    for backend in backends(ingress):
+        service = snapshot.get(Service, ingress.key.namespace, backend.name)
+        port, asked = service and port_of(service, backend), backend.port
+        if port and (asked.name or asked.number) not in (port.name, port.port):
+            yield f"a target port of Service {backend.name}"
 
 
 def faulty(obj: Object, found: list[Problem], now: float) -> Settled:

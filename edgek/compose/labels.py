@@ -12,7 +12,7 @@ from typing import Any, get_origin
 
 import attrs
 
-from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX
+from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX, public_ports
 from edgek.api.kinds.middleware import Middleware, MiddlewareSpec
 from edgek.api.machinery import fields
 from edgek.compose import following, routers
@@ -20,7 +20,7 @@ from edgek.compose.draft import Draft, Node, Unit, dns_name
 from edgek.document import Doc
 
 _LABEL = re.compile(r"traefik\.http\.(routers|services|middlewares)\.([^.]+)\.(.+)")
-_ENTRY_POINTS = {"web": 80, "http": 80, "websecure": 443, "https": 443}
+_USUAL_PORTS = {"http": 80, "https": 443}
 _PROTOCOLS = {"http": "", "https": "HTTPS", "h2c": "GRPC"}
 _FLAGS = {"true": True, "t": True, "1": True, "false": False, "f": False, "0": False}
 _PORT, _SCHEME = "loadbalancer.server.port", "loadbalancer.server.scheme"
@@ -140,9 +140,8 @@ def _router(draft: Draft, name: str, group: _Group, groups: _Groups) -> routers.
         return None
     tls = any(key.startswith("tls.") for key in group.labels)
     tls |= "tls" in group.labels and _flag(draft, group["tls"])
-    named = _ENTRY_POINTS if entry_points.value is None else _names(entry_points)
-    ports = {_ENTRY_POINTS.get(each, 0) for each in named} - ({80} if tls else set())
-    if not ports or 0 in ports:
+    named = "web,websecure" if entry_points.value is None else entry_points.value
+    if not (ports := {*public_ports(named)} - ({80} if tls else set())):
         hint = "keep a route private with ipallowlist"
         message = "expected the public ports' names: websecure, or web for a router without TLS"
         draft.refuse(entry_points, message, hint)
@@ -240,7 +239,7 @@ def _login_server(draft: Draft, at: Node) -> str:
     for unit in draft.units.values():
         aliases = [a for _, n in unit.node["networks"].items() for a in n["aliases"].value or ()]
         if host in (unit.key, unit.node["container_name"].value, *aliases):
-            number = int(port or _ENTRY_POINTS[scheme])
+            number = int(port or _USUAL_PORTS[scheme])
             return f"{scheme}://{draft.service_for(unit, number, at)}:{number}{path}"
     if "." not in host:
         hint = "for one with a router in another project, write SERVICE-routes.PROJECT.svc"

@@ -148,8 +148,9 @@ def routed_ports(service: Service, snapshot: Snapshot) -> list[ServicePort]:
 
 def port_of(service: Service, backend: IngressServiceBackend) -> ServicePort | None:
     named = backend.port.name or backend.port.number
-    tcp = (port for port in service.spec.ports if (port.protocol or "TCP") == "TCP")
-    return next((port for port in tcp if named in (port.name, port.port)), None)
+    tcp = [port for port in service.spec.ports if (port.protocol or "TCP") == "TCP"]
+    behind = next((port for port in tcp if named == port.target_port), None)  # as ingress-nginx
+    return next((port for port in tcp if named in (port.name, port.port)), behind)
 
 
 def annotations_of(ingress: Ingress) -> Annotations:

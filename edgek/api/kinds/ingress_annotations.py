@@ -33,6 +33,9 @@ READINGS_KEPT = 256  # every Ingress is read again for each other one of its hos
 NAMED_MAX = 5  # annotations named in one message
 NGINX, TRAEFIK = "nginx.ingress.kubernetes.io/", "traefik.ingress.kubernetes.io/"
 AUTH_URL, MIDDLEWARES = f"{NGINX}auth-url", f"{TRAEFIK}router.middlewares"
+ENTRY_POINTS = f"{TRAEFIK}router.entrypoints"
+PRIVATE_REMEDY = "limit its clients with an allow-list unless it is for everybody, then name "
+PRIVATE_REMEDY += "websecure (port 443) or web (port 80) instead"
 RESTRICTING = (f"{NGINX}auth-secret", AUTH_URL, MIDDLEWARES)  # of those that are honoured
 ELSEWHERE = {CLASS_ANNOTATION, *ROUTE_ANNOTATIONS}  # Other parts of edgek honour these.
 
@@ -74,7 +77,7 @@ _HONOURED = {
         rf"{_MIDDLEWARE}(\s*,\s*{_MIDDLEWARE}){{0,31}}",
         "NAMESPACE-NAME@kubernetescrd, with commas between several",
     ),
-    f"{TRAEFIK}router.entrypoints": (r"((web|websecure|https?)\b[\s,]*)+", "web or websecure"),
+    ENTRY_POINTS: (r"[\w\s,.-]+", "names with commas between them"),
     f"{TRAEFIK}router.tls": _FLAG,
 }
 # Half of a login must not leave a site open.
@@ -124,7 +127,8 @@ _PROTOCOL = (
     r"|ssl-passthrough)$"
 )
 _PLAIN_HTTP = (*_OFF, "http", "http1", "h1", "auto_http")
-_PUBLIC_ENTRY_POINTS = {"web", "websecure", "http", "https"}
+_PUBLIC_ENTRY_POINTS = {"web", "websecure", "http", "https"}  # that an agent below level 4 knows
+_ENTRY_PORTS = {"(web|http)(80|insecure)?": (80,), "(web(secured?|tls|ssl)|https)(443)?": (443,)}
 
 
 @frozen
@@ -159,8 +163,21 @@ class Annotations:
     def ports(self) -> tuple[int, ...]:
         """The ports of Traefik's entry points."""
         usual = "websecure" if self.is_on("router.tls") else "web,websecure"
-        names = re.findall(r"\w+", self.given.get("router.entrypoints", usual))
-        return tuple(sorted({80 if name in ("web", "http") else 443 for name in names}))
+        return public_ports(self.given.get("router.entrypoints", usual))
+
+    @property
+    def renames_entry_points(self) -> bool:
+        return _restricts(ENTRY_POINTS, self.given.get("router.entrypoints", ""))
+
+
+def public_ports(entry_points: str) -> tuple[int, ...]:
+    """The ports of those entry points whose names say that they are public."""
+    found: set[int] = set()
+    for name in re.findall(r"[^,\s]+", entry_points.lower()):
+        rest = re.sub(r"public|external|ext|[-_]", "", name)
+        ports = (p for pattern, p in _ENTRY_PORTS.items() if re.fullmatch(pattern, rest))
+        found.update(next(ports, (80, 443) if name in ("public", "external") else ()))
+    return tuple(sorted(found))
 
 
 def read(
@@ -188,6 +205,9 @@ def _read(annotations: tuple[tuple[str, str], ...], only_root: bool, tls: bool) 
             if key in given:
                 redirects = key.endswith("-redirect") and value.lower() != "false"
                 newer += [key] if reason or redirects else []
+            elif key == ENTRY_POINTS and reason:
+                said = f"annotation {key} has {show(value)}, which may be a private entry point"
+                refusals.append((reason, f"not served: {said}; {PRIVATE_REMEDY}"))
             elif known and re.search(_ALLOW_LIST, name):
                 allow.append(networks(value))
             elif known and re.search(_DENY_LIST, name):
@@ -225,7 +245,7 @@ def _honoured(annotations: dict[str, str], tls: bool) -> tuple[dict[str, str], d
             hints[key] = f" (it needs {_NEEDS[name]})"
         elif name == "ssl-redirect" and value.lower() == "true" and not tls:
             hints[key] = " (it needs spec.tls, unlike force-ssl-redirect)"
-        else:
+        elif key != ENTRY_POINTS or public_ports(value):
             given[key] = value
     protocol = f"{NGINX}backend-protocol"
     verify = annotations.get(f"{NGINX}proxy-ssl-verify", "").strip().lower() not in _OFF

@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from edgek.api import levels
-from edgek.api.kinds.ingress_annotations import MIDDLEWARES, TRAEFIK, read
+from edgek.api.kinds.ingress_annotations import ENTRY_POINTS, MIDDLEWARES, TRAEFIK, read
 from edgek.api.kinds.middleware import KIND, Middleware
 from edgek.api.machinery.decode import admit
 from edgek.behaviours.middleware import MIDDLEWARE
@@ -149,7 +149,7 @@ def test_what_would_reach_the_backend_wrongly_is_not_served(bench, given, path, 
         (using("default-circle"), "is a circle"),
         (using("a-b-c"), "a-b-c names"),
         ({MIDDLEWARES: "login@file"}, "expected NAMESPACE-NAME@kubernetescrd"),
-        ({f"{TRAEFIK}router.entrypoints": "web,web-internal"}, "expected web or websecure"),
+        ({f"{TRAEFIK}router.entrypoints": "lan,web-internal"}, "may be a private entry point"),
     ],
 )
 def test_a_restriction_that_is_not_whole_closes_the_route(bench, annotations, words):
@@ -229,6 +229,33 @@ def test_two_ingresses_share_a_path_by_entry_point(bench):
     assert verdict(bench).state == verdict(bench, "plain").state == "Settled"
     found = {r.source.name: (r.ports, len(r.filters)) for r in routes(bench.snapshot).routes}
     assert found == {"site": ((443,), 0), "plain": ((80,), 1)}
+
+
+@pytest.mark.parametrize(
+    ("names", "ports"),
+    [
+        ("web-secure", (443,)), ("webSecure", (443,)), ("https-public", (443,)), ("web_ext", (80,)),
+        ("external", (80, 443)), ("internal, websecure", (443,)), ("internal", ()), ("ext-vpn", ()),
+        ("websecure-int", ()), ("web8080", ()), ("traefik", ()), ("-", ()), ("web;lan", ()),
+    ],
+)  # fmt: skip
+def test_only_entry_points_with_public_names_are_served(bench, names, ports):
+    bench.apply(middleware("lan", ipAllowList=LAN))
+    bench.apply(annotated("site", {ENTRY_POINTS: names, **using("default-lan")}, ROOT))
+    served = [r.ports for r in routes(bench.snapshot).routes if CLOSED not in r.filters]
+    assert served == ([ports] if ports else [])
+    assert verdict(bench).state == ("Settled" if ports else "Unsettled")
+    assert ports or re.search("allow-list.*then name websecure", verdict(bench).remedy)
+
+
+def test_a_backend_may_name_a_target_port_unless_a_port_has_that_number(bench):
+    pairs = {"a": (81, 82), "b": (82, 8080)}
+    ports = [{"name": name, "port": p, "targetPort": t} for name, (p, t) in pairs.items()]
+    head = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "two"}}
+    bench.apply(json.dumps({**head, "spec": {"ports": ports}}))
+    for asked in (8080, 82):
+        assert route(bench, {}, f"web.test/ Prefix two:{asked}").backends[0].port == 82
+        assert state(bench) == [(80, None)]
 
 
 def test_a_redirect_counts_as_something_that_an_older_host_leaves_out():
