@@ -76,6 +76,7 @@ KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
 # in pod templates.
 ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
     "Autoscaler": {"autoscaling.keda.sh/paused": 3},
+    "GatewayClass": {"edgek.dev/serve": 4},
     "HorizontalPodAutoscaler": {"autoscaling.keda.sh/paused": 3},
     "Ingress": dict.fromkeys(RESTRICTING, 3),
     "PersistentVolumeClaim": {"edgek.dev/folder": 4},

@@ -6,9 +6,11 @@ from collections.abc import Iterable, Iterator
 
 from attrs import evolve
 
+from edgek.api import levels
+from edgek.api.cluster import Member
 from edgek.api.core import Secret
-from edgek.api.kinds.gateway import CONTROLLER, Gateway, GatewayClass, ReferenceGrant
-from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute
+from edgek.api.kinds.gateway import CONTROLLER, SERVE, Gateway, GatewayClass, ReferenceGrant
+from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute, ParentReference
 from edgek.api.meta import ObjectKey
 from edgek.behaviours.backends import proxy_verdict, route_verdict
 from edgek.behaviours.base import Behaviour
@@ -16,7 +18,7 @@ from edgek.behaviours.certificates import certificate_lines, certificate_verdict
 from edgek.behaviours.ingress import combined, faulty
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.networking import gateway as controllers
-from edgek.explain.settled import UNSETTLED, Settled, at_rest
+from edgek.explain.settled import UNSETTLED, Settled, at_rest, named
 from edgek.printers.describe import Reader, plain
 from edgek.printers.describe_pods import Page
 from edgek.printers.tables import AGE, NAME, NONE, Column, at
@@ -31,10 +33,12 @@ def _problems(found: Iterable[object]) -> list[Problem]:
 
 def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Settled:
     if problem := gateways.class_problem(gateway, snapshot):
-        return faulty(gateway, [problem], now)
+        name = gateway.spec.gateway_class_name  # The first Gateway of a class is the one cause.
+        first = min(g.key for g in snapshot.list(Gateway) if g.spec.gateway_class_name == name)
+        return evolve(faulty(gateway, [problem], now), causes=(first,) * (first != gateway.key))
     if not gateways.is_ours(gateway, snapshot):
         return at_rest(gateway, snapshot, now)
-    found: list[object] = []
+    found: list[object] = [_older_members(gateway, snapshot)]
     parts = [proxy_verdict(snapshot, gateway.key)]
     for listener in gateway.spec.listeners:
         secrets, host = list(gateways.secrets(gateway, listener, snapshot)), listener.hostname
@@ -51,6 +55,15 @@ def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Settle
     return combined(gateway, [*parts, *waits.values()], snapshot, now)
 
 
+def _older_members(gateway: Gateway, snapshot: Snapshot) -> Problem | None:
+    class_ = snapshot.get(GatewayClass, "", gateway.spec.gateway_class_name)
+    older = levels.lacking(levels.ANNOTATIONS[GatewayClass.KIND][SERVE], snapshot.list(Member))
+    if not (older and class_ and class_.spec.controller_name != CONTROLLER):
+        return None
+    message = f"the older edgek on {named('host', older)} does not honour {SERVE}"
+    return Problem("OlderMember", message, "upgrade edgek there")
+
+
 def _gateway_why(gateway: Gateway, snapshot: Snapshot, now: float) -> Iterator[str]:
     if not gateways.is_ours(gateway, snapshot):
         yield f"edgek does not serve it: its class does not have the controller {CONTROLLER}"
@@ -64,14 +77,17 @@ def _gateway_why(gateway: Gateway, snapshot: Snapshot, now: float) -> Iterator[s
 
 def _route_settled(route: HTTPRoute, snapshot: Snapshot, now: float) -> Settled:
     """Its own faults go before those of its backends and Gateways."""
-    found = [gateways.attach(route, ref, snapshot) for ref in route.spec.parent_refs]
+    found = {ref: gateways.attach(route, ref, snapshot) for ref in route.spec.parent_refs}
     if not found:
         problem = Problem("NoMatchingParent", "it names no Gateway", "add one to parentRefs")
         return faulty(route, [problem], now)
-    if not any(found):
-        return at_rest(route, snapshot, now)
+    unserved = {ref: why for ref in found if (why := _unserved(route, ref, snapshot))}
+    results = [result for ref, result in found.items() if ref not in unserved]
+    if not any(results):
+        parts = [*unserved.values()]
+        return combined(route, parts, snapshot, now) if parts else at_rest(route, snapshot, now)
     own = (*gateway_rules.unresolved(route, snapshot), *gateway_rules.taken(route, snapshot))
-    if problems := _problems((*found, *own)):
+    if problems := _problems((*results, *own)):
         return faulty(route, problems, now)
     parts = [proxy_verdict(snapshot, route.key)]
     for service, port in gateway_backends.used(route, snapshot):
@@ -81,7 +97,16 @@ def _route_settled(route: HTTPRoute, snapshot: Snapshot, now: float) -> Settled:
         parts.append(route_verdict(service, port, snapshot, now))
     for attached in gateways.attachments(route, snapshot):
         parts += _certificate_verdicts(attached, snapshot, now)
-    return combined(route, parts, snapshot, now)
+    note = "; ".join(dict.fromkeys(each.reason for each in unserved.values()))
+    return combined(route, parts, snapshot, now, note)
+
+
+def _unserved(route: HTTPRoute, ref: ParentReference, snapshot: Snapshot) -> Settled | None:
+    """The fault of the Gateway, if it serves none of the listeners that the reference names."""
+    if (gateway := gateways.parent_of(route, ref, snapshot)) is None:
+        return None
+    problem = gateways.class_problem(gateway, snapshot)
+    return _because(gateway.key, problem) if problem else None
 
 
 def _because(cause: ObjectKey, problem: Problem) -> Settled:
@@ -108,7 +133,7 @@ def _certificate_verdicts(
 def _route_why(route: HTTPRoute, snapshot: Snapshot, now: float) -> Iterator[str]:
     for ref in route.spec.parent_refs:
         found = gateways.attach(route, ref, snapshot)
-        if not found:
+        if not found and not _unserved(route, ref, snapshot):
             yield f"another controller serves {route.target(ref)}"
         for each in found if isinstance(found, list) else ():
             hosts = ", ".join(host or "every host name" for host in each.hosts)

@@ -5,16 +5,17 @@ The reasons of the problems are those of Gateway API's conditions.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from attrs import frozen
 
 from edgek.api.core import Namespace, Secret
-from edgek.api.kinds.gateway import CONTROLLER, GROUP, PORTS, Gateway, GatewayClass, Listener
+from edgek.api.kinds.gateway import GROUP, PORTS, SERVE, Gateway, GatewayClass, Listener
 from edgek.api.kinds.httproute import HTTPRoute, ParentReference
 from edgek.api.kinds.ingressclass import CLASS
 from edgek.api.kinds.namespace import NAMESPACE_LABEL
-from edgek.api.meta import Object, ObjectKey
+from edgek.api.meta import Object, ObjectKey, get_condition
 from edgek.api.selectors import matches
 from edgek.cache.snapshot import Snapshot
 from edgek.routes.certificates import pem_of, validity
@@ -37,15 +38,29 @@ def seniority(obj: Object) -> tuple[str, ObjectKey]:
 def is_ours(gateway: Gateway, snapshot: Snapshot) -> bool:
     name = gateway.spec.gateway_class_name
     found = snapshot.get(GatewayClass, "", name)
-    return name == CLASS if found is None else found.spec.controller_name == CONTROLLER
+    return name == CLASS if found is None else found.is_ours()
 
 
 def class_problem(gateway: Gateway, snapshot: Snapshot) -> Problem | None:
+    """Why nothing serves it. A controller that runs here accepts its class in the status."""
     name = gateway.spec.gateway_class_name
-    if name == CLASS or snapshot.get(GatewayClass, "", name):
+    found = snapshot.get(GatewayClass, "", name)
+    accepted = get_condition(found.status.conditions, "Accepted") if found else None
+    if is_ours(gateway, snapshot) or (accepted and accepted.status == "True"):
         return None
-    remedy = f"set gatewayClassName to {CLASS}, or create it with controllerName {CONTROLLER}"
-    return Problem("Pending", f"there is no GatewayClass {name}", remedy)
+    message = f"there is no GatewayClass {name}"
+    if found:
+        message = f"no controller has accepted GatewayClass {name} ({found.spec.controller_name})"
+    return Problem("Pending", message, f"let edgek serve it: `{serve_command(name, snapshot)}`")
+
+
+def serve_command(name: str, snapshot: Snapshot) -> str:
+    """The command that makes edgek serve a class. In a plan, the class may not be stored yet."""
+    if (found := snapshot.get(GatewayClass, "", name)) is None:
+        return f"edgek create gatewayclass {name}"
+    if snapshot.find(found.key):
+        return f"edgek annotate gatewayclass/{name} {SERVE}=true --overwrite"
+    return f"edgek create gatewayclass {name} --for {shlex.quote(found.spec.controller_name)}"
 
 
 def not_granted(source: ObjectKey, target: ObjectKey) -> Problem:
@@ -143,7 +158,8 @@ def attach(
         remedy = "create it, or correct parentRefs"
         return Problem("NoMatchingParent", f"there is no {title}", remedy)
     if not is_ours(gateway, snapshot):
-        return class_problem(gateway, snapshot) or []
+        is_theirs = snapshot.get(GatewayClass, "", gateway.spec.gateway_class_name)
+        return [] if is_theirs else class_problem(gateway, snapshot) or []
     if not (named := [each for each in gateway.spec.listeners if ref.names(each)]):
         message = f"{title} has no listener with this sectionName and port"
         return Problem("NoMatchingParent", message, "correct parentRefs")

@@ -8,6 +8,7 @@ from tests.unit.controllers.networking.test_ingress import key_pair, secret_yaml
 HTTP = "name: http, port: 80, protocol: HTTP"
 HTTPS = "name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: web}]}"
 ALL = "allowedRoutes: {namespaces: {from: All}}"
+SERVE = "annotations: {edgek.dev/serve: 'true'}"
 TO_WEB = "backendRefs: [{name: web, port: 80}]"
 CA = "caCertificateRefs: [{group: '', kind: ConfigMap, name: ca}]"
 
@@ -29,8 +30,8 @@ def gateway(*listeners, name="web", class_="edgek"):
     return manifest("Gateway", name, spec)
 
 
-def gateway_class(name, controller="edgek.dev/gateway"):
-    return manifest("GatewayClass", name, f"controllerName: {controller}")
+def gateway_class(name, controller="edgek.dev/gateway", meta=""):
+    return manifest("GatewayClass", name, f"controllerName: {controller}", meta=meta)
 
 
 def route(*rules, name="web", hosts="web.test", parents=("name: web",), meta=""):

@@ -22,6 +22,7 @@ from edgek.document import Document
 
 GROUP = "gateway.networking.k8s.io"
 CONTROLLER = "edgek.dev/gateway"  # spec.controllerName of a GatewayClass that edgek serves
+SERVE = "edgek.dev/serve"  # With "true", edgek serves a GatewayClass of any controller.
 PORTS = {"HTTP": 80, "HTTPS": 443}  # the listeners that edgek serves
 OLDER_VERSIONS = ("v1beta1", "v1alpha2", "v1alpha3")  # They have the fields of v1.
 
@@ -48,6 +49,10 @@ class GatewayClass(Object):
     # What is asked for.
     spec: GatewayClassSpec = field(factory=lambda: GatewayClassSpec(controller_name=""))
     status: GatewayClassStatus = field(factory=GatewayClassStatus)  # What is served.
+
+    def is_ours(self) -> bool:
+        is_marked = self.metadata.annotations.get(SERVE) == "true"
+        return is_marked or self.spec.controller_name == CONTROLLER
 
 
 @frozen(kw_only=True)
@@ -222,7 +227,8 @@ def _validate_class(found: Findings, c: GatewayClass) -> None:
 
 def _validate_class_update(found: Findings, old: GatewayClass, new: GatewayClass) -> None:
     if old.spec.controller_name != new.spec.controller_name:
-        found.bad("spec.controllerName", f"{IMMUTABLE} (it is {old.spec.controller_name})")
+        hint = f"run `edgek delete gatewayclass/{old.key.name}`, and apply again"
+        found.bad("spec.controllerName", f"{IMMUTABLE} (it is {old.spec.controller_name})", hint)
 
 
 def _validate_gateway(found: Findings, gateway: Gateway) -> None:

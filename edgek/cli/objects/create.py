@@ -102,10 +102,14 @@ def ingressclass(name: str, **how: Any) -> None:
 
 @create.command(epilog=options.examples("edgek create gatewayclass cilium"))
 @click.argument("name")
+@click.option("--for", "other", metavar="CONTROLLER", help="Serve it in place of this controller.")
 @creation_options
-def gatewayclass(name: str, **how: Any) -> None:
+def gatewayclass(name: str, other: str | None, **how: Any) -> None:
     """Create a GatewayClass that edgek serves."""
-    make([new_object("GatewayClass", name, spec={"controllerName": "edgek.dev/gateway"})], **how)
+    doc = new_object("GatewayClass", name, spec={"controllerName": other or "edgek.dev/gateway"})
+    if other:
+        doc["metadata"]["annotations"] = {"edgek.dev/serve": "true"}
+    make([doc], **how)
 
 
 @create.command(epilog=options.examples("edgek create ipaddresspool lan 192.0.2.200-192.0.2.209"))

@@ -65,18 +65,23 @@ def _conditions(
 
 
 def _class_status(class_: GatewayClass, snapshot: Snapshot, now: float) -> GatewayClassStatus:
-    if class_.spec.controller_name != CONTROLLER:
-        return class_.status
-    conditions = _conditions(class_, class_.status.conditions, now, Accepted=())
-    return GatewayClassStatus(conditions=conditions)
+    old = class_.status.conditions
+    if not class_.is_ours():
+        return GatewayClassStatus() if _is_signed(old) else class_.status
+    note = "" if class_.spec.controller_name == CONTROLLER else f"{_SIGNED} it"
+    accepted = Condition(type="Accepted", status="True", reason="Accepted", message=note)
+    return GatewayClassStatus(conditions=_conditions(class_, old, now, Accepted=accepted))
+
+
+def _is_signed(conditions: Conditions) -> bool:
+    accepted = get_condition(conditions, "Accepted")
+    return accepted is not None and (accepted.message or "").startswith(_SIGNED)
 
 
 def _gateway_status(gateway: Gateway, snapshot: Snapshot, now: float) -> GatewayStatus:
     old = gateway.status.conditions
     if not gateways.is_ours(gateway, snapshot):
-        before = get_condition(old, "Accepted")
-        is_left = before is not None and (before.message or "").startswith(_SIGNED)
-        return GatewayStatus() if is_left else gateway.status
+        return GatewayStatus() if _is_signed(old) else gateway.status
     attached = [
         name
         for route in gateways.routes_of(gateway, snapshot)

@@ -198,7 +198,9 @@ def _share(volume: PersistentVolume, nodes: Sequence[Node], view: Snapshot) -> I
 
 def _of_route(route: Ingress | Gateway, view: Snapshot) -> Iterator[Missing]:
     if isinstance(route, Gateway) and gateways.class_problem(route, view):
-        yield _create("gatewayclass", route.spec.gateway_class_name, "the Gateway class")
+        name = route.spec.gateway_class_name
+        what = f"a controller for the Gateway class {name}"
+        yield Missing(what, gateways.serve_command(name, view))
     if isinstance(route, Ingress) and ingress.class_missing(route, view):
         yield _create("ingressclass", class_of(route) or "", "the Ingress class")
     default = any(it.metadata.annotations.get(DEFAULT) == "true" for it in view.list(ClusterIssuer))

@@ -3,8 +3,11 @@
 import json
 import shlex
 
+import pytest
+
 from tests.integration.cli.test_verbs import edgek  # noqa: F401
 from tests.support.apikit import obj, pod
+from tests.support.gatewaykit import gateway, gateway_class
 from tests.support.memberkit import node
 from tests.unit.cli.test_tree import write
 from tests.unit.server.test_lacks import balancer, claim, ingress
@@ -42,3 +45,19 @@ async def test_the_printed_commands_leave_nothing_to_list(edgek, tmp_path):  # n
     assert "lacks" not in await edgek("plan", "-R", "-f", str(site), code=1)
     assert (await edgek("apply", "-R", "-f", str(site))).count(" created\n") == 7
     assert (await edgek("get", "-Rf", str(site), "-o", "name")).count("\n") == 7
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+async def test_the_command_for_a_foreign_class_outlasts_an_apply(edgek, tmp_path, is_applied):  # noqa: F811
+    await edgek.world.store.commit([node("n1")])
+    site = [gateway_class("envoy", "x.test/it's"), gateway(class_="envoy")]
+    write(tmp_path, {"site.yaml": "\n---\n".join([*site, gateway(class_="envoy", name="b")])})
+    files = ("-f", str(tmp_path / "site.yaml"))
+    if is_applied:
+        await edgek("apply", *files)
+    answer = await edgek("plan", *files, code=int(not is_applied))
+    (command,) = (line for line in answer.splitlines() if line.startswith("    edgek "))
+    await edgek(*shlex.split(command)[1:])
+    for _ in range(2):
+        await edgek("apply", *files)
+        assert "lacks" not in await edgek("plan", *files)

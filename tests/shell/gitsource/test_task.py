@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from edgek.admission.batch import Batch
+from edgek.api.kinds.gateway import SERVE
 from edgek.api.kinds.gitsource import SYNC, GitSource
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
@@ -21,6 +22,7 @@ from edgek.gitsource.task import Sources
 from edgek.store.api import Allocate, Apply, Delete, Replace, Scale
 from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import deployment_yaml, service_yaml
+from tests.support.gatewaykit import gateway_class
 from tests.support.gitkit import FakeGit, gitsource, maps
 from tests.support.jobkit import job_doc
 from tests.support.prunekit import MARKED, deployment, pod, record
@@ -102,6 +104,17 @@ async def following(text, **spec):
         it.first = it.git.push(text)
         await it.apply(gitsource(**spec))
         yield it
+
+
+async def test_a_class_that_edgek_was_told_to_serve_stays_so():
+    text, envoy = gateway_class("envoy", "x.test/y"), ObjectKey("GatewayClass", "", "envoy")
+    async with following(text) as it:
+        await it.edit(envoy, lambda doc: doc["metadata"]["annotations"].update({SERVE: "true"}))
+        await trio.sleep(POLL_S)
+        assert (it.verdict().state, it.verdict().warnings) == ("Settled", ())
+        await it.push(text.replace("x.test/y", "x.test/y, description: new"))
+        found = it.cache.snapshot.find(envoy)
+        assert (found.spec.description, found.is_ours()) == ("new", True)
 
 
 async def test_commits_are_applied_and_pruned_and_then_nothing_is_written():

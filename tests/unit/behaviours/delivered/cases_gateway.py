@@ -4,6 +4,7 @@ from tests.support.controllerkit import START, deployment_yaml, service_yaml
 from tests.support.gatewaykit import (
     HTTP,
     HTTPS,
+    SERVE,
     TO_WEB,
     authority,
     certificate,
@@ -14,7 +15,7 @@ from tests.support.gatewaykit import (
     tls_policy,
 )
 from tests.unit.behaviours.delivered.case import WARNING, Case, applied
-from tests.unit.behaviours.delivered.cases_routes import DAY, RULE, TYPO, without_proxy
+from tests.unit.behaviours.delivered.cases_routes import DAY, RULE, TYPO, downgrades, without_proxy
 from tests.unit.controllers.networking.test_ingress import ingress_yaml
 
 SITE = (deployment_yaml(replicas=1), service_yaml(), gateway(), route())
@@ -26,19 +27,30 @@ ATTACH = "A Gateway is missing, or has no listener that allows the route and its
 BACKEND = "The Service, its port, its cluster IP or a ReferenceGrant does not exist."
 TAKEN = "An Ingress or an older HTTPRoute has the same host name and match."
 CERTIFICATE = "A certificate is missing, has expired, or is not for the listener's host name."
+CLASS = "The class does not exist, or no controller has accepted it."
 LISTENER = "One has another port or protocol than HTTP on 80 or HTTPS on 443."
 
 CASES = (
     Case(
         kind="GatewayClass", field="`controllerName`", state="Settled", words="",
-        when="It is another controller's. Its Gateways and their routes are not judged.",
-        healthy=HEALTHY,
-        broken=applied(gateway_class("web", "x.test/y"), gateway(class_="web"), TYPO),
+        when="It is another controller's, and no Gateway needs it.",
+        healthy=HEALTHY, broken=applied(gateway_class("web", "x.test/y")),
     ),
     Case(
-        kind="Gateway", field="`gatewayClassName`", when="The class does not exist.",
+        kind="Gateway", field="`gatewayClassName`", when=CLASS, healthy=HEALTHY,
+        broken=applied(gateway_class("web", "x.test/y"), gateway(class_="web")),
+        words="no controller has accepted", remedy="annotate gatewayclass/web edgek.dev/serve=true",
+        mended=applied(gateway_class("web", "x.test/y", SERVE)),
+    ),
+    Case(
+        kind="Gateway", field="`gatewayClassName`", when=CLASS,
         healthy=HEALTHY, broken=applied(gateway(class_="cilium")), words="no GatewayClass cilium",
-        remedy="edgek.dev/gateway", mended=applied(gateway_class("cilium")),
+        remedy="create gatewayclass cilium", mended=applied(gateway_class("cilium")),
+    ),
+    Case(
+        kind="Gateway", field="`gatewayClassName`", broken=downgrades, words="edgek on host n2",
+        when="A host's older edgek ignores `edgek.dev/serve`.",
+        healthy=applied(gateway_class("web", "x.test/y", SERVE), gateway(class_="web")),
     ),
     Case(
         kind="Gateway", field="`listeners`", when=LISTENER, healthy=HEALTHY, remedy="port to 80",

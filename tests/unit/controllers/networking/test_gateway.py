@@ -9,18 +9,19 @@ from edgek.api.core import ConfigMap, Secret, Service
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute
 from edgek.api.registry import KINDS
-from edgek.behaviours.registry import behaviour_of, explain
+from edgek.behaviours.registry import behaviour_of, explain, summary
 from edgek.controllers.runtime.writes import put_status
 from edgek.errors import Invalid
 from edgek.printers.describe import describe
 from edgek.routes import gateway_rules, merge
 from edgek.routes.certificates import pem_of
 from edgek.routes.model import CLOSED, Refuse
-from tests.support.controllerkit import service_yaml
+from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.gatewaykit import (
     ALL,
     HTTP,
     HTTPS,
+    SERVE,
     TO_WEB,
     authority,
     certificate,
@@ -52,6 +53,11 @@ def status(cluster, cls, name="web", where="default"):
 
 def said(part):
     return {c.type: c.reason if c.status == "False" else c.status for c in part.conditions}
+
+
+def causes(cluster):
+    cluster.settle()
+    return summary(cluster.snapshot, cluster.now).causes
 
 
 def served(cluster):
@@ -106,6 +112,29 @@ def test_the_status_of_another_controller_stays_and_ours_goes(cluster):
     cluster.apply(gateway(class_="theirs"))
     assert status(cluster, HTTPRoute).parents == (theirs,)
     assert not status(cluster, Gateway).conditions
+    assert not served(cluster).routes
+
+
+def test_a_class_that_nothing_serves_is_one_cause(cluster):
+    site = (gateway(class_="envoy"), gateway(class_="envoy", name="far/web"), route())
+    cluster.apply(deployment_yaml(replicas=1), *site)
+    cluster.serve()
+    for command, manifests in (("create", ()), ("annotate", [gateway_class("envoy", "x.test/y")])):
+        cluster.apply(*manifests)
+        (cause,) = causes(cluster)
+        assert f"`edgek {command} gatewayclass" in cause.remedy
+        assert [key.kind for key in cause.affects] == ["Gateway", "HTTPRoute"]
+    cluster.apply(gateway_class("envoy", "x.test/y", SERVE))
+    assert served(cluster).routes
+    assert not causes(cluster)
+    accepted = status(cluster, GatewayClass, "envoy", "")
+    cluster.apply(gateway_class("envoy", "x.test/y"))
+    assert causes(cluster)
+    assert not served(cluster).routes
+
+    theirs = evolve(accepted, conditions=(evolve(accepted.conditions[0], message="valid"),))
+    cluster.commit(*put_status(cluster.snapshot.get(GatewayClass, "", "envoy"), theirs))
+    assert not causes(cluster)
     assert not served(cluster).routes
 
 
