@@ -22,6 +22,10 @@ _SSH_OPTIONS = (
 class Machine:
     """Use as a context manager. The base image is never written: each machine has an overlay."""
 
+    QEMU: tuple[str, ...] = ("qemu-system-x86_64", "-cpu", "max")
+    KERNEL_OPTIONS = "console=ttyS0"
+    _inside: tuple[str, ...] = ()  # the start of the command lines of qemu and ssh
+
     def __init__(self, disk: Path, kernel: Path, initrd: Path, key: Path, work: Path) -> None:
         self._kernel, self._initrd, self._key = kernel, initrd, key
         self._overlay = work / "disk.qcow2"
@@ -48,14 +52,14 @@ class Machine:
         began = time.monotonic()
         with self.console.open("ab") as console:
             self._process = subprocess.Popen(
-                ["qemu-system-x86_64", "-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2",
+                [*self._inside, *self.QEMU, "-accel", "tcg,thread=multi", "-smp", "2",
                  "-m", "1536", "-nographic", "-nodefaults",
                  "-serial", "stdio", "-display", "none",
                  "-kernel", str(self._kernel), "-initrd", str(self._initrd),
-                 "-append", "root=/dev/vda rw console=ttyS0 quiet systemd.show_status=0",
+                 "-append", f"root=/dev/vda rw {self.KERNEL_OPTIONS} quiet systemd.show_status=0",
                  "-drive", f"file={self._overlay},if=virtio,cache=writeback",
                  "-netdev", f"user,id=n,restrict=on,hostfwd=tcp:127.0.0.1:{self._port}-:22",
-                 "-device", "virtio-net-pci,netdev=n", "-device", "virtio-rng-pci",
+                 "-device", "virtio-net-pci,netdev=n,romfile=", "-device", "virtio-rng-pci",
                  "-device", "qemu-xhci,id=usb",
                  "-monitor", f"unix:{self._monitor},server,nowait", *self.extra_args],
                 stdin=subprocess.DEVNULL, stdout=console, stderr=console,
@@ -124,7 +128,7 @@ class Machine:
         self.run(f"mkdir -p {into} && tar -xf - -C {into}", stdin=archive.read_bytes())
 
     def _ssh(self, command: str) -> list[str]:
-        return ["ssh", *_SSH_OPTIONS, "-i", str(self._key), "-p", str(self._port),
+        return [*self._inside, "ssh", *_SSH_OPTIONS, "-i", str(self._key), "-p", str(self._port),
                 "root@127.0.0.1", command]  # fmt: skip
 
     def power_cut(self) -> None:
@@ -144,6 +148,21 @@ class Machine:
                 return time.monotonic() - began
             time.sleep(1)
         raise AssertionError(f"did not come back: {self.console.read_text()[-3000:]}")
+
+
+class Arm64Machine(Machine):
+    """It has the processor of a Raspberry Pi 4, which is also cheap to emulate."""
+
+    QEMU = ("qemu-system-aarch64", "-machine", "virt", "-cpu", "cortex-a72")
+    KERNEL_OPTIONS = "console=ttyAMA0 net.ifnames=0 mitigations=off"
+
+    def plug_in(self, switch: str) -> None:
+        """From the next boot on, eth1 leads to the bridge in a rig's switch namespace."""
+        cable = "tuntap add guest mode tap\nlink set guest up master lan\n"
+        subprocess.run(["ip", "-n", switch, "-batch", "-"], input=cable, text=True, check=True)
+        self._inside = ("nsenter", f"--net=/run/netns/{switch}")
+        self.extra_args += ["-netdev", "tap,id=lan,ifname=guest,script=no,downscript=no",
+                            "-device", "virtio-net-pci,netdev=lan,romfile="]  # fmt: skip
 
 
 def _free_port() -> int:
