@@ -24,14 +24,16 @@ from tests.machine.machine import Arm64Machine
 TOOLS = ("qemu-system-aarch64", "qemu-img", "depmod", "docker-registry", "skopeo")
 pytestmark = [
     pytest.mark.long,
+    pytest.mark.emulated,
     pytest.mark.timeout(3600),
     pytest.mark.skipif(not all(map(shutil.which, TOOLS)), reason=f"needs {', '.join(TOOLS)}"),
 ]
 SLOW_S = 1800
 REGISTRY = f"{SUBNET}.1:5000"
-INSECURE = f"""mkdir -p /etc/edgek
-echo 'registries_insecure = ["{REGISTRY}"]' > /etc/edgek/agent.toml"""
-# The emulator on a busy machine is many times slower than any real board.
+# The emulator is many times slower than any real board, so both hosts get longer time-outs.
+SETTINGS = f"""mkdir -p /etc/edgek
+echo 'registries_insecure = ["{REGISTRY}"]' > /etc/edgek/agent.toml
+echo 'gossip_preset = "wan"' >> /etc/edgek/agent.toml"""
 PATIENT = """mkdir -p /etc/systemd/system/edgek.service.d
 printf '[Service]\\nWatchdogSec=0\\nTimeoutStartSec=900\\n' \\
   > /etc/systemd/system/edgek.service.d/emulated.conf"""
@@ -105,7 +107,7 @@ def test_the_package_ends_with_a_ready_node(pi, tmp_path):
     file = shutil.copy(cache.one_file("arm64"), tmp_path)
     package = tmp_path / cache.sh(cache.ROOT / "scripts/lib/deb.sh", file).strip()
     pi.run("cat > /tmp/edgek.deb", stdin=package.read_bytes(), timeout_s=SLOW_S)
-    pi.run(f"{INSECURE}\n{PATIENT}\napt-get install -y /tmp/edgek.deb", timeout_s=SLOW_S)
+    pi.run(f"{SETTINGS}\n{PATIENT}\napt-get install -y /tmp/edgek.deb", timeout_s=SLOW_S)
     node = json.loads(pi.out("edgek get node pi -o json", timeout_s=SLOW_S))["status"]
     assert node["nodeInfo"]["architecture"] == "arm64"
     assert ("Ready", "True") in [(it["type"], it["status"]) for it in node["conditions"]]
@@ -113,7 +115,7 @@ def test_the_package_ends_with_a_ready_node(pi, tmp_path):
 
 def test_it_joins_an_amd64_host_and_both_have_the_sample(pi, shelf):
     shutil.copy(cache.one_file(), shelf.path("/root/edgek"))
-    shelf.run(f"{INSECURE}\n./edgek install --sample")
+    shelf.run(f"{SETTINGS}\n./edgek install --sample")
     token = next(w for w in shelf.run("edgek token create").split() if w.startswith("edgek1_"))
     pi.run("edgek install --sample --join -", stdin=token.encode(), timeout_s=SLOW_S)
     built = [image["spec"]["architecture"] for image in shelf.get("clusterimages")["items"]]

@@ -75,7 +75,8 @@ def _download() -> list[Path]:
     for name in ("lists/partial", "archives/partial", "none"):
         (folder / name).mkdir(parents=True, exist_ok=True)
     (folder / "status").touch()
-    mirror = image.MIRROR or "http://deb.debian.org/debian"
+    listing = sh("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian")
+    mirror = image.MIRROR or listing.split()[0]
     keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
     (folder / "sources.list").write_text(f"deb [signed-by={keyring}] {mirror} bookworm main\n")
     (folder / "apt.conf").write_text(f"""
