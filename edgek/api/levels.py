@@ -26,7 +26,7 @@ ANNOTATION = "edgek.dev/feature-level"  # on a Member; without it the level is 1
 # In a path, "*" stands for every entry of a list. A field counts unless it is null, false or an
 # empty list. With "=" and a JSON value, as in "hostUsers=false", only that value counts.
 # With "=relaxed", only a variable name that `_PLAIN_NAME` does not match counts.
-# With "=loopback", only a loopback address counts.
+# With "=loopback", only a loopback address counts, and with "=qualified" only a name with "@".
 _PLAIN_NAME = re.compile(r"[A-Za-z._-][A-Za-z0-9._-]*")
 
 # Paths in the spec of a pod or a pod template.
@@ -57,6 +57,7 @@ POD_FIELDS: Mapping[str, int] = {
 TEMPLATE_FIELDS: Mapping[str, int] = {"nodeName": 2}
 # Paths in an object of a kind that is older than the field.
 KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
+    "Middleware": {"spec.errors": 4, "spec.chain.middlewares.*.name=qualified": 4},
     "Notifier": {"spec.email": 3, "spec.heartbeat": 3, "spec.namespaces": 3, "spec.remindEvery": 3},
     "WorkloadPolicy": {
         "spec.update": 2,
@@ -170,6 +171,8 @@ def _values(root: Any, path: str) -> list[Any]:
             break
     if wanted == "relaxed":
         return [name for name in found if name and not _PLAIN_NAME.fullmatch(name)]
+    if wanted == "qualified":
+        return [name for name in found if "@" in name]
     if wanted == "loopback":
         return [address for address in found if hostports.is_loopback(str(address))]
     if wanted:

@@ -13,9 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from posixpath import dirname
 
 from edgek.ingress.text import Put, answer, digest, literal, quoted
-from edgek.routes.model import Backend, BasicLogin, ForwardLogin, Route
-
-Login = BasicLogin | ForwardLogin
+from edgek.routes.model import Backend, BasicLogin, ErrorPage, ForwardLogin, Login, Route
 
 ANSWER_S = 5  # for the head of a login server's answer
 FAILURES_MAX = 10  # wrong passwords from one address in ten seconds; each costs a hash
@@ -24,6 +22,11 @@ _SHA1 = "{SHA}"
 
 def rules(login: Login, put: Put) -> Iterable[str]:
     """For the backend of a route."""
+    if isinstance(login, ErrorPage):  # A later page goes before an earlier one.
+        parts = (login.statuses, login.rewrites)
+        ranges = ("_".join("-".join(map(str, each)) for each in part) for part in parts)
+        page = ":".join((_name(login.server), f"x{login.path.encode().hex()}", *ranges))
+        return [f"http-request set-var(txn.error_pages) str({page}/),concat(,txn.error_pages)"]
     return _basic(login, put) if isinstance(login, BasicLogin) else _forward(login, put)
 
 
@@ -196,6 +199,33 @@ local function admit(txn, headers, identity)
   txn:set_var("txn.logged_in", true)
 end
 
+-- Returns the socket, which is at the headers, and the status if there is an answer.
+local function ask(address, asked)
+  local socket = core.tcp()
+  socket:settimeout(90)  -- The private frontend gives up first.
+  local line = socket:connect(address) and socket:send(asked) and socket:receive("*l")
+  return socket, tonumber((line or ""):match("^HTTP/1%.%d ([2-5]%d%d)"))
+end
+
+local function within(ranges, status)
+  for low, high, new in ranges:gmatch("(%d+)-(%d+)-?(%d*)") do
+    if tonumber(low) <= status and status <= tonumber(high) then return tonumber(new) or status end
+  end
+end
+
+-- Returns the server and the path of the page that replaces a refusal, and the client's status.
+local function error_page(txn, status, vars)
+  local pages = txn:get_var("txn.error_pages") or ""
+  for server, path, statuses, rewrites in pages:gmatch("([^:]+):(%w+):([^:]*):([^/]*)/") do
+    if within(statuses, status) then
+      local new = within(rewrites, status) or status
+      local url = escaped(vars.scheme .. "://" .. vars.http_host .. vars.request_uri, "[^%w._~-]")
+      local words = {status = new, originalStatus = status, url = url}
+      return server, decoded(path):gsub("{(%a+)}", words), new
+    end
+  end
+end
+
 core.register_action("login", {"http-req"}, function(txn, address, server, host, path, names, to)
   local uri, identity, sign_in = escaped(txn:get_var("txn.uri"), "[%c ]"), {}, decoded(to)
   local vars = {scheme = txn:get_var("txn.scheme"), request_method = txn.sf:method(),
@@ -203,15 +233,19 @@ core.register_action("login", {"http-req"}, function(txn, address, server, host,
     request_uri = uri, escaped_request_uri = escaped(uri, "[^%w._~-]")}
   for name in decoded(names):gmatch("%S+") do identity[normalised(name)] = true end
   local asked = question(txn, server, decoded(host), decoded(path), identity, vars)
-  local socket = core.tcp()
-  socket:settimeout(90)  -- The private frontend gives up first.
-  local line = socket:connect(address) and socket:send(asked) and socket:receive("*l")
-  local status = tonumber((line or ""):match("^HTTP/1%.%d ([2-5]%d%d)"))
+  local socket, status = ask(address, asked)
   if not status then return socket:close() end
   local headers, chunked, size = head(socket)
   if status < 300 then
     socket:close()
     return admit(txn, headers, identity)
+  end
+  local pages, page, new = error_page(txn, status, vars)
+  if pages then  -- Whatever it answers goes to the client, and admits nobody.
+    socket:close()
+    socket, status = ask(address, question(txn, pages, vars.http_host, page, identity, vars))
+    if not status then return socket:close() end
+    status, headers, chunked, size = new, head(socket)
   end
   local redirected, reply = status == 401 and sign_in ~= "", txn:reply()
   reply:set_status(redirected and 302 or status)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from edgek.api.core import Service
 from edgek.api.kinds.ingress_annotations import Access, networks
-from edgek.api.kinds.middleware import Middleware, MiddlewareHeaders
+from edgek.api.kinds.middleware import PROVIDER, Middleware, MiddlewareErrors, MiddlewareHeaders
 from edgek.api.machinery.rules import show
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
@@ -15,6 +16,7 @@ from edgek.routes.model import (
     CLOSED,
     HTTPS,
     BodyLimit,
+    ErrorPage,
     Filter,
     Headers,
     NewPath,
@@ -46,9 +48,10 @@ def expand(namespace: str, name: str, snapshot: Snapshot) -> Iterator[Middleware
     """Yield the Middleware and, in their order, all those in its chain."""
     waiting = [(namespace, name)]
     for _ in range(CHAINED_MAX):
-        home, wanted = waiting.pop()
-        if (middleware := snapshot.get(Middleware, home, wanted)) is None:
-            message = f"there is no Middleware {show(wanted)} in namespace {home}"
+        if isinstance(key := linked(*waiting.pop(), snapshot), Problem):
+            yield key
+        elif (middleware := snapshot.get(Middleware, key.namespace, key.name)) is None:
+            message = f"there is no Middleware {show(key.name)} in namespace {key.namespace}"
             yield Problem(MISSING, message, "create it, or correct the name")
         else:
             yield middleware
@@ -57,6 +60,13 @@ def expand(namespace: str, name: str, snapshot: Snapshot) -> Iterator[Middleware
             return
     message = f"the chain of Middleware {name} is a circle, or has over {CHAINED_MAX} Middlewares"
     yield Problem(INVALID, message, "shorten it")
+
+
+def linked(namespace: str, name: str, snapshot: Snapshot) -> ObjectKey | Problem:
+    """Find the Middleware of a `MiddlewareRef.link`."""
+    if name.endswith(PROVIDER):
+        return resolve(name.removesuffix(PROVIDER), namespace, snapshot)
+    return ObjectKey(Middleware.KIND, namespace, name)
 
 
 def resolve(reference: str, namespace: str, snapshot: Snapshot) -> ObjectKey | Problem:
@@ -77,10 +87,19 @@ def resolve(reference: str, namespace: str, snapshot: Snapshot) -> ObjectKey | P
 
 
 def is_private(middleware: Middleware) -> bool:
-    """Whether a backend behind it can learn passwords, tokens or who has logged in."""
+    """Whether a backend behind it can learn passwords, tokens or who has logged in, or it
+    sends requests to a Service."""
     spec = middleware.spec
     sends = spec.headers and spec.headers.custom_request_headers
-    return bool(spec.basic_auth or spec.forward_auth or sends)
+    return bool(spec.basic_auth or spec.forward_auth or spec.errors or sends)
+
+
+def server_url(middleware: Middleware, port: int = 80) -> str:
+    """The URL of its login server or of the Service with its pages, or ""."""
+    if errors := middleware.spec.errors:
+        home = errors.service.namespace or middleware.key.namespace
+        return f"http://{errors.service.name}.{home}.svc:{port}"
+    return middleware.spec.forward_auth.address if middleware.spec.forward_auth else ""
 
 
 def _filters(middleware: Middleware, path: str, snapshot: Snapshot) -> Iterator[Filter | Problem]:
@@ -94,6 +113,8 @@ def _filters(middleware: Middleware, path: str, snapshot: Snapshot) -> Iterator[
     elif forward := spec.forward_auth:
         identity = forward.auth_response_headers
         yield logins.forward(snapshot, home, forward.address, identity, authority="system")
+    elif spec.errors:
+        yield _page(middleware, spec.errors, snapshot)
     elif spec.headers:
         yield from _headers(spec.headers)
     elif allowed := spec.ip_allow_list or spec.ip_white_list:
@@ -107,6 +128,21 @@ def _filters(middleware: Middleware, path: str, snapshot: Snapshot) -> Iterator[
         yield from [BodyLimit(size)] if size else ()
     elif not (spec.chain or spec.compress or spec.retry):  # A newer edgek stored it.
         yield Problem(INVALID, f"{middleware.key} has an unknown type", "upgrade edgek")
+
+
+def _page(owner: Middleware, asked: MiddlewareErrors, snapshot: Snapshot) -> Filter | Problem:
+    home, ref = owner.key.namespace, asked.service
+    service = snapshot.get(Service, ref.namespace or home, ref.name)
+    ports = service.spec.ports if service else ()
+    port = next((p.port for p in ports if str(ref.port) in (p.name, str(p.port))), None)
+    if port is None:
+        message = f"there is no Service {ref.name} with port {show(ref.port)} for {owner.key}"
+        return Problem("ServiceMissing", message, "create it, or correct spec.errors.service")
+    if isinstance(found := logins.forward(snapshot, home, server_url(owner, port)), Problem):
+        return found
+    statuses = tuple((int(text[:3]), int(text[-3:])) for text in asked.status)
+    new = sorted((int(text[:3]), int(text[-3:]), to) for text, to in asked.status_rewrites.items())
+    return ErrorPage(found.server, "/" + asked.query.removeprefix("/"), statuses, tuple(new))
 
 
 def _headers(asked: MiddlewareHeaders) -> Iterator[Filter]:

@@ -129,6 +129,16 @@ class ForwardLogin:
 
 
 @frozen
+class ErrorPage:
+    """A page of `server` replaces those refusals of later forward logins that have a status."""
+
+    server: Backend
+    path: str  # with its query, and with {url}, {status} and {originalStatus}
+    statuses: tuple[tuple[int, int], ...]  # ranges
+    rewrites: tuple[tuple[int, int, int], ...] = ()  # ranges, each with the client's status
+
+
+@frozen
 class Refuse:
     """Answers every request with this status, because the route cannot be served as asked."""
 
@@ -137,7 +147,8 @@ class Refuse:
 
 CLOSED = Refuse(403)  # for a restriction that cannot be enforced
 # `Access` is an allow-list of client addresses.
-Filter = Access | BasicLogin | ForwardLogin | Redirect | Rewrite | Headers | BodyLimit | Refuse
+Login = BasicLogin | ForwardLogin | ErrorPage
+Filter = Access | Login | Redirect | Rewrite | Headers | BodyLimit | Refuse
 
 
 @frozen

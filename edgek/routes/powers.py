@@ -32,7 +32,7 @@ def of_object(obj: Object, snapshot: Snapshot) -> Iterator[tuple[str, str]]:
         yield f"metadata.annotations[{AUTH_URL}]", reason
     for reference in asked.middlewares:
         key = middlewares.resolve(reference, source.namespace, snapshot)
-        if reason := _of_use(source, key, snapshot) if isinstance(key, ObjectKey) else _PRIVATE:
+        if reason := _of_use(source, key, snapshot):
             yield f"metadata.annotations[{MIDDLEWARES}]", f"{reference}: {reason}"
 
 
@@ -40,13 +40,16 @@ def reaches_out(obj: Object) -> bool:
     """Whether it names a login server or a Middleware that is not in its namespace."""
     home = obj.key.namespace
     if isinstance(obj, Middleware):
-        url = obj.spec.forward_auth.address if obj.spec.forward_auth else None
-        own = all(namespace == home for namespace, _ in obj.links())
+        url, own = middlewares.server_url(obj), all(_is_own(home, *link) for link in obj.links())
     else:
         asked = read(obj.metadata.annotations)
-        url = asked.given.get("auth-url")
+        url = asked.given.get("auth-url", "")
         own = all(reference.startswith(f"{home}-") for reference in asked.middlewares)
     return not own or bool(url and logins.power(url, home, lambda _: False))
+
+
+def _is_own(home: str, namespace: str, name: str) -> bool:
+    return name.startswith(f"{home}-") if "@" in name else namespace == home
 
 
 def is_approved(obj: Object) -> bool:
@@ -72,11 +75,14 @@ def filters(
 
 
 def _of_middleware(middleware: Middleware, snapshot: Snapshot) -> Iterator[tuple[str, str]]:
-    source, forward = middleware.key, middleware.spec.forward_auth
-    if forward and (reason := _of_login(source, forward.address, snapshot)):
-        yield "spec.forwardAuth.address", reason
+    source, url = middleware.key, middlewares.server_url(middleware)
+    if url and (reason := _of_login(source, url, snapshot)):
+        yield (
+            "spec.errors.service" if middleware.spec.errors else "spec.forwardAuth.address",
+            reason,
+        )
     for n, link in enumerate(middleware.links()):
-        if reason := _of_use(source, ObjectKey(Middleware.KIND, *link), snapshot):
+        if reason := _of_use(source, middlewares.linked(*link, snapshot), snapshot):
             yield f"spec.chain.middlewares[{n}]", reason
 
 
@@ -84,8 +90,10 @@ def _of_login(source: ObjectKey, url: str, snapshot: Snapshot) -> str:
     return logins.power(url, source.namespace, lambda key: is_granted(source, key, snapshot))
 
 
-def _of_use(source: ObjectKey, target: ObjectKey, snapshot: Snapshot) -> str:
+def _of_use(source: ObjectKey, target: ObjectKey | Problem, snapshot: Snapshot) -> str:
     """One that is missing counts as private, because it may be created later."""
+    if isinstance(target, Problem):
+        return _PRIVATE
     steps = middlewares.expand(target.namespace, target.name, snapshot)
     public = all(isinstance(s, Middleware) and not middlewares.is_private(s) for s in steps)
     return "" if public or is_granted(source, target, snapshot) else _PRIVATE

@@ -6,7 +6,7 @@ Source: Traefik's reference of the Kubernetes CRD provider and its HTTP middlewa
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from attrs import field, frozen
@@ -19,7 +19,9 @@ from edgek.api.meta import IntOrString, Object, StrMap, wire
 from edgek.document import Document
 
 GROUPS = ("traefik.io", "traefik.containo.us")  # Traefik 2 used the second.
+PROVIDER = "@kubernetescrd"  # follows a Middleware's NAMESPACE-NAME
 HEADER_CHARS_MAX = 4096
+STATUSES_MAX = 32
 _HOST = r"\w[\w.-]{0,252}(:\d{1,5})?"
 
 
@@ -60,6 +62,29 @@ class MiddlewareForwardAuth:
         "addAuthCookiesToResponse authSigninURL maxResponseBodySize preserveLocationHeader "
         "timeout tls": "the request to the login server has no such setting",
     }
+    IGNORED = {"maxResponseBodySize": (int,)}  # The proxy never reads more than 14 kB.
+
+
+@frozen(kw_only=True)
+class MiddlewareErrorService:
+    """The Service that has the pages. It gets plain HTTP."""
+
+    name: str = ""  # Its name.
+    namespace: str | None = None  # The default is the namespace of the Middleware.
+    port: IntOrString | None = None  # The number or the name of its port.
+
+    UNSUPPORTED = {"kind scheme passHostHeader": "pages come from a Service, by plain HTTP"}
+    IGNORED = {"kind": ("Service",), "scheme": ("http",), "passHostHeader": (True,)}
+
+
+@frozen(kw_only=True)
+class MiddlewareErrors:
+    """Replaces the refusal of a later forwardAuth with a page. A backend's answers are kept."""
+
+    status: tuple[str, ...] = ()  # The statuses to replace, such as "401" or "401-403".
+    status_rewrites: Mapping[str, int] = field(factory=dict)  # The client's status for some.
+    service: MiddlewareErrorService = field(factory=MiddlewareErrorService)  # It has the page.
+    query: str = ""  # The page's path, which can have {url}, {status} and {originalStatus}.
 
 
 @frozen(kw_only=True)
@@ -184,8 +209,20 @@ class MiddlewareRetry:
 class MiddlewareRef:
     """Names a Middleware."""
 
-    name: str = ""  # Its name.
-    namespace: str | None = None  # The default is the namespace of the chain.
+    name: str = ""  # Its name, or NAMESPACE-NAME@kubernetescrd.
+    namespace: str | None = None  # The default is the namespace of the object that names it.
+
+    def link(self, home: str) -> tuple[str, str]:
+        """Return its namespace and name. A name with the provider is resolved from `home`."""
+        return home if "@" in self.name else self.namespace or home, self.name
+
+    def validate(self, found: Findings, at: str) -> None:
+        problem = subdomain_problem(self.name.removesuffix(PROVIDER))
+        if problem and "@" in self.name:
+            problem = f"expected a Middleware's name, or NAMESPACE-NAME{PROVIDER}"
+        found.check(f"{at}.name", problem, self.name)
+        if self.namespace:
+            found.check(f"{at}.namespace", label_problem(self.namespace), self.namespace)
 
 
 @frozen(kw_only=True)
@@ -211,13 +248,14 @@ class MiddlewareSpec:
     compress: MiddlewareCompress | None = None
     retry: MiddlewareRetry | None = None
     chain: MiddlewareChain | None = None
+    errors: MiddlewareErrors | None = None
 
     UNSUPPORTED = {
         "replacePath replacePathRegex stripPrefixRegex redirectRegex": (
             "use an HTTPRoute's URLRewrite or RequestRedirect filter"
         ),
         "digestAuth": "use basicAuth over HTTPS",
-        "circuitBreaker contentType encodedCharacters errors grpcWeb inFlightReq passTLSClientCert "
+        "circuitBreaker contentType encodedCharacters grpcWeb inFlightReq passTLSClientCert "
         "plugin rateLimit": "leave it out of the routes and chains that name it, and do it in the "
         "application",
     }
@@ -234,7 +272,7 @@ class Middleware(Object):
     def links(self) -> list[tuple[str, str]]:
         """Return the namespace and the name of each Middleware in its chain."""
         refs = self.spec.chain.middlewares if self.spec.chain else ()
-        return [(ref.namespace or self.key.namespace, ref.name) for ref in refs]
+        return [ref.link(self.key.namespace) for ref in refs]
 
 
 def _validate(found: Findings, middleware: Middleware) -> None:
@@ -244,7 +282,7 @@ def _validate(found: Findings, middleware: Middleware) -> None:
         forwardAuth=spec.forward_auth, headers=spec.headers, ipAllowList=spec.ip_allow_list,
         ipWhiteList=spec.ip_white_list, stripPrefix=spec.strip_prefix, chain=spec.chain,
         addPrefix=spec.add_prefix, buffering=spec.buffering, compress=spec.compress,
-        retry=spec.retry,
+        retry=spec.retry, errors=spec.errors,
     )  # fmt: skip
     if redirect := spec.redirect_scheme:
         found.one_of("spec.redirectScheme.scheme", redirect.scheme, ("https",))
@@ -284,10 +322,26 @@ def _validate(found: Findings, middleware: Middleware) -> None:
     if body := spec.buffering:
         found.at_least("spec.buffering.maxRequestBodyBytes", body.max_request_body_bytes, 0)
     for n, ref in enumerate(spec.chain.middlewares if spec.chain else ()):
-        at = f"spec.chain.middlewares[{n}]"
-        found.check(f"{at}.name", subdomain_problem(ref.name), ref.name)
-        if ref.namespace:
-            found.check(f"{at}.namespace", label_problem(ref.namespace), ref.namespace)
+        ref.validate(found, f"spec.chain.middlewares[{n}]")
+    if spec.errors:
+        _validate_errors(found, spec.errors)
+
+
+def _validate_errors(found: Findings, errors: MiddlewareErrors) -> None:
+    for name, texts in (("status", errors.status), ("statusRewrites", errors.status_rewrites)):
+        wrong = any(not re.fullmatch(r"[1-5][0-9]{2}(-[1-5][0-9]{2})?", text) for text in texts)
+        if wrong or len(texts) > STATUSES_MAX:
+            found.bad(f"spec.errors.{name}", f"expected at most {STATUSES_MAX} like 401 or 401-403")
+    for status in errors.status_rewrites.values():
+        found.at_least("spec.errors.statusRewrites", status, 200, 599)
+    if not re.fullmatch(r"[!-~]{0,1024}", errors.query):
+        found.bad("spec.errors.query", "expected a URL-encoded path of at most 1024 characters")
+    at, service = "spec.errors.service", errors.service
+    found.check(f"{at}.name", label_problem(service.name), service.name)
+    if service.namespace:
+        found.check(f"{at}.namespace", label_problem(service.namespace), service.namespace)
+    if not service.port:
+        found.missing(f"{at}.port")
 
 
 def _name_problem(text: str) -> str | None:
@@ -304,6 +358,9 @@ def _value_problem(text: str) -> str | None:
 def _warnings(doc: Document) -> Iterator[str]:
     for name in doc["spec"].keys() & {"compress", "retry"}:
         yield f"Middleware {doc['metadata']['name']}: edgek ignores {name}, and serves its routes"
+    statuses = (doc["spec"].get("errors") or {}).get("status") or ()
+    if not {*statuses} <= {"401", "403", "401-403"}:
+        yield f"Middleware {doc['metadata']['name']}: errors replaces only a forwardAuth's answers"
 
 
 def _from_older_group(doc: dict[str, Any]) -> dict[str, Any]:

@@ -64,6 +64,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
             return self.answer(202, ("Authorization", "Bearer new"), *cookies)
         return self.answer(401, ("Set-Cookie", "session="), body="Unauthorized")
 
+    def at_start(self):
+        headers = (("Location", "https://sso.test/"), ("Set-Cookie", "csrf=1"))
+        self.answer(302, *headers, body=self.seen)
+
     def at_echo(self):
         self.answer(403, body=self.seen)
 

@@ -13,10 +13,11 @@ from edgek.api.meta import ObjectKey
 from edgek.ingress import logins as rendering
 from edgek.ingress.default_certificate import default_certificate
 from edgek.ingress.haproxy import ListenConfig, render
-from edgek.routes import logins
+from edgek.routes import logins, powers
 from edgek.routes.model import Backend, BasicLogin, Match, Route, Routes
 from tests.integration.ingress import test_access
-from tests.support.controllerkit import Bench
+from tests.support.controllerkit import Bench, service_yaml
+from tests.unit.behaviours.delivered.cases_middlewares import chain, middleware
 from tests.unit.cli.objects.data.test_passwords import run as create_login
 from tests.unit.controllers.networking.test_ingress import key_pair
 from tests.unit.ingress.test_annotations import NGINX, annotated
@@ -230,3 +231,38 @@ def test_a_login_server_outside_the_cluster(ask):
     sites = {f"{n}.test": [login] for n, (_, login) in enumerate(wanted)}
     answers = ask(sites, *((host,) for host in sites), server_pem=root + key)
     assert [a.status for a in answers] == [status for status, _ in wanted]
+
+
+def oauth2_chain(**errors):
+    """The filters of a chain as oauth2-proxy's manual has it, with the server at 127.0.0.2."""
+    page = {"status": ["401-403"], "service": {"name": "web", "port": 80}, **errors}
+    login = {"address": "http://web/oauth2/auth", "maxResponseBodySize": 4096}
+    bench = Bench()
+    bench.apply(service_yaml("web"), middleware("page", errors=page))
+    bench.apply(middleware("login", forwardAuth=login))
+    bench.apply(chain("sso", "default-page@kubernetescrd", "default-login@kubernetescrd"))
+    steps, problems = powers.filters("default", "sso", "/", bench.snapshot)
+    assert not problems
+    return [evolve(step, server=APP[0]) for step in steps]
+
+
+def test_an_error_page_replaces_a_refusal_and_admits_nobody(ask):
+    page, login = oauth2_chain(query="/oauth2/sign_in?s={status}")
+    sites = {
+        "start": oauth2_chain(query="oauth2/start?rd={url}", statusRewrites={"401": 302}),
+        "page": [page, login], "after": [login, page], "other": oauth2_chain(status=["500-599"]),
+        "ok": oauth2_chain(query="/p/{originalStatus}/{status}", statusRewrites={"400-402": 200}),
+        "down": [evolve(page, server=evolve(page.server, port=81)), login],
+        "garbage": oauth2_chain(query="/garbage"),
+    }  # fmt: skip
+    answers = ask(sites, *((host, "/secret?a=b") for host in sites), ("start", "/in", [SESSION]))
+    start, shown, after, other, ok, down, garbage, admitted = answers
+    assert [a.status for a in answers] == [302, 401, 401, 401, 200, 401, 401, 200]
+    assert (start.all("location"), start.all("set-cookie")) == (["https://sso.test/"], ["csrf=1"])
+    assert start.seen("host") == ["start"]
+    assert [json.loads(a.body)["path"] for a in (start, shown, ok, admitted)] == [
+        "/oauth2/start?rd=http%3A%2F%2Fstart%2Fsecret%3Fa%3Db", "/oauth2/sign_in?s=401",
+        "/p/401/200", "/in",
+    ]  # fmt: skip
+    assert after.body == other.body == "Unauthorized"
+    assert "secret" not in down.body + garbage.body

@@ -207,6 +207,29 @@ def test_an_unapproved_reference_is_served_only_while_it_is_granted(bench, name)
     assert CLOSED not in routes(bench.snapshot).routes[0].filters
 
 
+PAGES = {"status": ["401"], "service": {"name": "web", "port": 80, "namespace": "auth"}}
+
+
+@pytest.mark.parametrize(
+    ("spec", "words"),
+    [
+        ({"errors": PAGES}, "no ReferenceGrant in auth"),
+        ({"errors": {**PAGES, "service": {"name": "web", "port": "x"}}}, "no Service web with"),
+        ({"chain": {"middlewares": [{"name": "auth-login@kubernetescrd"}]}}, "ReferenceGrant"),
+        ({"chain": {"middlewares": [{"name": "auth-gone@kubernetescrd"}]}}, "no Middleware"),
+    ],
+)
+def test_pages_and_qualified_names_have_level_4_and_need_their_grant(bench, spec, words):
+    theirs = yaml.safe_load(service_yaml("web"))
+    theirs["metadata"]["namespace"] = "auth"
+    bench.apply(json.dumps(theirs), users("auth"), middleware("it", **spec))
+    bench.apply(middleware("login", "auth", basicAuth={"secret": "users"}))
+    assert route(bench, using("default-it")).filters == (CLOSED,)
+    assert words in verdict(bench).reason
+    assert levels.needed("Middleware", json.loads(middleware(**spec))) == 4
+    assert levels.needed("Middleware", json.loads(chain("a", "b"))) == 3
+
+
 def test_a_stored_outside_login_server_waits_for_approval(bench):
     given = nginx({"auth-url": "http://192.0.2.1/"})
     assert route(bench, given).filters == (CLOSED,)
