@@ -138,6 +138,7 @@ class VersionedData(Data):
         super().__init__(world)
         self.writers: list[str] = []  # the image that made each write
         self.undone: set[int] = set()
+        self.unasked: set[int] = set()  # made before any client could reach the pod
 
     def write(self, machine: Machine, box: Container) -> None:
         run, first = self.world.runs.get((machine.name, box.uid)), len(self.writes)
@@ -145,7 +146,9 @@ class VersionedData(Data):
             super().write(machine, box)
         for number in range(first, len(self.writes)):
             self.writers.append(image_of(box.pod))
-            if is_broken(image_of(box.pod)) and not (run and run.has_served):
+            if not (run and run.has_served):
+                self.unasked.add(number)
+            if is_broken(image_of(box.pod)) and number in self.unasked:
                 self._open[self.writes[number].claim_uid].discard(number)  # No client made it.
 
     def mounted(self, agent: Agent, mount: Mount, volume: PersistentVolume) -> None:
@@ -165,6 +168,8 @@ class VersionedData(Data):
             if writer not in (ledger.doomed - ledger.passed) | ledger.undone_by_hand:
                 raise Broken(f"new data: {starts}, which lacks a write of {writer}")
             self.undone.add(number)
+            if number in self.unasked:  # A sound version was replaced before it became ready.
+                self._open[mount.claim_uid].discard(number)
         self._expected[mount.volume] -= self.undone
         super().mounted(agent, mount, volume)
 
