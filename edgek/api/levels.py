@@ -58,6 +58,8 @@ TEMPLATE_FIELDS: Mapping[str, int] = {"nodeName": 2}
 # Paths in an object of a kind that is older than the field.
 KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
     "Middleware": {"spec.errors": 4, "spec.chain.middlewares.*.name=qualified": 4},
+    "Gateway": {"spec.addresses": 4, "spec.infrastructure": 4, "spec.listeners.*.tls.options": 4},
+    "GatewayClass": {"spec.parametersRef": 4},
     "Notifier": {"spec.email": 3, "spec.heartbeat": 3, "spec.namespaces": 3, "spec.remindEvery": 3},
     "WorkloadPolicy": {
         "spec.update": 2,

@@ -9,7 +9,15 @@ from attrs import evolve
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Secret
-from edgek.api.kinds.gateway import CONTROLLER, SERVE, Gateway, GatewayClass, ReferenceGrant
+from edgek.api.kinds.gateway import (
+    ALLOW_LIST,
+    CONTROLLER,
+    PORTS,
+    SERVE,
+    Gateway,
+    GatewayClass,
+    ReferenceGrant,
+)
 from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute, ParentReference
 from edgek.api.meta import ObjectKey
 from edgek.behaviours.backends import proxy_verdict, route_verdict
@@ -18,7 +26,7 @@ from edgek.behaviours.certificates import certificate_lines, certificate_verdict
 from edgek.behaviours.ingress import combined, faulty
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.networking import gateway as controllers
-from edgek.explain.settled import UNSETTLED, Settled, at_rest, named
+from edgek.explain.settled import SETTLED, UNSETTLED, Caution, Settled, at_rest, named
 from edgek.printers.describe import Reader, plain
 from edgek.printers.describe_pods import Page
 from edgek.printers.tables import AGE, NAME, NONE, Column, at
@@ -42,7 +50,9 @@ def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Settle
     parts = [proxy_verdict(snapshot, gateway.key)]
     for listener in gateway.spec.listeners:
         secrets, host = list(gateways.secrets(gateway, listener, snapshot)), listener.hostname
-        found += (gateways.refusal(listener), *gateways.kind_problems(listener), *secrets)
+        found += (gateways.refusal(listener), *secrets)
+        if listener.protocol in PORTS and not gateways.takes_routes(listener):
+            found += gateways.kind_problems(listener)
         # Under a wildcard, each route says whether its own names have a certificate.
         exact = [host] if host and host[0] != "*" else []
         lacking = [h for h in exact if not gateways.secret_for(h, gateway, listener, snapshot)]
@@ -50,9 +60,21 @@ def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Settle
             certificate_verdict(s, lacking, snapshot, now) for s in secrets if isinstance(s, Secret)
         )
     waits = unissued(gateway, snapshot, now)
+    parts.append(apart := Settled(SETTLED, warnings=tuple(_not_apart(gateway, snapshot))))
     if problems := [each for each in _problems(found) if each.message not in waits]:
-        return faulty(gateway, problems, now)
-    return combined(gateway, [*parts, *waits.values()], snapshot, now)
+        return evolve(faulty(gateway, problems, now), warnings=apart.warnings)
+    note = f"edgek ignores {', '.join(ignored)}" if (ignored := gateway.ignored()) else ""
+    return combined(gateway, [*parts, *waits.values()], snapshot, now, note)
+
+
+def _not_apart(gateway: Gateway, snapshot: Snapshot) -> Iterator[Caution]:
+    """People keep internal routes from the internet by a second Gateway with its own address."""
+    ours = [each for each in snapshot.list(Gateway) if gateways.is_ours(each, snapshot)]
+    asked = [(each.spec.addresses, each.spec.infrastructure) for each in ours]
+    asking = (each.key for each, wish in zip(ours, asked, strict=True) if any(wish))
+    if min(asking, default=None) == gateway.key and any(wish != asked[0] for wish in asked):
+        text = "Gateways share all addresses, so whoever reaches one reaches the routes of all"
+        yield Caution(text, f"{ALLOW_LIST}, then remove each one's addresses and infrastructure")
 
 
 def _older_members(gateway: Gateway, snapshot: Snapshot) -> Problem | None:
@@ -95,10 +117,21 @@ def _route_settled(route: HTTPRoute, snapshot: Snapshot, now: float) -> Settled:
         if policy and isinstance(tls := gateway_backends.tls_of(policy, snapshot), Problem):
             parts.append(_because(policy.key, tls))
         parts.append(route_verdict(service, port, snapshot, now))
-    for attached in gateways.attachments(route, snapshot):
-        parts += _certificate_verdicts(attached, snapshot, now)
-    note = "; ".join(dict.fromkeys(each.reason for each in unserved.values()))
+    spared, every = [*unserved.values()], gateways.attachments(route, snapshot)
+    working = [each for each in every if _can_answer(each, snapshot)]
+    for attached in every:
+        is_spare = attached not in working and all(
+            any(host in other.hosts for other in working) for host in attached.hosts
+        )
+        for verdict in _certificate_verdicts(attached, snapshot, now):
+            (spared if is_spare and verdict.state == UNSETTLED else parts).append(verdict)
+    note = "; ".join(dict.fromkeys(each.reason for each in spared))
     return combined(route, parts, snapshot, now, note)
+
+
+def _can_answer(attached: gateways.Attachment, snapshot: Snapshot) -> bool:
+    secrets = [*gateways.secrets(attached.gateway, attached.listener, snapshot)]
+    return not secrets or any(isinstance(each, Secret) for each in secrets)
 
 
 def _unserved(route: HTTPRoute, ref: ParentReference, snapshot: Snapshot) -> Settled | None:
@@ -106,6 +139,9 @@ def _unserved(route: HTTPRoute, ref: ParentReference, snapshot: Snapshot) -> Set
     if (gateway := gateways.parent_of(route, ref, snapshot)) is None:
         return None
     problem = gateways.class_problem(gateway, snapshot)
+    refusals = [gateways.refusal(each) for each in gateway.spec.listeners if ref.names(each)]
+    if refusals and all(refusals) and gateways.is_ours(gateway, snapshot):
+        problem = refusals[0]
     return _because(gateway.key, problem) if problem else None
 
 

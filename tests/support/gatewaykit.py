@@ -25,8 +25,8 @@ def entries(items):
     return f"[{', '.join(f'{{{item}}}' for item in items)}]"
 
 
-def gateway(*listeners, name="web", class_="edgek"):
-    spec = f"gatewayClassName: {class_}, listeners: {entries(listeners or [HTTP])}"
+def gateway(*listeners, name="web", class_="edgek", more=""):
+    spec = f"gatewayClassName: {class_}, listeners: {entries(listeners or [HTTP])}, {more}"
     return manifest("Gateway", name, spec)
 
 

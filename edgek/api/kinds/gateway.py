@@ -24,15 +24,24 @@ GROUP = "gateway.networking.k8s.io"
 CONTROLLER = "edgek.dev/gateway"  # spec.controllerName of a GatewayClass that edgek serves
 SERVE = "edgek.dev/serve"  # With "true", edgek serves a GatewayClass of any controller.
 PORTS = {"HTTP": 80, "HTTPS": 443}  # the listeners that edgek serves
+ALLOW_LIST = "give the routes of an internal Gateway an allow-list (edgek help gateway)"
+_FROM = ("None", "Same", "All")  # They are alike, because no ListenerSet can exist.
 OLDER_VERSIONS = ("v1beta1", "v1alpha2", "v1alpha3")  # They have the fields of v1.
+
+
+@frozen(kw_only=True)
+class ParametersReference:
+    group: str  # The API group, or "" for the core group.
+    kind: str  # The kind of the object.
+    name: str  # The name of the object.
+    namespace: str | None = None  # The namespace of the object.
 
 
 @frozen(kw_only=True)
 class GatewayClassSpec:
     controller_name: str  # edgek serves the classes with edgek.dev/gateway.
     description: str | None = None  # What the class is for.
-
-    UNSUPPORTED = {"parametersRef": "the proxy has no parameters"}
+    parameters_ref: ParametersReference | None = None  # It is ignored.
 
 
 @frozen(kw_only=True)
@@ -67,8 +76,7 @@ class SecretObjectReference:
 class ListenerTLSConfig:
     mode: str = "Terminate"  # Only Terminate is served.
     certificate_refs: tuple[SecretObjectReference, ...] = ()  # Secrets of type kubernetes.io/tls.
-
-    UNSUPPORTED = {"options": "the proxy has no TLS options"}
+    options: dict[str, str] | None = None  # They are ignored.
 
 
 @frozen(kw_only=True)
@@ -103,20 +111,31 @@ class Listener:
 
 
 @frozen(kw_only=True)
+class GatewaySpecAddress:
+    type: str = "IPAddress"  # The type of the address.
+    value: str | None = None  # The address that is asked for.
+
+
+@frozen(kw_only=True)
+class GatewayInfrastructure:
+    labels: dict[str, str] | None = None  # They are ignored.
+    annotations: dict[str, str] | None = None  # They are ignored.
+    parameters_ref: ParametersReference | None = None  # It is ignored.
+
+
+@frozen(kw_only=True)
 class GatewaySpec:
     gateway_class_name: str = ""  # edgek, or the name of a GatewayClass.
     listeners: tuple[Listener, ...] = ()  # The ports and host names.
+    addresses: tuple[GatewaySpecAddress, ...] = ()  # They are ignored: every host serves it.
+    infrastructure: GatewayInfrastructure | None = None  # It is ignored.
 
     UNSUPPORTED = {
-        "addresses infrastructure": (
-            "every host serves every Gateway on its own addresses; leave it out, and give the "
-            "routes of an internal Gateway an allow-list (edgek help gateway)"
-        ),
         "allowedListeners": "put the listeners into the Gateway",
         "defaultScope": "name the Gateway in each route's parentRefs",
         "tls": "the proxy neither checks nor sends client certificates",
     }
-    IGNORED = {"allowedListeners": ({"namespaces": {"from": "None"}},)}
+    IGNORED = {"allowedListeners": tuple({"namespaces": {"from": n}} for n in _FROM)}
 
 
 @frozen(kw_only=True)
@@ -149,6 +168,12 @@ class Gateway(Object):
     # What is asked for.
     spec: GatewaySpec = field(factory=GatewaySpec)
     status: GatewayStatus = field(factory=GatewayStatus)  # What is served.
+
+    def ignored(self) -> list[str]:
+        """The fields that it has and that have no effect."""
+        found = [f"spec.{n}" for n in ("addresses", "infrastructure") if getattr(self.spec, n)]
+        with_options = (n for n, it in enumerate(self.spec.listeners) if it.tls and it.tls.options)
+        return found + [f"spec.listeners[{n}].tls.options" for n in with_options]
 
     def secrets(self) -> Iterator[ObjectKey]:
         for ref in (ref for each in self.spec.listeners for ref in each.certificates()):
@@ -239,7 +264,15 @@ def _validate_gateway(found: Findings, gateway: Gateway) -> None:
     found.unique(((f"{at}.name", each.name) for at, each in listeners), "the name")
     places = ((at, (each.port, each.protocol, each.hostname)) for at, each in listeners)
     found.unique(places, "the combination of port, protocol and hostname")
+    for key in (gateway.spec.infrastructure or GatewayInfrastructure()).annotations or ():
+        if key.endswith("source-ranges"):
+            at = f"spec.infrastructure.annotations[{key}]"
+            found.forbidden(at, "edgek cannot enforce it", f"remove it, and {ALLOW_LIST}")
     for at, listener in listeners:
+        options = listener.tls.options or {} if listener.tls else {}
+        if any("MUTUAL" in value for value in options.values()):  # as Istio asks for it
+            why = "the proxy does not check client certificates"
+            found.forbidden(f"{at}.tls.options", why, "use a Middleware with a login instead")
         check_reference(found, at, listener)
         found.check(f"{at}.protocol", rules.qualified_problem(listener.protocol), listener.protocol)
         if listener.hostname is not None:
@@ -262,8 +295,17 @@ def _validate_gateway(found: Findings, gateway: Gateway) -> None:
             found.missing(f"{at}.selector")
 
 
+def _class_warnings(doc: Document) -> Iterator[str]:
+    if "parametersRef" in doc["spec"]:
+        yield "spec.parametersRef is ignored: edgek's proxy has no parameters"
+
+
 def _warnings(doc: Document) -> Iterator[str]:
+    if names := [f"spec.{n}" for n in ("addresses", "infrastructure") if doc["spec"].get(n)]:
+        yield f"edgek ignores {' and '.join(names)}: every host serves every Gateway; {ALLOW_LIST}"
     for n, listener in enumerate(doc["spec"]["listeners"]):
+        if listener.get("tls", {}).get("options"):
+            yield f"spec.listeners[{n}].tls.options is ignored: edgek's proxy has no TLS options"
         if PORTS.get(listener["protocol"]) != listener["port"]:
             asked = f"{listener['protocol']} on port {listener['port']}"
             yield f"spec.listeners[{n}]: edgek serves HTTP on 80 and HTTPS on 443, not {asked}"
@@ -285,7 +327,7 @@ gateway_kind = partial(Kind, level=3, status=True, upgrade=to_v1, categories=("g
 KINDS = (
     gateway_kind(
         GatewayClass, "gatewayclasses", "gatewayclass", ("gc",), namespaced=False,
-        validate=_validate_class, validate_update=_validate_class_update,
+        validate=_validate_class, validate_update=_validate_class_update, warnings=_class_warnings,
     ),
     gateway_kind(
         Gateway, "gateways", "gateway", ("gtw",), validate=_validate_gateway, warnings=_warnings,

@@ -53,6 +53,12 @@ CASES = (
         healthy=applied(gateway_class("web", "x.test/y", SERVE), gateway(class_="web")),
     ),
     Case(
+        kind="Gateway", field="`addresses`, `infrastructure`", state=WARNING, name="inner",
+        when="They differ between Gateways.", words="share all addresses", remedy="allow-list",
+        healthy=HEALTHY, broken=applied(gateway(name="inner", more="addresses: [{value: a}]")),
+        mended=applied(gateway(name="inner")),
+    ),
+    Case(
         kind="Gateway", field="`listeners`", when=LISTENER, healthy=HEALTHY, remedy="port to 80",
         broken=applied(gateway(HTTP.replace("80", "8000"))), words="listener http has port 8000",
     ),

@@ -5,11 +5,13 @@ import re
 import pytest
 from attrs import evolve
 
+from edgek.api import levels
 from edgek.api.core import ConfigMap, Secret, Service
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute
+from edgek.api.machinery.validation import warnings
 from edgek.api.registry import KINDS
-from edgek.behaviours.registry import behaviour_of, explain, summary
+from edgek.behaviours.registry import behaviour_of, explain, settled, summary
 from edgek.controllers.runtime.writes import put_status
 from edgek.errors import Invalid
 from edgek.printers.describe import describe
@@ -138,6 +140,39 @@ def test_a_class_that_nothing_serves_is_one_cause(cluster):
     assert not served(cluster).routes
 
 
+def test_what_other_controllers_need_is_accepted_and_named(cluster):
+    ref = "parametersRef: {group: x.test, kind: Proxy, name: a}"
+    https = HTTPS.replace("tls: {", "tls: {options: {x.test/alpn: h2}, ")
+    https += ", allowedRoutes: {kinds: [{kind: HTTPRoute}, {kind: GRPCRoute}]}"
+    more = f"addresses: [{{value: 192.0.2.1}}], infrastructure: {{labels: {{a: b}}, {ref}}}"
+    more += ", allowedListeners: {namespaces: {from: All}}"
+    cluster.apply(gateway_class("web", f"x.test/y, {ref}", SERVE), certificate("web.test"))
+    cluster.apply(gateway(https, class_="web", more=more), route())
+    assert served(cluster).routes
+    reason = settled(cluster.snapshot.get(Gateway, "default", "web"), cluster.snapshot, cluster.now)
+    assert reason.state == "Settled"
+    for doc, paths in (
+        (cluster.doc(GatewayClass, "web", ""), ["parametersRef"]),
+        (cluster.doc(Gateway, "web"), ["addresses", "infrastructure", "tls.options"]),
+    ):
+        newest = [path for path, level in levels.features(doc["kind"], doc) if level == 4]
+        for texts in (warnings(doc), newest, [reason.reason, "parametersRef"]):
+            assert re.search(".*".join(paths), " ".join(texts))
+
+
+@pytest.mark.parametrize("broken", [HTTPS, "name: https, port: 8443, protocol: HTTP"])
+def test_a_broken_listener_unsettles_only_the_routes_that_have_no_other(cluster, broken):
+    http, https = (f"name: web, sectionName: {name}" for name in ("http", "https"))
+    cluster.apply(deployment_yaml(replicas=1), service_yaml(), gateway(HTTP, broken), route())
+    cluster.apply(route(name="both", hosts="b.test", parents=[http, https]))
+    cluster.apply(route(name="only", hosts="c.test", parents=[https]))
+    cluster.serve()
+    (cause,) = causes(cluster)
+    assert (cause.key.kind, [key.name for key in cause.affects]) == ("Gateway", ["only"])
+    both = cluster.snapshot.get(HTTPRoute, "default", "both")
+    assert cause.reason in settled(both, cluster.snapshot, cluster.now).reason
+
+
 def test_a_route_follows_the_labels_of_its_namespace_and_the_grants(cluster):
     rule = "allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {team: b}}}}"
     backend = TO_WEB.replace("80", "80, namespace: default")
@@ -254,7 +289,8 @@ def filtered(type_, fields, more=TO_WEB):
 PREFIX = "path: {type: ReplacePrefixMatch, replacePrefixMatch: /}"
 REFUSED = {
     "1 to 64 entries": manifest("Gateway", "web", "gatewayClassName: edgek"),
-    "on its own addresses": manifest("Gateway", "web", "addresses: [{value: 192.0.2.1}]"),
+    "cannot enforce": gateway(more="infrastructure: {annotations: {a.test/source-ranges: x}}"),
+    "client certificates": gateway(HTTPS.replace("tls: {", "tls: {options: {a: MUTUAL}, ")),
     "is used twice": gateway(HTTP, HTTP),
     "certificateRefs": gateway("name: a, port: 443, protocol: HTTPS"),
     "expected Terminate": gateway(HTTPS.replace("tls: {", "tls: {mode: Passthrough, ")),
