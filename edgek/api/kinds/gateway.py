@@ -7,7 +7,7 @@ Source: sigs.k8s.io/gateway-api/apis/v1.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -76,7 +76,7 @@ class SecretObjectReference:
 class ListenerTLSConfig:
     mode: str = "Terminate"  # Only Terminate is served.
     certificate_refs: tuple[SecretObjectReference, ...] = ()  # Secrets of type kubernetes.io/tls.
-    options: dict[str, str] | None = None  # They are ignored.
+    options: Mapping[str, str] | None = None  # They are ignored.
 
 
 @frozen(kw_only=True)
@@ -118,8 +118,8 @@ class GatewaySpecAddress:
 
 @frozen(kw_only=True)
 class GatewayInfrastructure:
-    labels: dict[str, str] | None = None  # They are ignored.
-    annotations: dict[str, str] | None = None  # They are ignored.
+    labels: Mapping[str, str] | None = None  # They are ignored.
+    annotations: Mapping[str, str] | None = None  # They are ignored.
     parameters_ref: ParametersReference | None = None  # It is ignored.
 
 
