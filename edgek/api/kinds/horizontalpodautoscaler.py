@@ -24,6 +24,12 @@ from edgek.api.quantity import Quantity
 
 V1, V1_TARGET = "autoscaling/v1", "targetCPUUtilizationPercentage"
 _USE_AUTOSCALER = "use an Autoscaler (edgek.dev/v1), which reads queues, requests and pods' metrics"
+_POD_METRIC = (
+    "an HPA does not say where pods export a metric; write an Autoscaler (edgek.dev/v1) with "
+    "`target: {kind: KIND, name: TARGET}`, the same minReplicas and maxReplicas, and "
+    "`sensors: [{metric: {gauge: {name: NAME, port: PORT}, perReplica: AVERAGE_VALUE}}]`, "
+    "or `counter` in place of `gauge` for a rate (edgek help sensors)"
+)
 _WHOLE_PODS = "use the type Resource, which measures whole pods"
 
 
@@ -54,7 +60,11 @@ class MetricSpec:
     type: str  # Resource
     resource: ResourceMetricSource | None = None
 
-    UNSUPPORTED = {"external object pods": _USE_AUTOSCALER, "containerResource": _WHOLE_PODS}
+    UNSUPPORTED = {
+        "external object": _USE_AUTOSCALER,
+        "pods": _POD_METRIC,
+        "containerResource": _WHOLE_PODS,
+    }
 
 
 @frozen(kw_only=True)
@@ -169,8 +179,8 @@ def _validate(found: Findings, hpa: HorizontalPodAutoscaler) -> None:
 
 
 def _metric(found: Findings, path: str, metric: MetricSpec) -> None:
-    refused = dict.fromkeys(("External", "Object", "Pods"), _USE_AUTOSCALER)
-    refused["ContainerResource"] = _WHOLE_PODS
+    refused = dict.fromkeys(("External", "Object"), _USE_AUTOSCALER)
+    refused |= {"Pods": _POD_METRIC, "ContainerResource": _WHOLE_PODS}
     found.one_of(f"{path}.type", metric.type, ("Resource",), refused)
     if metric.resource is None:
         if metric.type == "Resource":
