@@ -9,7 +9,6 @@ from __future__ import annotations
 import base64
 import logging
 import math
-import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from hashlib import blake2b
@@ -34,6 +33,7 @@ from edgek.filedrop.core import may_release
 from edgek.filedrop.reading import ERRORS_SHOWN_MAX, shown
 from edgek.gitsource.applier import Applier, Changes, Commit
 from edgek.gitsource.errors import Refused, Unreachable
+from edgek.gitsource.hiding import hidden
 from edgek.gitsource.repository import Repositories
 from edgek.store.api import PutStatus, Store, Write
 from edgek.store.authors import FILE, WRITER
@@ -45,8 +45,6 @@ log = logging.getLogger(__name__)
 PAUSE_S = 0.25  # between steps, so that a burst of changes is compared once
 RETRY_S = 1.0  # for what no event announces; it doubles up to the interval after a failure
 LISTED_MAX = 20  # entries of each list in the status
-HIDDEN_MIN, QUOTED_MAX = 6, 37  # characters of a variable. An error cuts a long value short.
-_NUMBER = re.compile(r"(: (?:stringD|d)ata\b.*got )the number \S+")  # It may be a password.
 
 Data = Mapping[str, bytes]
 
@@ -278,13 +276,8 @@ class _Follower:
             self._events.append(event)
 
     def _hidden(self, text: str) -> str:
-        """A message may quote the value of a variable, and viewers can read it in an Event."""
         with suppress(Refused):
-            variables = self._data(self._source.spec.variables_ref)
-            for name in sorted(variables, key=lambda name: -len(variables[name])):
-                if len(value := variables[name].decode(errors="replace").strip()) >= HIDDEN_MIN:
-                    for form in (value, repr(value)[1:-1], repr(value[:QUOTED_MAX])[1:-1]):
-                        text = text.replace(form, f"${{{name}}}")
+            return hidden(text, self._data(self._source.spec.variables_ref))
         return text
 
     def _applier(self, source: GitSource) -> Applier:
@@ -310,7 +303,7 @@ def _edits(obj: Object) -> object:
 
 def _text(error: EdgekError) -> str:
     errors = error.errors[:ERRORS_SHOWN_MAX] if isinstance(error, Invalid) else ()
-    return "; ".join(_NUMBER.sub(r"\1a number", str(each)) for each in errors) or str(error)
+    return "; ".join(map(str, errors)) or str(error)
 
 
 def _listed(lines: Sequence[object]) -> tuple[str, ...]:

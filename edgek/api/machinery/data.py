@@ -4,19 +4,36 @@ from __future__ import annotations
 
 import base64
 import binascii
+import re
 from typing import Any
+
+from attrs import evolve
 
 from edgek.api.machinery import fields
 from edgek.api.machinery.rules import IMMUTABLE, Findings, data_key_problem
 from edgek.api.meta import StrMap
+from edgek.errors import FieldError
 
 DATA_BYTES_MAX = 1 << 20  # of one ConfigMap or Secret, as Kubernetes; every node holds them all
+_FORM = "write KEY: VALUE on each line below it, with a space after the colon"
 
 
 def check_keys(found: Findings, path: str, data: StrMap) -> None:
     for key in data:
         if data_key_problem(key):
             found.check(fields.item(path, key), data_key_problem(key), key)
+
+
+def without_value(error: FieldError) -> FieldError:
+    """An error in a Secret's data quotes no value, nor a key such as "password=VALUE"."""
+    if not (at := re.fullmatch(r"(?s)(data|stringData)(?:\.(.*)|\[(.*)\])?", error.path)):
+        return error
+    if (key := at[2] or at[3]) and (problem := data_key_problem(key)):
+        return evolve(error, path=at[1], message=f"a key is wrong: {problem}", hint=_FORM)
+    if got := re.fullmatch(r"""(?s)(.*?, got )(?:(the number)|['"]).*""", error.message):
+        hint = "put it in quotes" if key else _FORM
+        return evolve(error, message=got[1] + ("a number" if got[2] else "text"), hint=hint)
+    return error
 
 
 def check_size(found: Findings, path: str, size: int) -> None:

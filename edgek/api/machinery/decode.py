@@ -11,6 +11,7 @@ from typing import Any, cast
 
 from edgek.api import codec
 from edgek.api.machinery import limits, unknown_fields
+from edgek.api.machinery.data import without_value
 from edgek.api.machinery.defaults import default
 from edgek.api.machinery.validation import (
     accepts_any_update,
@@ -98,9 +99,8 @@ def examine(
     if broken and old is not None and KINDS.of(type(obj)).scale:
         allowed = 0 <= (cast("Any", obj).spec.replicas or 0) <= replicas_max(old)
         broken = [e for e in broken if not (allowed and e.path == "spec.replicas")]
-    if not errors:
-        return obj, broken
-    return obj, errors + [e for e in broken if not any(_overlaps(e.path, s.path) for s in errors)]
+    errors += [e for e in broken if not any(_overlaps(e.path, s.path) for s in errors)]
+    return obj, [*map(without_value, errors)] if obj.KIND == "Secret" else errors
 
 
 def oversized(doc: Any, old: Mapping[str, Any] | None = None) -> list[FieldError]:

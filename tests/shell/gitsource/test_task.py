@@ -18,6 +18,7 @@ from edgek.config import Config
 from edgek.errors import Invalid, StoreUnavailable
 from edgek.filedrop.commits import Committer
 from edgek.gitsource.errors import Refused, Unreachable
+from edgek.gitsource.hiding import hidden
 from edgek.gitsource.task import Sources
 from edgek.store.api import Allocate, Apply, Delete, Replace, Scale
 from tests.fakes.store import MemoryStore
@@ -342,7 +343,7 @@ async def test_a_secret_is_awaited_and_new_variables_are_applied():
         assert (it.values(), it.git.secrets) == ({"a": "1"}, ({"k": b"login"}, {"k": b"new"}))
 
 
-@pytest.mark.parametrize("password", ["hunter2", "hunter2\\" + "long" * 20, 20262026])
+@pytest.mark.parametrize("password", ["hunter2", "pw1", "hunter2\\" + "long" * 20, 20262026])
 async def test_an_error_quotes_no_password(password, caplog):
     caplog.set_level("INFO")
     meta = {"name": "v", "namespace": "kube-system"}
@@ -352,6 +353,40 @@ async def test_an_error_quotes_no_password(password, caplog):
         await it.apply(secret | {"stringData": {"PW": password if "immutable" in wrong else ""}})
         assert ("got '${PW}'" if "immutable" in wrong else "got a number") in it.verdict().reason
         assert str(password)[:7] not in f"{it.status()} {it.events()} {caplog.text}"
+
+
+@pytest.mark.parametrize("field", ["stringData", "data"])
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        "hunter2",
+        "\n  password:hunter2",
+        "{password=hunter2}",
+        "{'a:hunter2': b}",
+        "2026",
+        "{k: 2026}",
+    ],
+)
+async def test_an_error_quotes_nothing_of_a_secrets_data(field, wrong):
+    text = f"apiVersion: v1\nkind: Secret\nmetadata: {{name: s}}\n{field}: {wrong}\n"
+    async with following(text) as it:
+        reason = it.verdict().reason
+        assert "apps/web.yaml:" in reason
+        assert "hunter2" not in reason
+        assert "2026" not in reason
+
+
+@pytest.mark.parametrize(
+    ("text", "value", "shown"),
+    [
+        ("a.yaml:1:1: at least 1, got 'x1'", "1", "a.yaml:1:1: at least 1, got 'x${V}'"),
+        ("a Job's port, got 70000 (a hint)", "70000", "a Job's port, got ${V} (a hint)"),
+        ("got 'db://me:hunt'...", "hunter2", "got 'db://me:${V}'..."),
+        ("got 'a'", "", "got 'a'"),
+    ],
+)  # fmt: skip
+def test_a_short_or_cut_variable_is_hidden_and_the_place_stays(text, value, shown):
+    assert hidden(text, {"V": value.encode()}) == shown
 
 
 @pytest.mark.parametrize("sign", "*!")
