@@ -23,6 +23,7 @@ PROVISIONED = {"pv.kubernetes.io/provisioned-by", "edgek.dev/epoch"}
 _MARKS = {
     "kustomize.toolkit.fluxcd.io/prune": "disabled",
     "kustomize.toolkit.fluxcd.io/reconcile": "disabled",
+    "kustomize.toolkit.fluxcd.io/ssa": "ignore",
     "argocd.argoproj.io/sync-options": "prune=false prune=confirm delete=false delete=confirm",
     "helm.sh/resource-policy": "keep",
 }

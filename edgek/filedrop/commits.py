@@ -103,6 +103,8 @@ class Committer:
     async def admitted(
         self, name: str, manifests: tuple[Manifest, ...], deletes: Keyed
     ) -> list[Write]:
+        """An object that is also among `deletes` is admitted as a new one."""
+        going = dict(deletes)
         errors: list[FieldError] = []
         admitted: list[Write] = []
         documents, deleting = (m.doc for m in manifests), (uid for _, uid in deletes)
@@ -110,7 +112,8 @@ class Committer:
         terminating: list[ObjectKey] = []
         turn = TimeSlice()
         for manifest in sorted(manifests, key=lambda m: m.key.kind != "Namespace"):
-            key, old = manifest.key, self._store.get(manifest.key)
+            key = manifest.key
+            old = None if key in going else self._store.get(key)
             if old is not None and old["metadata"].get("deletionTimestamp"):
                 terminating.append(key)
             elif ObjectKey("Namespace", "", key.namespace) not in terminating:
@@ -130,21 +133,22 @@ class Committer:
             log.warning("filedrop.warning file=%s %s", shown(name), warning)
         return admitted
 
-    def deletes(self, keyed: Keyed) -> list[Write]:
-        """Deletions for the objects that still have these uids and are not terminating.
+    def deletes(self, keyed: Keyed, replaced: Keyed = ()) -> list[Write]:
+        """Deletions for the objects that still have these uids and are not terminating. Nothing
+        keeps one that is `replaced`.
 
         Raises as the admission chain does.
         """
         found: list[Write] = []
         owners, awaited = set[str](), self.awaited()
         batch = Batch(self._store, self._config, self._cache)
-        for key, uid in keyed:
+        for key, uid in (*keyed, *replaced):
             doc = self._store.get(key)
             meta = doc["metadata"] if doc is not None else {}
             lives = bool(uid) and meta.get("uid") == uid and not meta.get("deletionTimestamp")
             if doc is not None and lives and not is_ensured(key):
                 batch.admit_delete(doc)
-                if until := awaited(key):
+                if (key, uid) not in replaced and (until := awaited(key)):
                     raise Conflict(f"delete {key}: it is now kept until {until}")
                 # The deletion of a claim fails if the claim is bound before the commit.
                 unchanged = key.kind == pruning.CLAIM

@@ -14,9 +14,11 @@ from attrs import evolve, frozen
 
 from edgek.admission import gate
 from edgek.admission.batch import Batch
+from edgek.admission.request import field_errors
 from edgek.admission.reserved import RECORDS_NAMESPACE
 from edgek.api.codec import unstructure_part
 from edgek.api.kinds.gitsource import CREATOR, GitSource
+from edgek.api.machinery.rules import IMMUTABLE
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
 from edgek.cache.cache import Cache
@@ -27,12 +29,14 @@ from edgek.errors import Conflict, EdgekError, Invalid
 from edgek.filedrop import core, records
 from edgek.filedrop.commits import Committer
 from edgek.filedrop.reading import shown
+from edgek.gitsource import marks
 from edgek.settledness import fields
 from edgek.sources.process import file_of
 from edgek.store import preview
 from edgek.store.api import Apply, Delete, Store, Write
 
 ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.
+_FIXED = "differs in a field that cannot be changed"
 Changes = dict[str, list[str]]  # a phrase for each object, by the reason of their Event
 
 
@@ -104,17 +108,20 @@ class Applier:
         if only is not None and not only and not action.deletes and is_noted:
             return {}
         manifests = tuple(m for key, m in wanted.items() if only is None or key in only)
-        admitted = await self._committer.admitted(before.file, manifests, action.deletes)
+        manifests = tuple(m for m in manifests if not self._is_left_alone(m))
+        replaced = tuple([(m.key, uid) for m in manifests if (uid := await self._to_replace(m))])
+        going = (*action.deletes, *replaced)
+        admitted = await self._committer.admitted(before.file, manifests, going)
         if not home.may_act(self._source, self._cache.snapshot, me := self._config.node_name):
             raise Conflict(f"apply {before.file}: it has changed, or this node may not decide")
-        new = {m.key for m in manifests if not self._uid(m.key)}
+        new = {m.key for m in manifests if not self._uid(m.key)} | dict(replaced).keys()
         objects = {k: "" if k in new else before.objects.get(k) or self._claim(k) for k in wanted}
         admitted = [w if objects[w.key] == ADOPTED else self._marked(w) for w in admitted]
         objects |= action.held
         held = frozenset(key for key, _ in action.held)
         after = core.Applied(before.file, commit.digest, before.directory, objects, held)
         key = records.key_of(me, f"{before.directory} {commit.digest} {sorted(self._records)}")
-        writes = [*self._committer.deletes(action.deletes), *admitted]
+        writes = [*self._committer.deletes(action.deletes, replaced), *admitted]
         writes += [*map(Delete, self._records), self._record(key, after, commit)]
         await gate.commit(self._store, self._cache, writes)
         if new:
@@ -123,8 +130,19 @@ class Applier:
         left = (k for k in self.listed if k not in wanted and k not in before.objects)
         return {
             "Deleted": [f"{k} has left the repository" for k, _ in action.deletes],
+            "Replaced": [f"{k} could not be changed in place" for k, _ in replaced],
             "NotDeleted": [f"{k} was not created by this GitSource" for k in left if self._uid(k)],
         }
+
+    def _is_left_alone(self, manifest: Manifest) -> bool:
+        return bool(marks.left_alone(manifest.obj, self._cache.snapshot.find(manifest.key)))
+
+    async def _to_replace(self, manifest: Manifest) -> str:
+        """The uid of the stored object if a new one must and may take its place, or ""."""
+        old = self._store.get(manifest.key) if marks.is_replaceable(manifest.obj) else None
+        if old is None or old["metadata"].get("finalizers"):  # A deletion would not remove it.
+            return ""
+        return old["metadata"]["uid"] if await self.drift(manifest) == _FIXED else ""
 
     def _awaited(self, listed: Collection[ObjectKey]) -> Callable[[ObjectKey], str]:
         """As `Committer.awaited`, with the reasons that only a GitSource has."""
@@ -140,6 +158,8 @@ class Applier:
 
     async def drift(self, manifest: Manifest) -> str:
         """How the stored object differs from what applying the manifest would make of it, or ""."""
+        if self._is_left_alone(manifest):
+            return ""
         old = self._store.get(manifest.key)
         if old is None or old["metadata"].get("deletionTimestamp"):
             expires = "ttlSecondsAfterFinished" in manifest.doc.get("spec", {})
@@ -147,8 +167,9 @@ class Applier:
         try:
             batch = Batch(self._store, self._config, self._cache, from_file=True)
             doc = await batch.admit(manifest.doc, old, apply=True, validated=manifest.obj)
-        except EdgekError:
-            return "has a change that an apply cannot undo"
+        except EdgekError as error:
+            is_fixed = any(IMMUTABLE in each.message for each in field_errors(error))
+            return _FIXED if is_fixed else "has a change that an apply cannot undo"
         new = preview.applied(old, doc)
         paths = [path for path, _, _ in fields.changed(old, new)]
         if not paths and new["metadata"].get("annotations") != old["metadata"].get("annotations"):
@@ -167,8 +188,8 @@ class Applier:
     def _marked(self, write: Write) -> Write:
         assert isinstance(write, Apply)
         meta = write.doc["metadata"]
-        marks = {**meta.get("annotations", {}), CREATOR: self._source.key.name}
-        return Apply(write.key, {**write.doc, "metadata": {**meta, "annotations": marks}})
+        noted = {**meta.get("annotations", {}), CREATOR: self._source.key.name}
+        return Apply(write.key, {**write.doc, "metadata": {**meta, "annotations": noted}})
 
     def _claim(self, key: ObjectKey) -> str:
         """A record ends with its GitSource and is not restored from a backup, unlike the mark."""

@@ -31,6 +31,7 @@ from edgek.controllers.runtime.types import Notice
 from edgek.errors import EdgekError, Invalid
 from edgek.filedrop.core import may_release
 from edgek.filedrop.reading import ERRORS_SHOWN_MAX, shown
+from edgek.gitsource import marks
 from edgek.gitsource.applier import Applier, Changes, Commit
 from edgek.gitsource.errors import Refused, Unreachable
 from edgek.gitsource.hiding import hidden
@@ -143,11 +144,16 @@ class _Follower:
             return now + RETRY_S
         applier = self._applier(source)
         drift = [f"{key} {how}" for key, how in sorted(self._drift.items())]
+        warnings = source.status.warnings
+        if self._good:
+            objects = (m.obj for m in self._good.manifests.values())
+            notes = map(self._hidden, marks.warnings(objects, agent.cache.snapshot.find))
+            warnings = (*self._good.warnings, *_listed([*notes]))
         status = GitSourceStatus(
             commit=applier.commit or None, objects=len(applier.listed),
             drift=_listed(drift), kept=_listed(applier.kept()), conditions=self._conditions,
-            warnings=self._good.warnings if self._good else source.status.warnings,
             observed_generation=source.metadata.generation, last_handled_sync=request,
+            warnings=warnings,
         )  # fmt: skip
         events, self._events = self._events, []
         if status != source.status:
