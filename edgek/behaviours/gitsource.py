@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from edgek.api.advice import command
 from edgek.api.kinds.gitsource import PENDING, REACHABLE, READY, SYNC, GitSource
+from edgek.api.machinery import times
 from edgek.api.meta import get_condition
 from edgek.behaviours.base import Behaviour
 from edgek.cache.snapshot import Snapshot
@@ -18,6 +19,7 @@ from edgek.printers.tables import AGE, NAME, NONE, Column
 from edgek.store.api import Document
 
 OFFLINE_S = 86400.0  # A server that is unreachable for longer is a warning.
+HOME_AWAY = "HomeUnreachable"
 
 
 def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
@@ -62,6 +64,19 @@ def _why(source: GitSource, snapshot: Snapshot, _now: float) -> Iterator[str]:
     if (online := get_condition(status.conditions, REACHABLE)) and online.message:
         yield f"the server is unreachable: {online.message}"
     yield from (*status.drift, *status.kept, *status.warnings)
+
+
+def presented(doc: Document, snapshot: Snapshot) -> Document:
+    """A home node that is away cannot say so in the status. The result is never stored."""
+    source = snapshot.get(GitSource, "", doc["metadata"]["name"])
+    if source is None or not (away := snapshot.presence.away.get(home.home_of(source, snapshot))):
+        return doc
+    ready = {
+        "type": READY, "status": "Unknown", "reason": HOME_AWAY,
+        "message": home.waiting(source, snapshot),
+        "lastTransitionTime": times.epoch_to_wire(away.since),
+    }  # fmt: skip
+    return {**doc, "status": {**doc.get("status", {}), "conditions": [ready]}}
 
 
 def _spec(doc: Document, name: str) -> str:

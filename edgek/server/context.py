@@ -126,13 +126,17 @@ def fetch(context: Context, route: Route) -> Document:
 
 
 def shown(context: Context, doc: Document) -> Document:
-    """The document as clients see it: a Node that is unreachable says so, and so do its pods. Never
-    use the result as the base of a write."""
+    """The document as clients see it: a Node that is unreachable says so, and so do its pods and
+    GitSources. Never use the result as the base of a write."""
     presence = context.cache.presence
     if doc["kind"] == Node.KIND:
         return _with_port(present_node(doc, presence), context.config.api_port)
     if presence.away and doc["kind"] == Pod.KIND:
         return present_pod(doc, presence)
+    if presence.away and doc["kind"] == "GitSource":
+        from edgek.behaviours.gitsource import presented
+
+        return presented(doc, context.cache.snapshot)
     if "aggregationRule" in doc:
         return _with_aggregated_rules(context, doc)
     return doc

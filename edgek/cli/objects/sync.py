@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import sys
 from datetime import UTC, datetime
+from functools import cache
 
 import click
 
@@ -34,11 +36,15 @@ def sync(name: str, wait: bool, timeout_s: float) -> None:
         raise Failure(f"{title} is suspended", hint)
     patch = json.dumps({"metadata": {"annotations": {SYNC: request}}}).encode()
     client.request("PATCH", path, patch, kind="application/merge-patch+json")
+    warn_once = cache(lambda text: sys.stderr.write(f"Warning: {text}\n"))
 
     def is_answered(doc: Doc | None) -> bool:
         if doc is None:
             raise Failure(f"{title} was deleted", reason="NotFound")
         status = doc.get("status") or {}
+        if away := [c for c in status.get("conditions", ()) if c["status"] == "Unknown"]:
+            warn_once(f"{title} is {away[0]['message']}")  # Another node may yet take over.
+            return False
         # A later request may have replaced this one.
         if status.get("lastHandledSync", "") != doc["metadata"]["annotations"].get(SYNC):
             return False
@@ -46,6 +52,8 @@ def sync(name: str, wait: bool, timeout_s: float) -> None:
             if condition["status"] != "True" and condition["reason"] != "Pending":
                 raise Failure(f"{title}: {condition['message']}")
         if applied := all(condition["status"] == "True" for condition in status["conditions"]):
+            for warning in status.get("warnings", ()):
+                warn_once(warning)
             output.write(f"{title}: commit {status['commit'][:12]} is applied\n")
         return applied
 

@@ -150,7 +150,7 @@ class _LivenessChanges:
         self.scope: trio.CancelScope | None = None  # of a wait that a change ends
 
     def __enter__(self) -> _LivenessChanges:
-        if self._selection.kind in (Node.KIND, Pod.KIND):
+        if self._selection.kind in (Node.KIND, Pod.KIND, "GitSource"):
             self._stack.enter_context(self._context.cache.attending(self._note))
         return self
 
@@ -168,13 +168,16 @@ class _LivenessChanges:
 
     def take(self) -> list[tuple[str, Document]]:
         names, self._names = sorted(self._names), set()
-        keys = [key for name in names for key in self._keys(name)]
+        keys = dict.fromkeys(key for name in names for key in self._keys(name))
         docs = (self._context.store.get(key) for key in keys)
         return [("MODIFIED", d) for d in docs if d is not None and self._selection.selects(d)]
 
     def _keys(self, name: str) -> list[ObjectKey]:
         if self._selection.kind == Node.KIND:
             return [ObjectKey(Node.KIND, "", name)]
+        if self._selection.kind == "GitSource":
+            metas = (doc["metadata"] for doc in self._context.store.list("GitSource").docs)
+            return [ObjectKey("GitSource", "", meta["name"]) for meta in metas]
         pods = self._context.cache.snapshot.on_node(name)
         asked = self._selection.namespace
         return [pod.key for pod in pods if not asked or pod.key.namespace == asked]

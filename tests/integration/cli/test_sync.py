@@ -7,8 +7,12 @@ import time
 import pytest
 import trio
 
+from edgek.api.home import HOME
+from edgek.api.meta import ObjectKey
+from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.gitsource.repository import Repositories
 from edgek.gitsource.task import Sources
+from edgek.store.api import Apply, PutStatus
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.gitkit import gitsource, maps
 from tests.support.gitserver import Repository
@@ -38,4 +42,23 @@ async def test_a_commit_is_applied_or_refused_with_its_place(tmp_path):
         await edgek("patch", "gitsource/site", "-p", '{"spec": {"suspend": true}}')
         assert "is suspended" in await edgek("sync", "site", code=1)
         assert list(state.iterdir()) == []
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_home_node_that_dies_is_named_by_sync_and_get(tmp_path):
+    key, source = ObjectKey("GitSource", "", "site"), gitsource()
+    source["metadata"]["annotations"] = {HOME: "n2"}
+    status = {"commit": "abc", "conditions": [{"type": "Ready", "status": "True"}]}
+    async with serving() as world, trio.open_nursery() as nursery:
+        await world.store.commit([Apply(key, source), PutStatus(key, status)])
+        edgek, before = Edgek(world, tmp_path), world.store.revision()
+        sync = await nursery.start(edgek.run, "sync", "site", "--wait")
+        with trio.fail_after(60):
+            await world.cache.wait_revision(before + 1)
+            await trio.sleep(0.2)  # It is watching by now.
+            world.cache.present(NodeLiveness(away={"n2": Away(1_800_000_000.0)}))
+            said = (await sync.stdout.receive_some()).decode()
+        assert "gitsource/site is waiting for its home node n2" in said
+        assert f"edgek annotate gitsource/site {HOME}=NODE" in said
+        assert " HomeUnreachable " in await edgek("get", "gitsources")
         nursery.cancel_scope.cancel()
