@@ -21,6 +21,7 @@ from edgek.api.files.documents import (
     tolerate_duplicates,
 )
 from edgek.api.files.places import FileSpot, Place, Spot, in_file
+from edgek.api.machinery.rules import label_problem
 from edgek.errors import FieldError, Invalid
 from edgek.install import packages
 from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in, refusal
@@ -36,6 +37,10 @@ _NESTED = (
     "patches", "patchesjson6902", "replacements", "openapi", "configmapgenerator",
     "secretgenerator", "items",
 )  # fmt: skip
+_TYPES = {
+    "int": "a number without quotes", "bool": "true or false", "string": "text in quotes",
+    "[]": "a list", "": "a mapping",
+}  # fmt: skip
 _REMOTE = re.compile(r"(?i)(git::)?([a-z]+://|[\w.-]+@[\w.-]+:|github\.com[:/])")
 # Where kustomize's message quotes its input, which may be the content of a Secret.
 _QUOTED = re.compile(
@@ -49,10 +54,10 @@ def build(folder: str, tree: Tree, warnings: list[FieldError]) -> list[Written]:
     if inputs.errors and tree.root:
         raise Invalid(f"build {file}", tuple(inputs.errors))
     done = _run(folder, file, confined=bool(tree.root))
-    said = _QUOTED.sub(" ...", done.stderr.decode(errors="replace"))
+    said = _QUOTED.sub(" ...", _plain(done.stderr.decode(errors="replace")))
     said = said.replace(os.path.realpath(folder), folder)
-    if done.returncode and inputs.errors:
-        raise Invalid(f"build {file}", tuple(inputs.errors))
+    if done.returncode and (errors := inputs.errors or inputs.suspects):
+        raise Invalid(f"build {file}", tuple(errors))
     lines = [line for line in said.splitlines() if line.strip() and not line.startswith("# Warn")]
     if done.returncode:
         cause = " ".join(lines[:5]).removeprefix("Error: ").removeprefix("error: ")[-1000:]
@@ -61,6 +66,20 @@ def build(folder: str, tree: Tree, warnings: list[FieldError]) -> list[Written]:
     warnings += [FieldError("", f"{file}: {line}") for line in lines[:5]]
     found = read_all(done.stdout, f"the output of {file}", bytes_max=8 * FILE_BYTES_MAX)
     return [inputs.placed(it.value, FileSpot((1, 1), file)) for it in found]
+
+
+def _plain(said: str) -> str:
+    """Drops the frame of kubectl's log line and a crash's stack, and rewords Go's type errors."""
+    if logged := re.search(r'(?ms)^E\d{4} .*? err=(?:<(.*)>|"(.*)")\s*\Z', said):
+        said = logged[1] or logged[2].replace('\\"', '"').replace("\\n", "\n")
+    said = re.sub(r"(?s)panic: (.*?)\s*goroutine .*", r"it crashed: \1", said.replace("\t", ""))
+
+    def reworded(found: re.Match[str]) -> str:
+        wanted = next(words for start, words in _TYPES.items() if found[3].startswith(start))
+        return f"{found[2]}: expected {wanted}, got a JSON {found[1]}"
+
+    wrong = r"json: cannot unmarshal (\w+).*? into Go struct field \w*\.(\S+) of type (\S+)"
+    return re.sub(wrong, reworded, said)
 
 
 def parts(folder: str, tree: Tree) -> set[str]:
@@ -102,6 +121,7 @@ class _Inputs:
     def __init__(self, folder: str, tree: Tree) -> None:
         self._tree = tree
         self.errors: list[FieldError] = []
+        self.suspects: list[FieldError] = []  # They count only if kustomize fails.
         self.parts: set[str] = set()
         self._by_kind: dict[str, list[tuple[str, str, _Source]]] = {}  # with namespace and name
         self._open: list[str] = []  # the folders that are being followed
@@ -119,7 +139,12 @@ class _Inputs:
         if not file:
             raise OSError(0, "the folder has no kustomization.yaml")
         self._open.append(os.path.realpath(folder))
-        for doc, place, _ in self._parse(self._tree.read(file) or b"", file):
+        found = self._parse(self._tree.read(file) or b"", file)
+        if not found:
+            self.suspects += refusal(file, "it is empty", "list files under `resources:`").errors
+        for doc, place, _ in found:
+            for key, problem in _problems(doc):
+                self.suspects.append(FieldError(key, problem, "", file, *place.value(key)))
             if doc.get("kind") == "Component":
                 self.parts.add(self._open[-1])
             self._follow(doc, place, folder, namespace or str(doc.get("namespace") or ""))
@@ -193,6 +218,13 @@ class _Inputs:
         best = max((rank for rank, _ in ranked), default=None)
         sources = [source for rank, source in ranked if rank == best]
         return Written(doc, _place(doc, sources, otherwise), f"{kind}/{name}")
+
+
+def _problems(doc: Any) -> Iterator[tuple[str, str]]:
+    if doc.get("kind") not in (None, "", "Kustomization", "Component"):
+        yield "kind", "expected Kustomization or Component"
+    if doc.get("namespace") and (problem := label_problem(str(doc["namespace"]))):
+        yield "namespace", problem
 
 
 def _identity(doc: Any) -> tuple[str, str, str]:

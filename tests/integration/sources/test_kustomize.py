@@ -89,6 +89,12 @@ def test_a_kustomization_can_be_the_base_of_an_overlay(tmp_path, capsys):
         ),
         ({"base/kustomization.yaml": "resources: [../prod]"}, "../prod: it is its own base"),
         ({"base/kustomization.yaml": "resourcs: []"}, 'unknown field "resourcs"'),
+        ({"base/kustomization.yaml": ""}, "base/kustomization.yaml: it is empty"),
+        ({"base/kustomization.yaml": "kind: KUSTOMIZATION"}, "yaml:1:7: kind: expected Kustomiz"),
+        (
+            {"base/kustomization.yaml": "namespace: a, b\nresources: [web.yaml]"},
+            "base/kustomization.yaml:1:12: namespace: expected lower-case",
+        ),
     ],
 )
 def test_an_error_has_its_place(files, error, tmp_path, capsys, monkeypatch):
@@ -96,6 +102,28 @@ def test_an_error_has_its_place(files, error, tmp_path, capsys, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert run(["validate", "-k", "prod"]) == 1
     assert error in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("log", "words"),
+    [
+        ('err=<\n\tFailed:\n\tapiVersion is wrong\n >', "Failed: apiVersion is wrong"),
+        (
+            'err="json: cannot unmarshal string into Go struct field R.count of type int64"',
+            "count: expected a number without quotes, got a JSON string",
+        ),
+        ('err="unknown field \\"x\\""', 'unknown field "x"'),
+        ('err="panic: no names\n\ngoroutine 1 [running]:\nmain()"', "it crashed: no names"),
+    ],
+)  # fmt: skip
+def test_a_refusal_is_not_the_raw_log(log, words, tmp_path, capsys, monkeypatch):
+    said = f'E0101 06:36:26.449952   29062 run.go:72] "command failed" {log}'
+    script = f"#!/bin/sh\n/bin/cat {tmp_path}/said >&2; exit 1"
+    write(tmp_path, SITE | {"said": said, "bin/kustomize": script})
+    (tmp_path / "bin/kustomize").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"))
+    assert run(["validate", "-k", str(tmp_path / "prod")]) == 1
+    assert capsys.readouterr().err.strip().endswith(f"kustomize failed: {words}")
 
 
 def test_a_missing_program_is_named_with_its_package(tmp_path, capsys, monkeypatch):
