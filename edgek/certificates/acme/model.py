@@ -54,6 +54,7 @@ class Dns01:
     follow_cname: bool = False
     nameservers: tuple[str, ...] = ()  # "address[:port]" to ask instead of the host's resolvers
     propagation_s: float = 120  # the CA is asked after this time even if the record is not seen
+    spread_s: float = 60  # a further wait, as in cert-manager: the CA may reach slower servers
 
 
 @frozen

@@ -119,6 +119,7 @@ def _validate(server: Server, challenges: list[_Challenge], warnings: list[str])
                         warnings.append(f"this host did not see the answer for {each.name}")
                         break
                     time.sleep(min(0.25 + waited_s / 4, 5))
+        time.sleep(max((getattr(each.solver, "spread_s", 0) for each in challenges), default=0))
         for each in challenges:
             with step(f"validate {each.name}"):
                 if server.post(each.url).json()["status"] == "pending":

@@ -43,8 +43,10 @@ def time_limit_s(request: Request) -> float:
     """Returns the default deadline of `run`, which returns at most CLEANUP_S after it."""
     if not isinstance(request, Order):
         return 90
-    waits = [each.propagation_s for each in request.solvers.values() if isinstance(each, Dns01)]
-    return 300 + max(waits, default=0)
+    dns = [each for each in request.solvers.values() if isinstance(each, Dns01)]
+    singly = any(each.provider == "duckdns" for each in dns)  # Each name then waits by itself.
+    waits = [each.propagation_s + each.spread_s for each in dns]
+    return 300 + (sum(waits) if singly else max(waits, default=0))
 
 
 @overload

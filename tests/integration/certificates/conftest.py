@@ -76,7 +76,7 @@ def order_of(account, solver, *names, **more):
 def rfc2136(secret=acmekit.TSIG_SECRET, options=(), **more):
     key = {"tsigKeyName": acmekit.TSIG_NAME, "tsigAlgorithm": acmekit.TSIG_ALGORITHM}
     options = {"nameserver": "127.0.0.1:53", **key, **dict(options)}
-    return Dns01("rfc2136", options, {"tsigSecret": secret}, nameservers=HERE, **more)
+    return Dns01("rfc2136", options, {"tsigSecret": secret}, nameservers=HERE, spread_s=0, **more)
 
 
 def txt(name):

@@ -2,6 +2,8 @@
 
 import base64
 import itertools
+import time
+from types import SimpleNamespace
 
 import attrs
 import pytest
@@ -9,8 +11,8 @@ import trio
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from edgek.certificates.acme import child, process
-from edgek.certificates.acme.model import AcmeFailed, AskRenewal, Http01, Register
+from edgek.certificates.acme import child, orders, process
+from edgek.certificates.acme.model import AcmeFailed, AskRenewal, Dns01, Http01, Register
 from edgek.certificates.acme.records import published
 from edgek.certificates.acme.server import Server
 from tests.support import acmekit
@@ -68,6 +70,25 @@ def test_dns01_proves_a_name_and_its_wildcard_and_removes_only_its_own_records(c
     issued = run(order_of(account_at(ca), rfc2136(acmekit.TSIG_SECRET + "\n"), *names))
     assert (names_under(ca.root(), issued.chain), issued.warnings) == (names, ())
     assert txt("_acme-challenge.kept.example.test") == ['"of somebody else"']
+
+
+def test_the_ca_is_asked_a_minute_after_the_record_is_seen(ca, monkeypatch):
+    steps, post = [], Server.post
+
+    def sleep(seconds):
+        steps.append((seconds, len(txt("_acme-challenge.late.example.test"))))
+
+    def noted(server, url, *body):
+        steps.extend(["ask"] * (body == ({},)))
+        return post(server, url, *body)
+
+    monkeypatch.setattr(orders, "time", SimpleNamespace(monotonic=time.monotonic, sleep=sleep))
+    monkeypatch.setattr(Server, "post", noted)
+    solver = attrs.evolve(rfc2136(), spread_s=Dns01("any").spread_s)
+    order = order_of(account_at(ca), solver, "late.example.test")
+    assert "chain" in child.answer(order)
+    assert steps[-2:] == [(60, 1), "ask"]
+    assert process.time_limit_s(order) == 480
 
 
 def test_a_cname_is_followed_only_if_the_solver_says_so(ca):

@@ -21,7 +21,7 @@ NAME = "_acme-challenge.a.lan.example.org"
 
 
 def solver_of(provider, token=TOKEN, secret="auth_token", **options):
-    return Dns01(provider, options, {secret: token}, nameservers=HERE)
+    return Dns01(provider, options, {secret: token}, nameservers=HERE, spread_s=0)
 
 
 @pytest.fixture
