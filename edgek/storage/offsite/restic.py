@@ -37,6 +37,8 @@ _CAUSES = (
      "is probably full; give it more room, or set spec.repository to a larger one"),
     ("Denied", "denied|access key|signature|forbidden|host key|x509|read-only file system",
      "refuses access; check the credentials, and that they or user edgek may write there"),
+    # Without a region, restic 0.18 takes this for a passing fault, and tries until it times out.
+    ("Missing", "bucket (does not exist|not found)|NoSuchBucket", f"{MISSING}; check its bucket"),
     ("Unreachable", "dial tcp|connect to host|resolve host|connection (re|lo|cl)|time(d )?out",
      "is unreachable; check its address, the server and the network"),
     ("Missing", "config file.*(no such file|not exist|not found)",
