@@ -10,7 +10,7 @@ from itertools import product
 
 from attrs import frozen
 
-from edgek.access import built_in
+from edgek.access import built_in, credentials
 from edgek.access.principal import AUTHENTICATED, MASTERS, Principal
 from edgek.api.kinds.rbac import (
     Binding,
@@ -89,7 +89,18 @@ class Rights:
 
     def allows(self, access: Access) -> bool:
         rules = self.rules("" if access.path else access.namespace)
-        return any(_permits(rule, access) for rule in rules)
+        return any(_permits(rule, access) for rule in rules) and not self.withheld(access)
+
+    def withheld(self, access: Access) -> str:
+        """Why this access to Secrets is an administrator's whatever the roles say, or ""."""
+        at, is_core = access.namespace, access.group in ("", "*")
+        if not (at and is_core and access.resource in ("secrets", "*")) or self.is_administrator:
+            return ""
+        if reason := credentials.reason(at, access.name, self.snapshot):
+            return reason
+        if at in credentials.NAMESPACES and not any(_permits(r, access) for r in self._bound(at)):
+            return f"the Secrets of {at} are given to others only by a RoleBinding there"
+        return ""
 
     def may(self, verb: str, key: ObjectKey) -> bool:
         return self.allows(Access.to(verb, key) if key.kind in KINDS.by_name else ADMINISTER)
@@ -110,7 +121,9 @@ class Rights:
             raise Forbidden(f"forbidden: {user} cannot do this: it needs the role cluster-admin")
         subject = ".".join(filter(None, (access.resource.partition("/")[0], access.group)))
         subject += f' "{access.name}"' if access.name else ""
-        raise Forbidden(f"{subject}{' is ' if subject else ''}forbidden: {user} cannot {access}")
+        why = f": it needs the role cluster-admin: {why}" if (why := self.withheld(access)) else ""
+        subject += " is " if subject else ""
+        raise Forbidden(f"{subject}forbidden: {user} cannot {access}{why}")
 
     def lacks(self, rules: Iterable[PolicyRule], namespace: str) -> Access | None:
         """The first permission that `rules` give in the namespace and this principal lacks."""

@@ -6,20 +6,18 @@ controls the cluster. Each function yields the field and the reason for everythi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 
+from edgek.access import credentials
 from edgek.access.authorizer import Access, Rights, account
 from edgek.api.autoscalers import AnyAutoscaler
 from edgek.api.claimspec import PersistentVolumeClaimSpec
 from edgek.api.container import Container, SeccompProfile
 from edgek.api.core import Service
-from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.certificate import Certificate
 from edgek.api.kinds.controllerrevision import ControllerRevision, RevisionTemplate
-from edgek.api.kinds.gitsource import GitSource
-from edgek.api.kinds.issuer import ClusterIssuer, Issuer
-from edgek.api.kinds.notifier import Notifier
+from edgek.api.kinds.issuer import Issuer
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, PersistentVolumeClaim
 from edgek.api.kinds.service import NETWORKS, held_addresses, requested_addresses, sharing_key
@@ -65,6 +63,8 @@ def of_object(obj: Object, rights: Rights) -> Powers:
         yield from _under(at, _of_pod(spec, namespace, rights))
         yield from _under(at, _of_volumes(spec, namespace, rights))
         yield from _of_lan(pod.metadata.labels, namespace, snapshot)
+    elif namespace:
+        yield from _of_secrets("spec", credentials.named_by(obj), namespace, rights)
     if update := update_of(obj):
         for recorded, which in zip(update.templates(), ("last good", "pending"), strict=False):
             for path, reason in _of_template(recorded, namespace, rights):
@@ -233,6 +233,10 @@ def _of_pod(spec: PodSpec, namespace: str, rights: Rights) -> Powers:
             yield f"volumes[{index}].hostPath", "it gives access to the host's files"
         if volume.nfs is not None:
             yield f"volumes[{index}].nfs", "it gives access to the host's shares"
+    used = [name for kind, name in _inputs(spec) if kind == "Secret"]
+    used += (ref.name for ref in spec.image_pull_secrets)
+    keys = (ObjectKey("Secret", namespace, name) for name in used if name)
+    yield from _of_secrets("containers", keys, namespace, rights)
     has_token = spec.automount_service_account_token is not False or spec.projected_tokens
     if has_token and (reason := of_account(namespace, spec.account_name, rights)):
         yield "serviceAccountName", reason
@@ -301,21 +305,14 @@ def _of_input(key: ObjectKey, rights: Rights) -> Powers:
                 found = chain(found, static)
             for path, reason in found:
                 yield "metadata.name", f"{obj.key} uses it and has {path}: {reason}"
-    for notifier in rights.snapshot.list(Notifier, key.namespace) if key.kind == "Secret" else ():
-        if any(ref.name == key.name for ref in notifier.spec.secrets().values()):
-            yield "metadata.name", f"{notifier.key} sends the cluster's state to the URL in it"
-    for schedule in rights.snapshot.list(BackupSchedule):
-        if key == schedule.spec.secret():
-            yield "metadata.name", f"{schedule.key} encrypts the backups with it"
-    for source in rights.snapshot.list(GitSource):
-        if key in source.spec.secrets():
-            yield "metadata.name", f"{source.key} applies objects with it"
-    for issuer in (*rights.snapshot.list(Issuer), *rights.snapshot.list(ClusterIssuer)):
-        needs = {
-            ("Secret", issuer.secret_namespace, r.name) for r in issuer.spec.secrets().values()
-        }
-        if key in needs and (issuer.spec.acme or isinstance(issuer, ClusterIssuer)):
-            yield "metadata.name", f"{issuer.key} gets certificates with it"
+
+
+def _of_secrets(at: str, keys: Iterable[ObjectKey], namespace: str, rights: Rights) -> Powers:
+    """Only a Gateway names Secrets of another namespace, and it needs a ReferenceGrant for them."""
+    for key in keys:
+        reason = credentials.reason(key.namespace, key.name, rights.snapshot)
+        if reason := rights.withheld(Access.to("get", key)) if key[1] == namespace else reason:
+            yield at, f"it names the Secret {key.name}, and {reason}"
 
 
 def _is_made_for(key: ObjectKey, obj: Object) -> bool:

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.access import powers
+from edgek.access import credentials, powers
 from edgek.access.authorizer import (
+    Access,
     Rights,
     cluster_role,
     count_permissions,
@@ -73,7 +74,11 @@ def _refusals(request: Request, rights: Rights) -> Refusals:
         yield _reserved("kind", "create or delete a Node", RESERVED["Member"])
     if kind in ("Node", "Pod", "Service") and request.subresource == "status":
         yield _reserved("status", "write this", "it holds the addresses that traffic is sent to")
+    if reason := rights.withheld(Access.to("delete", request.key)) if request.delete else "":
+        yield _reserved("metadata.name", "delete it", reason)
     if request.delete:
+        for reason in credentials.lost_with(request.typed(), rights.snapshot):
+            yield _reserved("metadata.name", "delete it", reason)
         for path, reason in powers.of_folder(request.view.find(request.key), rights.snapshot):
             yield _reserved(path, "delete an object that has this", reason)
         return

@@ -108,7 +108,7 @@ def as_text(kind: Kind, docs: list[Document], query: Query, now: float) -> Reply
 
 async def list_(context: Context, route: Route, request: Request) -> Answer:
     kind, query = kind_of(route), request.query
-    selection = Selection.of(route, query)
+    selection = Selection.of(route, query).within(context.rights, "list")
     docs, meta, headers = await _everywhere(context, request, selection)
     docs = await _with_readings(context, route, request, docs)
     want = wanted(request)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import base64
 import binascii
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 import orjson
-from attrs import frozen
+from attrs import evolve, frozen
 
 from edgek.api.core import Event as EventObject
 from edgek.api.meta import ObjectKey
@@ -22,6 +24,9 @@ from edgek.server.http.messages import Query
 from edgek.server.routes import Route
 from edgek.store.api import Document, Event, EventType
 
+if TYPE_CHECKING:
+    from edgek.access.authorizer import Rights
+
 TOKEN_CHARS_MAX = 2048
 
 
@@ -34,6 +39,7 @@ class Selection:
     name: str
     labels: LabelQuery
     fields: FieldQuery
+    withheld: Callable[[ObjectKey], str] | None = None  # why the client does not get an object
 
     @classmethod
     def of(cls, route: Route, query: Query) -> Selection:
@@ -57,11 +63,22 @@ class Selection:
         fields = parse_field_selector(query.get("fieldSelector"), EventObject)
         return cls("Event", namespace, "", parse_label_selector(""), fields)
 
+    def within(self, rights: Rights | None, verb: str) -> Selection:
+        """Leaves out the Secrets that are for administrators alone."""
+        if rights is None or self.kind != "Secret":
+            return self
+        from edgek.access.authorizer import Access
+
+        return evolve(self, withheld=lambda key: rights.withheld(Access.to(verb, key)))
+
     @property
     def everything(self) -> bool:
-        return not self.labels.requirements and not self.fields.terms
+        return not (self.labels.requirements or self.fields.terms or self.withheld)
 
     def selects(self, doc: Document) -> bool:
+        meta = doc["metadata"]
+        if self.withheld and self.withheld(ObjectKey(self.kind, meta["namespace"], meta["name"])):
+            return False
         return self.labels(doc) and self.fields(doc)
 
     def translate(self, event: Event) -> tuple[str, Document] | None:
@@ -71,6 +88,8 @@ class Selection:
         last selected state. If that state was compacted, it is assumed to have been selected.
         """
         if self.namespace and event.key.namespace != self.namespace:
+            return None
+        if self.withheld and self.withheld(event.key):
             return None
         if self.name and event.key.name != self.name:
             return None

@@ -46,7 +46,7 @@ CONTENT_TYPE = "application/json;stream=watch"
 async def watch(context: Context, route: Route, request: Request) -> Stream:
     """Raises Compacted (410) when the asked revision is no longer kept, or never was ours."""
     query = request.query
-    selection = Selection.of(route, query)
+    selection = Selection.of(route, query).within(context.rights, "watch")
     since = parse_revision(query.get("resourceVersion"))
     timeout_s = query.integer("timeoutSeconds") or math.inf  # 0, too: as long as it is wanted
     initial = query.flag("sendInitialEvents") if query.all("sendInitialEvents") else not since
@@ -210,6 +210,8 @@ class _Following:
             if not self.liveness.pending:
                 events = await self.watcher.batch()
         self.liveness.scope = None
+        if events and self.selection.withheld:  # The same commit may name the Secret.
+            await self.encoder.context.cache.wait_revision(events[-1].revision)
         lines, turn = list[tuple[str, Document]](), TimeSlice()
         for event in events:
             if event.revision > seen and (line := self.selection.translate(event)) is not None:
@@ -227,14 +229,14 @@ class _Encoder:
 
     def __init__(self, context: Context, kind: Kind, want: Wanted, text: TextTable | None) -> None:
         self._text = text
-        self._context = context
+        self.context = context
         self._kind = kind
         self._want = want
         self._headers = True
 
     def lines(self, events: list[tuple[str, Document]]) -> bytes:
         if self._text is not None:
-            return self._text.render([doc for _, doc in events], self._context.now()).encode()
+            return self._text.render([doc for _, doc in events], self.context.now()).encode()
         return b"".join(self._line(type_, doc) for type_, doc in events)
 
     def _line(self, type_: str, doc: Document) -> bytes:
@@ -266,7 +268,7 @@ class _Encoder:
             rows = tables.table(
                 behaviour_of(self._kind).columns,
                 [doc],
-                self._context.now(),
+                self.context.now(),
                 metadata={"resourceVersion": doc["metadata"].get("resourceVersion", "")},
                 include=self._want.include,
                 headers=self._headers,

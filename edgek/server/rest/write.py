@@ -193,7 +193,8 @@ async def delete_collection(context: Context, route: Route, request: Request) ->
     kind = kind_of(route)
     options = await DeleteOptions.of(request)
     for attempt in range(DELETE_ATTEMPTS_MAX):
-        docs, revision = await select_all(context, Selection.of(route, request.query))
+        selection = Selection.of(route, request.query).within(context.rights, "deletecollection")
+        docs, revision = await select_all(context, selection)
         batch = admission(context)
         for doc in docs:
             _refuse_running_host(context, doc)

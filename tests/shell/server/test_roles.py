@@ -607,6 +607,7 @@ async def test_a_backupschedule_and_its_secret_are_closed_to_an_editor_of_everyt
     async with cluster() as it:
         rules = [{"apiGroups": ["*"], "resources": ["backupschedules", "secrets"], "verbs": ["*"]}]
         await it.put(doc("ClusterRole", "all", rules=rules), binding("ed", "all", namespace=""))
+        await it.put(binding("ed", "all", "kube-system"))
         schedule = doc("BackupSchedule", spec={"repository": "/mnt/b", "secretRef": {"name": "b"}})
         await it.refuses("ed", schedule, "it sends every Secret")
         await it.put(schedule)
@@ -619,6 +620,7 @@ async def test_a_gitsource_and_its_secrets_are_closed_to_an_editor_of_everything
     async with cluster() as it:
         rules = [{"apiGroups": ["*"], "resources": ["gitsources", "secrets"], "verbs": ["*"]}]
         await it.put(doc("ClusterRole", "git", rules=rules), binding("ed", "git", namespace=""))
+        await it.put(binding("ed", "git", "kube-system"))
         refs = {"secretRef": {"name": "login"}, "variablesRef": {"name": "values"}}
         source = doc("GitSource", spec={"url": "https://git.invalid/site", **refs})
         await it.refuses("ed", source, "it applies any object")

@@ -1,0 +1,87 @@
+"""Finds the Secrets that are for cluster administrators alone, and the objects that name a Secret.
+
+A credential is a Secret that is named by an object which only an administrator may write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from edgek.api import saved
+from edgek.api.codec import unstructure
+from edgek.api.core import Secret
+from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.certificate import implied_secret
+from edgek.api.kinds.gateway import Gateway
+from edgek.api.kinds.gitsource import SECRETS_NAMESPACE, GitSource
+from edgek.api.kinds.ingress import Ingress
+from edgek.api.kinds.issuer import CLUSTER_NAMESPACE, ClusterIssuer, Issuer
+from edgek.api.kinds.notifier import Notifier
+from edgek.api.meta import Object, ObjectKey
+from edgek.cache.snapshot import Snapshot
+
+# Cluster-wide kinds find their Secrets here, which may be written before those objects and outlive
+# them. A ClusterRoleBinding therefore gives no Secret of these namespaces.
+NAMESPACES = (SECRETS_NAMESPACE, CLUSTER_NAMESPACE)
+
+
+def users(namespace: str, snapshot: Snapshot) -> dict[str, ObjectKey]:
+    """Return the names of the namespace's credentials, each with an object that uses it."""
+    named: list[Notifier | Issuer | ClusterIssuer] = [*snapshot.list(Notifier, namespace)]
+    named += (issuer for issuer in snapshot.list(Issuer, namespace) if issuer.spec.acme)
+    named += snapshot.list(ClusterIssuer) if namespace == CLUSTER_NAMESPACE else ()
+    found = {ref.name: obj.key for obj in named for ref in obj.spec.secrets().values()}
+    if namespace == SECRETS_NAMESPACE:
+        found |= {each.spec.secret().name: each.key for each in snapshot.list(BackupSchedule)}
+        found |= {key.name: it.key for it in snapshot.list(GitSource) for key in it.spec.secrets()}
+    return found
+
+
+def reason(namespace: str, name: str, snapshot: Snapshot) -> str:
+    """Return why this Secret is a credential, or "". A copy for a rollback counts as its source."""
+    found = users(namespace, snapshot) if namespace and name else {}
+    if found and name.startswith(saved.NAME_PREFIX):
+        copy = snapshot.get(Secret, namespace, name)
+        if copy is None or saved.RECORD not in copy.metadata.annotations:
+            return "it may be the copy of a credential"
+        name = source.name if (source := saved.source_of(copy)[1]).kind == Secret.KIND else ""
+    return f"{found[name]} uses it" if name in found else ""
+
+
+def lost_with(obj: Object, snapshot: Snapshot) -> Iterator[str]:
+    """Yield the credentials that would be deleted with this Namespace or owner."""
+    is_namespace = obj.KIND == "Namespace"
+    namespace = obj.key.name if is_namespace else obj.key.namespace
+    if is_namespace and namespace in NAMESPACES:
+        yield "it holds the Secrets of cluster-wide objects"
+    owned = {secret.key.name for secret in snapshot.owned(Secret, obj.metadata.uid or "")}
+    for name, user in users(namespace, snapshot).items() if is_namespace or owned else ():
+        if is_namespace or name in owned:
+            yield f"that would delete the Secret {name}, which {user} uses"
+
+
+def named_by(obj: Object) -> Iterator[ObjectKey]:
+    """Yield the Secrets that an object names, if it has no pods."""
+    doc = unstructure(obj)
+    names = [*_names("", doc.get("spec")), *_names("secrets", doc.get("imagePullSecrets"))]
+    if isinstance(obj, Gateway):
+        yield from obj.secrets()
+    elif isinstance(obj, Ingress):
+        names += (implied_secret(obj) for tls in obj.spec.tls if not tls.secret_name)
+        marks = obj.metadata.annotations
+        names += (marks[k].rpartition("/")[2].strip() for k in marks if k.endswith("/auth-secret"))
+    yield from (ObjectKey(Secret.KIND, obj.key.namespace, name) for name in names if name)
+
+
+def _names(field: str, value: object) -> Iterator[str]:
+    """It goes by the form of a reference, so that it also covers the kinds that are added later."""
+    if isinstance(value, str) and field in ("secret", "secretName"):
+        yield value
+    elif isinstance(value, list | tuple):
+        for item in value:
+            yield from _names(field, item)
+    elif isinstance(value, dict):
+        if "secret" in field.lower() or "key" in value or value.get("kind") == Secret.KIND:
+            yield str(value.get("name", ""))
+        for name, item in value.items():
+            yield from _names(name, item)
