@@ -84,7 +84,8 @@ def faulty(obj: Object, found: list[Problem], now: float) -> Settled:
     reason = "; ".join(problem.message for problem in found[:NAMED_MAX])
     remedy = "; ".join(dict.fromkeys(problem.remedy for problem in found[:NAMED_MAX]))
     since_s = seconds_since(obj.metadata.creation_timestamp, now)
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+    about = found[0].about if len({problem.about for problem in found}) == 1 else None
+    return Settled(UNSETTLED, reason, since_s, remedy=remedy, about=about)
 
 
 def combined(

@@ -17,9 +17,9 @@ from edgek.store.api import Document
 
 def _settled(middleware: Middleware, snapshot: Snapshot, now: float) -> Settled:
     key = middleware.key
-    for problem in powers.filters(key.namespace, key.name, "/", snapshot)[1]:
+    for it in powers.filters(key.namespace, key.name, "/", snapshot)[1]:
         since_s = seconds_since(middleware.metadata.creation_timestamp, now)
-        return Settled(UNSETTLED, problem.message, since_s, remedy=problem.remedy)
+        return Settled(UNSETTLED, it.message, since_s, remedy=it.remedy, about=it.about)
     return at_rest(middleware, snapshot, now)
 
 

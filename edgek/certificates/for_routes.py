@@ -76,7 +76,9 @@ def wanted(namespace: str, name: str, snapshot: Snapshot) -> Certificate | None:
     first, issuer, _ = asking[0]
     if snapshot.find(issuer) is None:
         remedy = f"create it, or correct the annotations of {first.key}"
-        raise Unusable(f"there is no {issuer.kind} {issuer.name!r} for Secret {name}", remedy)
+        raise Unusable(
+            f"there is no {issuer.kind} {issuer.name!r} for Secret {name}", remedy, about=issuer
+        )
     asking = [each for each in asking if each[1] == issuer or not _named(each[0])]
     refs = [controller_of(route) for route, _, _ in asking]
     owners = refs[0], *(evolve(ref, controller=None) for ref in refs[1:])

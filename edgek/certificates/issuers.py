@@ -37,9 +37,16 @@ _ACCOUNT_KEY = CertificateSpec(private_key=CertificatePrivateKey(algorithm="ECDS
 class Unusable(EdgekError):
     """Nothing can be issued until a person, or the object `cause`, has done something."""
 
-    def __init__(self, message: str, remedy: str = "", cause: ObjectKey | None = None) -> None:
+    def __init__(
+        self,
+        message: str,
+        remedy: str = "",
+        cause: ObjectKey | None = None,
+        about: ObjectKey | None = None,
+    ) -> None:
         super().__init__(message)
-        self.verdict = Settled(UNSETTLED, message, remedy=remedy, causes=(cause,) if cause else ())
+        causes = (cause,) if cause else ()
+        self.verdict = Settled(UNSETTLED, message, remedy=remedy, causes=causes, about=about)
 
 
 def decoded(value: str) -> str:
@@ -54,7 +61,8 @@ def _secret(issuer: AnyIssuer, name: str, snapshot: Snapshot) -> Secret:
     namespace = issuer.secret_namespace
     if (secret := snapshot.get(Secret, namespace, name)) is None:
         remedy = f"run: edgek create secret generic {name} -n {namespace} --from-file KEY=FILE"
-        raise Unusable(f"there is no Secret {name} in the namespace {namespace}", remedy)
+        key = ObjectKey(Secret.KIND, namespace, name)
+        raise Unusable(f"there is no Secret {name} in the namespace {namespace}", remedy, about=key)
     return secret
 
 

@@ -90,7 +90,7 @@ def plan(certificate: Certificate, snapshot: Snapshot, now: float) -> Plan:
         remedy = "create it, or correct spec.issuerRef"
         if snapshot.get(ClusterIssuer, "", key.name):
             remedy = "set spec.issuerRef.kind to ClusterIssuer, or create it"
-        raise Unusable(f"there is no {key}", remedy)
+        raise Unusable(f"there is no {key}", remedy, about=key)
     if (able := issuers.verdict(issuer, snapshot, now)).state != SETTLED:
         raise Unusable(f"{key} is not ready: {able.reason}", able.remedy, key)
     signer: Order | Bundle | None = None

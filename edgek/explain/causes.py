@@ -90,6 +90,8 @@ class _Graph:
         verdict, key = self._verdicts[root], self._written[root]
         if verdict.state == SETTLING:
             return f"{SETTLING} {key}"
+        if verdict.about:
+            return f"without {verdict.about}"
         if verdict.topic and not verdict.findings:
             return f"{key.namespace} {verdict.topic}"
         if root != key or key.kind == Pod.KIND:

@@ -58,6 +58,8 @@ class Settled:
     warnings: tuple[Caution, ...] = field(default=(), kw_only=True)
     # Roots in one namespace that have the same topic, such as "image web:2", are one cause.
     topic: str = field(default="", kw_only=True)
+    # The object that is missing or unusable. All roots that lack the same one are one cause.
+    about: ObjectKey | None = field(default=None, kw_only=True)
 
 
 @frozen

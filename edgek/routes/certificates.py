@@ -91,11 +91,11 @@ def pem_of(namespace: str, name: str, snapshot: Snapshot) -> tuple[str, Problem 
     secret = snapshot.get(Secret, key.namespace, name)
     if secret is None:
         remedy = f"create it: {store_command(key)}"
-        return "", Problem("SecretMissing", f"there is no Secret {name}", remedy, HTTPS)
+        return "", Problem("SecretMissing", f"there is no Secret {name}", remedy, HTTPS, about=key)
     pem, wrong = pair(secret.data.get("tls.crt", ""), secret.data.get("tls.key", ""))
     remedy = f"replace it: {store_command(key)}"
     return pem, Problem(
-        "SecretInvalid", f"Secret {name}: {wrong}", remedy, HTTPS
+        "SecretInvalid", f"Secret {name}: {wrong}", remedy, HTTPS, about=key
     ) if wrong else None
 
 

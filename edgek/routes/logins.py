@@ -74,14 +74,15 @@ def basic(
     if "/" in name:
         message = f"the login's Secret {show(name)} is in another namespace"
         return Problem(INVALID, message, f"copy it to {namespace}")
-    secret = snapshot.get(Secret, namespace, name)
+    secret, key = snapshot.get(Secret, namespace, name), ObjectKey(Secret.KIND, namespace, name)
     if secret is None:
         remedy = f"create it: edgek create secret login NAME -n {namespace} --user USER"
-        return Problem("SecretMissing", f"there is no Secret {show(name)} for the login", remedy)
+        message = f"there is no Secret {show(name)} for the login"
+        return Problem("SecretMissing", message, remedy, about=key)
     users, wrong = _users(secret.type, tuple(sorted(secret.data.items())), form)
     if wrong:
         message, _, remedy = wrong.rpartition("; ")
-        return Problem(INVALID, f"Secret {name}: {message}", remedy)
+        return Problem(INVALID, f"Secret {name}: {message}", remedy, about=key)
     return BasicLogin(users, realm, remove_header)
 
 

@@ -52,7 +52,8 @@ def expand(namespace: str, name: str, snapshot: Snapshot) -> Iterator[Middleware
             yield key
         elif (middleware := snapshot.get(Middleware, key.namespace, key.name)) is None:
             message = f"there is no Middleware {show(key.name)} in namespace {key.namespace}"
-            yield Problem(MISSING, message, "create it, or correct the name")
+            about = key._replace(namespace="", name="-".join(key[1:]))  # as `resolve` knows it
+            yield Problem(MISSING, message, "create it, or correct the name", about=about)
         else:
             yield middleware
             waiting += reversed(middleware.links())
@@ -83,7 +84,8 @@ def resolve(reference: str, namespace: str, snapshot: Snapshot) -> ObjectKey | P
     if len(found) > 1:
         return Problem(INVALID, f"{reference} names {found[0]} and {found[1]}", "rename one")
     remedy = "create it, or correct the name, which is NAMESPACE-NAME@kubernetescrd"
-    return found[0] if found else Problem(MISSING, f"there is no Middleware {reference}", remedy)
+    message, key = f"there is no Middleware {reference}", ObjectKey(Middleware.KIND, "", reference)
+    return found[0] if found else Problem(MISSING, message, remedy, about=key)
 
 
 def is_private(middleware: Middleware) -> bool:

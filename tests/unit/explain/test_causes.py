@@ -1,5 +1,7 @@
 """Each root cause is told once, under the object that a person wrote."""
 
+import json
+
 import pytest
 from attrs import evolve
 
@@ -18,6 +20,7 @@ from edgek.explain.settled import (
     Settled,
 )
 from edgek.membership import Peer, State, View
+from tests.shell.server.test_roles import doc
 from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.historykit import HistoryBench
 from tests.unit.explain.test_settled import INGRESS, container
@@ -175,3 +178,30 @@ def test_warnings_change_no_state_and_keep_their_ids_as_time_passes():
     assert (early.state, early.objects) == (SETTLED, ())
     assert [(c.state, c.remedy) for c in late.causes] == [(WARNING, f"renew {n}") for n in "ab"]
     assert [c.id for c in early.causes] == [c.id for c in late.causes]
+
+
+def routes_with(annotation, value, tls=False):
+    for name, namespace in (("a", "default"), ("b", "default"), ("c", "other")):
+        backend = {"service": {"name": "web", "port": {"number": 80}}}
+        paths = [{"path": "/", "pathType": "Prefix", "backend": backend}]
+        spec = {"rules": [{"host": f"{name}.test", "http": {"paths": paths}}]}
+        spec["tls"] = [{"hosts": [f"{name}.test"], "secretName": name}] * tls
+        marks = {annotation: value, "edgek.dev/approved": "true"}
+        yield json.dumps(doc("Ingress", name, namespace, {"annotations": marks}, spec=spec))
+
+
+@pytest.mark.parametrize("missing", ["Secret", "Middleware", "ClusterIssuer"])
+def test_what_several_routes_lack_is_one_cause(bench, missing):
+    service = doc("Service", "web", "other", spec={"ports": [{"port": 80}]})
+    bench.apply(json.dumps(doc("Namespace", "other")), json.dumps(service))
+    if missing == "ClusterIssuer":
+        bench.apply(*routes_with("cert-manager.io/cluster-issuer", "gone", tls=True))
+    else:
+        named = "traefik.ingress.kubernetes.io/router.middlewares"
+        bench.apply(*routes_with(named, "default-login@kubernetescrd"))
+    if missing == "Secret":
+        login = doc("Middleware", "login", "default", spec={"basicAuth": {"secret": "users"}})
+        bench.apply(json.dumps(login))
+    bench.settle()
+    (cause,) = (it for it in bench.summary().causes if f"there is no {missing}" in it.reason)
+    assert {"a", "b", "c"} <= {key.name for key in (cause.key, *cause.affects)}
