@@ -333,3 +333,20 @@ def test_data_is_listed_by_project_and_a_path_stays_text(page, agent):
     page.get_by_role("link", name="Data", exact=True).click()
     row = page.get_by_role("table", name="Data of shop").get_by_role("row", name="/srv/<b>data")
     expect(row).to_contain_text("folder, waived")
+
+
+def test_the_last_backup_the_commit_and_the_expiry_are_shown(page, agent):
+    backup = {"repository": "/mnt/b", "secretRef": {"name": "b"}}
+    asked = {"secretName": "tls", "dnsNames": ["a.test"], "issuerRef": {"name": "a"}}
+    old, far = "2020-01-01T00:00:00Z", "2099-06-15T00:00:00Z"
+    for kind, spec, status, before, after in (
+        ("BackupSchedule", backup, {"lastSuccessTime": old}, "Last backupNone", r"backup\d.* ago"),
+        ("GitSource", {"url": "https://git.invalid/a"}, {"commit": "ab" * 20}, "None", "ab" * 6),
+        ("Certificate", asked, {"notAfter": far}, "Not issued", r"Expires.*2099"),
+    ):
+        agent.put(made := doc(kind, spec=spec))
+        key = ObjectKey(kind, made["metadata"].get("namespace", ""), "x")
+        page.goto(f"{page.url.partition('#')[0]}#/object/{kind.lower()}s/{key.namespace or '-'}/x")
+        expect(page.locator("dl.fields")).to_contain_text(before)
+        agent.commit(PutStatus(key, status))
+        expect(page.locator("dl.fields")).to_contain_text(re.compile(after))

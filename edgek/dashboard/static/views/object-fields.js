@@ -34,6 +34,18 @@ const FIELDS = {
     ["Schedule", code([spec.schedule, spec.timeZone].filter(Boolean).join(" "))], ["Status", spec.suspend && "Suspended"],
     ["Last run", ago(status?.lastScheduleTime)], ["Last success", ago(status?.lastSuccessfulTime)],
   ],
+  BackupSchedule: ({ spec, status = {} }) => [
+    ["Schedule", code([spec.schedule, spec.timeZone].filter(Boolean).join(" "))], ["Repository", code(spec.repository)], ["Status", spec.suspend && "Suspended"],
+    ["Last backup", ago(status.lastSuccessTime) ?? "None"], ["Last run", status.phase], ["Last read back", ago(status.lastCheckTime)],
+  ],
+  GitSource: ({ spec, status }) => [
+    ["Repository", code(spec.url)], ["Branch", code(spec.branch)], ["Tag", code(spec.tag)], ["Path", code(spec.path)],
+    ["Status", spec.suspend && "Suspended"], ["Commit", code(status?.commit?.slice(0, 12)) ?? "None"],
+  ],
+  Certificate: ({ metadata, spec, status }) => [
+    ["Names", lines(spec.dnsNames)], ["Issuer", spec.issuerRef?.name], ["Secret", link("Secret", metadata.namespace, spec.secretName)],
+    ["Expires", expiry({ expires: status?.notAfter }) ?? "Not issued"], ["Renewal", expiry({ expires: status?.renewalTime })],
+  ],
   Secret: ({ type }) => [["Type", type]],
 };
 
