@@ -12,7 +12,7 @@ from edgek.api.kinds.notifier import RECEIVERS, Notifier
 from edgek.api.meta import get_condition
 from edgek.behaviours.base import Behaviour
 from edgek.cache.snapshot import Snapshot
-from edgek.explain.settled import UNSETTLED, Caution, Settled, at_rest, seconds_since
+from edgek.explain.settled import SETTLING, UNSETTLED, Caution, Settled, at_rest, seconds_since
 from edgek.notifications import record, status
 from edgek.notifications.decision import remind_s
 from edgek.printers.ages import age, human
@@ -20,6 +20,8 @@ from edgek.printers.describe import Reader
 from edgek.printers.describe_pods import Page, labels
 from edgek.printers.tables import AGE, NAME, NONE, Column
 from edgek.store.api import Document
+
+CHECK_S = 35.0  # A check takes no longer. An older member never makes one.
 
 
 def _settled(notifier: Notifier, snapshot: Snapshot, now: float) -> Settled:
@@ -32,6 +34,10 @@ def _settled(notifier: Notifier, snapshot: Snapshot, now: float) -> Settled:
         if snapshot.get(Namespace, "", name) is None
     )
     ready = status.readiness(notifier, snapshot)
+    left_s = CHECK_S - seconds_since(notifier.metadata.creation_timestamp, now)
+    if not ready.message and left_s > 0 and record.read(notifier) == record.Record():
+        reason = "its receiver is being checked"
+        return Settled(SETTLING, reason, changes_in_s=left_s, warnings=warnings)
     if not ready.message:
         return evolve(at_rest(notifier, snapshot, now), warnings=warnings)
     shown = get_condition(notifier.status.conditions, status.READY)

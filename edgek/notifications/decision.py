@@ -180,6 +180,7 @@ class Decider:
                 for id_, told in self.record.causes.items()
             }
             self._update(causes=causes, delivered=True, error="")
+        self._update(check_error="")
         self._reminded, self._failures = self._sending, 0
         self._news_at = self._retry_at = now + GAP_S
 
@@ -197,6 +198,9 @@ class Decider:
 
     def note_heartbeat(self, error: str) -> None:
         self._update(heartbeat_error=error)
+
+    def note_check(self, fingerprint: str, error: str) -> None:
+        self._update(checked=fingerprint, check_error=error)
 
     def _update(self, **changes: object) -> None:
         changed = evolve(self.record, **changes)  # type: ignore[arg-type]

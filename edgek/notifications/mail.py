@@ -43,7 +43,10 @@ def compose(email: EmailReceiver, title: str, message: Message) -> str:
 async def send(
     email: EmailReceiver, receiver: Receiver, tls: ssl.SSLContext, text: str, reached: set[str]
 ) -> None:
-    """Send to the recipients that are not in `reached`, and add them. Raises NotDelivered."""
+    """Send to the recipients that are not in `reached`, and add them. Raises NotDelivered.
+
+    Without a `text`, it ends after the server has accepted the recipients.
+    """
     port = email.port or SMTP_PORTS[email.tls or STARTTLS]
     with trio.move_on_after(TIMEOUT_S):
         try:
@@ -95,12 +98,20 @@ def _speak(
             session.starttls(context=tls)
         if receiver.password:
             session.login(receiver.username, receiver.password)
-        refused = session.sendmail(email.from_, wanted, text)
+        refused = session.sendmail(email.from_, wanted, text) if text else _ask(session, email)
         reached.update(to for to in wanted if to not in refused)
         with suppress(OSError):  # The message is accepted, whatever follows.
             session.putcmd("quit")
         if refused:
             raise smtplib.SMTPRecipientsRefused(refused)
+
+
+def _ask(session: smtplib.SMTP, email: EmailReceiver) -> dict[str, tuple[int, bytes]]:
+    """Return the recipients that the server refuses."""
+    session.ehlo_or_helo_if_needed()
+    if (answer := session.mail(email.from_))[0] != 250:
+        raise smtplib.SMTPSenderRefused(*answer, email.from_)
+    return {to: answer for to in email.to if (answer := session.rcpt(to))[0] not in (250, 251)}
 
 
 def _problem(error: BaseException) -> str:

@@ -6,12 +6,13 @@ import base64
 import re
 from urllib.parse import urlsplit
 
-from attrs import frozen
+from attrs import astuple, frozen
 
 from edgek.api.container import SecretKeySelector
 from edgek.api.core import Secret
 from edgek.api.kinds.notifier import Notifier
 from edgek.cache.snapshot import Snapshot
+from edgek.controllers.runtime.naming import short_hash
 from edgek.errors import BadRequest, Unavailable
 
 _WORD = re.compile(r"[!-~]{1,8192}")  # what a request line or a header can carry unchanged
@@ -23,6 +24,7 @@ class UnusableSecret(BadRequest):
 
 class NotDelivered(Unavailable):
     retry_after_s = 0.0  # the pause that the receiver asked for
+    answer = 0  # its HTTP status
 
 
 @frozen(repr=False)
@@ -45,6 +47,14 @@ def receiver_of(notifier: Notifier, snapshot: Snapshot) -> Receiver:
 def heartbeat_of(notifier: Notifier, snapshot: Snapshot) -> Receiver | None:
     """Return where the heartbeat goes, if there is one. Raises UnusableSecret."""
     return _read(notifier, snapshot, heartbeat=True) if notifier.spec.heartbeat else None
+
+
+def fingerprint(notifier: Notifier, receiver: Receiver, snapshot: Snapshot) -> str:
+    """It changes with the receiver. The Secrets' uids keep its readers from guessing a password."""
+    keys = notifier.spec.secrets().values()
+    secrets = (snapshot.get(Secret, notifier.key.namespace, key.name) for key in keys)
+    uids = sorted({secret.metadata.uid or "" for secret in secrets if secret})
+    return short_hash(*uids, *astuple(receiver), notifier.spec.email, length=8)
 
 
 def _read(notifier: Notifier, snapshot: Snapshot, *, heartbeat: bool) -> Receiver:

@@ -58,6 +58,8 @@ class Record:
     delivered: bool = True  # If False, the receiver may or may not have the message.
     error: str = ""  # why the last attempt failed
     heartbeat_error: str = ""  # why the heartbeat keeps failing
+    checked: str = ""  # the `fingerprint` of the receiver that was checked last
+    check_error: str = ""  # why that failed, until a message is accepted
     at: float = 0.0  # wall time of the first attempt
     node: str = ""
     version: Mapping[str, int] = field(factory=dict)  # the writes of each node that it includes

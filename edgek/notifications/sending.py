@@ -18,6 +18,8 @@ _ADVICE = {
     **dict.fromkeys((401, 403), "check the URL and the token"),
     **dict.fromkeys((404, 410), "check the URL"),
 }
+# No answer, or one that is not about the method. Gateways answer an unknown method with 403.
+_WRONG = {0, 502, 503, 504, *_ADVICE} - {403}
 
 
 async def send(spec: NotifierSpec, receiver: Receiver, message: Message, reached: set[str]) -> None:
@@ -32,6 +34,19 @@ async def send(spec: NotifierSpec, receiver: Receiver, message: Message, reached
         await mail.send(spec.email, receiver, await _trusting(receiver), text, reached)
     else:
         await _request("POST", receiver, render(spec, message))
+
+
+async def check(spec: NotifierSpec, receiver: Receiver) -> None:
+    """Try the receiver without sending a message. Raises NotDelivered."""
+    if spec.email:
+        from edgek.notifications import mail
+
+        return await mail.send(spec.email, receiver, await _trusting(receiver), "", set())
+    try:  # Some receivers act on GET and HEAD, and ntfy publishes an empty POST.
+        await _request("OPTIONS", receiver, Post({}, b""))
+    except NotDelivered as error:
+        if error.answer in _WRONG:
+            raise
 
 
 async def beat(receiver: Receiver) -> None:
@@ -56,6 +71,7 @@ async def _request(method: str, receiver: Receiver, post: Post) -> None:
     if not 200 <= response.status < 300:
         advice = f"; {_ADVICE[response.status]}" if response.status in _ADVICE else ""
         refusal = NotDelivered(f"the receiver answered with HTTP status {response.status}{advice}")
+        refusal.answer = response.status
         if re.fullmatch(r"[0-9]{1,9}", pause := response.headers.get("retry-after", "")):
             refusal.retry_after_s = float(pause)
         raise refusal

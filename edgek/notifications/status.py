@@ -27,6 +27,9 @@ def readiness(notifier: Notifier, snapshot: Snapshot) -> Condition:
     if last.error:
         message = f"cannot deliver a message, and keeps trying: {last.error}"
         return Condition(type=READY, status="False", reason="DeliveryFailed", message=message)
+    if last.check_error:
+        message = f"a check of the receiver failed: {last.check_error}"
+        return Condition(type=READY, status="False", reason="CheckFailed", message=message)
     if heartbeat and last.heartbeat_error:
         message = f"the heartbeat keeps failing: {last.heartbeat_error}"
         return Condition(type=READY, status="False", reason="HeartbeatFailed", message=message)

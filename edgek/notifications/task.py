@@ -30,6 +30,7 @@ from edgek.notifications.receiver import (
     NotDelivered,
     Receiver,
     UnusableSecret,
+    fingerprint,
     heartbeat_of,
     receiver_of,
 )
@@ -45,6 +46,7 @@ CHANGE_S = 5.0  # Nor does one announce that an object is no longer Settling.
 STORE_RETRY_S = 30.0
 HEARTBEAT_S = 60.0
 MISSED_MAX = 3  # After this many failed heartbeats in a row, the Notifier is Unsettled.
+CHECK_AFTER_S = (0, 5, 30, 120, 600)  # A receiver may be installed together with its Notifier.
 
 
 @define
@@ -54,6 +56,7 @@ class _Entry:
     busy: bool = False
     store_at: float = -math.inf  # when a record that the store refused is tried again
     reached: tuple[str, set[str]] = ("", set())  # a message's id, and the mailboxes that have it
+    checking: str = ""  # the fingerprint of the receiver that this node began to check last
     heartbeat: tuple[Receiver, float] | None = None  # with its interval
     beating: trio.CancelScope = field(factory=trio.CancelScope)
 
@@ -116,6 +119,7 @@ class Sender:
         """Start what is due, and return when to look again."""
         notifiers = {each.metadata.uid or "": each for each in self._cache.snapshot.list(Notifier)}
         for uid in self._entries.keys() - notifiers.keys():
+            self._entries[uid].checking = ""
             self._entries.pop(uid).beating.cancel()
         if not notifiers:
             return math.inf
@@ -160,6 +164,13 @@ class Sender:
         if route != entry.route:
             entry.route = route
             decider.reset_backoff()
+        mark = fingerprint(notifier, route[1], snapshot) if route and owner else ""
+        if route and mark not in ("", entry.checking, decider.record.checked):
+            entry.checking = mark
+            if decider.record.number and not decider.record.checked:  # Its messages have tried it.
+                decider.note_check(mark, "")
+            else:
+                nursery.start_soon(self._check, entry, mark, *route)
         due = decider.due() if route else math.inf
         store_at = math.inf if stored.includes(decider.record) else entry.store_at
         sends = owner and due <= now
@@ -170,6 +181,23 @@ class Sender:
         if due <= now:
             self._overdue.append(notifier)
         return min(due if due > now else math.inf, store_at)
+
+    async def _check(self, entry: _Entry, mark: str, spec: NotifierSpec, to: Receiver) -> None:
+        """Try a new or changed receiver once, and a few times more if its server may be down."""
+        for pause_s in CHECK_AFTER_S:
+            await trio.sleep(pause_s)
+            if entry.checking != mark or (pause_s and not entry.decider.record.check_error):
+                return
+            error, is_final = "", True
+            try:
+                await sending.check(spec, to)
+            except NotDelivered as refusal:
+                error, is_final = refusal.message, 0 < refusal.answer < 500
+            if entry.checking == mark:
+                entry.decider.note_check(mark, error)
+                self._wake.set()
+            if is_final:
+                return
 
     def _keep_beating(self, notifier: Notifier, entry: _Entry, nursery: trio.Nursery) -> None:
         wanted, spec = None, notifier.spec.heartbeat

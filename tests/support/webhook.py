@@ -87,6 +87,7 @@ class Webhook:
     def __init__(self):
         self.status, self.headers = 200, []
         self.requests = []
+        self.check_status, self.checks = 405, 0  # for OPTIONS
 
     @property
     def states(self):
@@ -111,6 +112,11 @@ class Webhook:
                     body += event.data
                 else:
                     return
+            if head.method == b"OPTIONS":
+                self.checks += 1
+                answer = h11.Response(status_code=self.check_status, headers=[])
+                await stream.send_all(http.send(answer) + http.send(h11.EndOfMessage()))
+                return
             self.requests.append((head, body))
             if self.status is None:
                 await trio.sleep_forever()

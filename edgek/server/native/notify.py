@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from uuid import uuid4
 
+from attrs import evolve
+
 from edgek.api.kinds.notifier import KIND, Notifier
 from edgek.errors import NotFound
 from edgek.notifications import messages, record, sending
@@ -26,6 +28,10 @@ async def serve(context: Context, route: Route, _request: Request) -> Reply:
     message = messages.Message(id=str(uuid4()), state=record.TEST, node=node, at=context.now())
     receiver, heartbeat = receiver_of(notifier, snapshot), heartbeat_of(notifier, snapshot)
     await sending.send(notifier.spec, receiver, message, set())
+    current = snapshot.get(Notifier, *route.rest)
+    if current and (last := record.read(current)).check_error:
+        mended = evolve(last, check_error="").written_by(node)
+        await context.store.commit(record.write(current, mended, node))
     if heartbeat:
         try:
             await sending.beat(heartbeat)

@@ -195,3 +195,16 @@ async def test_a_refused_recipient_is_retried_alone(authority):
             boxes.closed.clear()
             await a.delivered("Unsettled")
     assert [got for got, _ in boxes.mails] == [to[:1], to[1:]]
+
+
+async def test_a_check_logs_in_and_names_the_recipients_but_sends_no_mail(authority):
+    with server("StartTLS", authority) as boxes:
+        spec = structure_lenient(webhook.email(port=boxes.port)).spec
+        login = partial(Receiver, authority=authority[1], username="barn")
+        await sending.check(spec, login(password=PASSWORD))
+        with pytest.raises(NotDelivered, match="refused the login"):
+            await sending.check(spec, login(password="wrong"))
+        boxes.closed.add("ann@barn.invalid")
+        with pytest.raises(NotDelivered, match="refused the recipient"):
+            await sending.check(spec, login(password=PASSWORD))
+    assert boxes.mails == []

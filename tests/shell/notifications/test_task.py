@@ -197,6 +197,7 @@ async def test_the_heartbeat_writes_nothing_and_only_a_lasting_failure_is_report
             secret(url=a.url, beat=url), notifier(spec={"heartbeat": {"url": key("beat")}})
         )
         await until(lambda: outside.requests and a.status())
+        await until(lambda: "checked" in str(a.world.store.list("Notifier").docs))
         assert await beats_without_writes()
         head, _ = outside.requests[0]
         assert (head.method, head.target) == (b"GET", PATH.encode())
@@ -303,3 +304,34 @@ async def test_https_is_verified(host, authority, error, tmp_path):
         assert error.encode() in answer.body
         assert b"localhost" not in answer.body
         assert a.hook.states == ([] if error else ["Test"])
+
+
+async def test_a_receiver_is_checked_once_for_each_change_and_gets_no_message():
+    async with agent() as a:
+        a.hook.check_status = 404
+        await a.apply(secret(url=a.url), notifier())
+        await until(lambda: "CheckFailed" in str(a.status()))
+        assert "404; check the URL" in a.summary().reason
+        a.sender.cancel()
+        judged = a.judged
+        await a.world.nursery.start(a.send)
+        await until(lambda: a.judged > judged)
+        assert (a.summary().state, a.hook.checks) == ("Unsettled", 1)
+        a.hook.check_status = 405
+        await a.apply(secret(url=f"{a.url}2"))
+        await until(lambda: a.summary().state == "Settled")
+        assert (a.hook.checks, a.hook.requests) == (2, [])
+
+
+@pytest.mark.parametrize("by", ["test", "spoil", "itself"])
+async def test_a_failed_check_ends_with_a_message_or_when_the_server_is_up(by, monkeypatch):
+    monkeypatch.setattr(task, "CHECK_AFTER_S", (0, *[0.05] * 500))
+    async with agent() as a:
+        a.hook.check_status = 503 if by == "itself" else 404
+        await a.apply(secret(url=a.url), notifier())
+        await until(lambda: "CheckFailed" in str(a.status()))
+        a.hook.check_status = 204
+        if by != "itself":
+            await getattr(a, by)()
+        await until(lambda: a.status()["conditions"][0]["status"] == "True")
+        assert by == "itself" or a.hook.checks == 1

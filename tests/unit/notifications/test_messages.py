@@ -10,6 +10,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.kinds.notifier import Notifier
 from edgek.api.machinery.decode import admit
 from edgek.api.meta import ObjectKey
+from edgek.behaviours.notifier import CHECK_S
 from edgek.behaviours.registry import settled
 from edgek.errors import Invalid
 from edgek.notifications.messages import Message, render
@@ -165,7 +166,7 @@ def test_an_unusable_secret_makes_it_unsettled_until_it_is_fixed(values, problem
 
     def shown():
         obj = bench.snapshot.get(Notifier, "default", "phone")
-        return obj.status.conditions[0], settled(obj, bench.snapshot, bench.now)
+        return obj.status.conditions[0], settled(obj, bench.snapshot, bench.now + CHECK_S)
 
     ready, verdict = shown()
     assert (ready.status, ready.reason, verdict.state) == ("False", "BadSecret", "Unsettled")
