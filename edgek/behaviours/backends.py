@@ -11,11 +11,13 @@ from collections.abc import Sequence
 
 from attrs import evolve
 
+from edgek.api import levels
 from edgek.api.apps import EndpointSlice
+from edgek.api.cluster import Member
 from edgek.api.core import Node, Service, ServicePort
 from edgek.api.kinds.endpoints import Endpoints
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
-from edgek.api.kinds.node import PORT_IN_USE, ROUTE_REFUSED, ROUTES_SERVED
+from edgek.api.kinds.node import BACKENDS_REACHED, PORT_IN_USE, ROUTE_REFUSED, ROUTES_SERVED
 from edgek.api.kinds.service import HEADLESS, ip_families
 from edgek.api.meta import LabelSelector, ObjectKey, get_condition
 from edgek.api.pod import Pod
@@ -42,6 +44,7 @@ from edgek.explain.settled import (
     named,
     seconds_since,
 )
+from edgek.routes.targets import is_direct
 
 LISTEN_S = 30.0  # A pod that listens in the wrong place has this long to open the right port too.
 MIRROR_S = 10.0  # New Endpoints have this long to get their slices.
@@ -78,12 +81,30 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
     return Settled(SETTLED)
 
 
+def failing_verdict(snapshot: Snapshot, key: ObjectKey, now: float) -> Settled | None:
+    """Return the fault if a host's proxy keeps failing to connect for the routes of `key`."""
+    for node in snapshot.list(Node):
+        name, found = node.metadata.name, get_condition(node.status.conditions, BACKENDS_REACHED)
+        if found is not None and name not in snapshot.presence.away:
+            for line in (found.message or "").split(" | "):
+                if line.startswith(f"{key}: "):
+                    fault, _, remedy = line.removeprefix(f"{key}: ").partition("; ")
+                    since_s = seconds_since(found.last_transition_time, now)
+                    reason = f"its requests fail on host {name}: {fault}"
+                    return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+    return None
+
+
 def route_verdict(service: Service, port: ServicePort, snapshot: Snapshot, now: float) -> Settled:
     """Return what the backend means for a route that sends requests to this port of it."""
     found = backend_verdict(service, (port,), (port,), snapshot, now)
     pods = selected_pods(service, snapshot) if service.spec.selector else ()
     if kept_out := _kept_out(service, port, pods, snapshot):
         return Settled(UNSETTLED, kept_out[0], remedy=kept_out[1])
+    members = (m for m in snapshot.list(Member) if snapshot.get(Node, "", m.metadata.name))
+    if is_direct(service) and (older := levels.lacking(4, members)):
+        reason = f"the older edgek on {named('host', older)} needs a Service with a cluster IP"
+        return Settled(UNSETTLED, reason, remedy="upgrade edgek there")
     if found.state == SETTLED:
         return found
     reason = f"Service {service.metadata.name}: {found.reason}"

@@ -16,7 +16,7 @@ from edgek.api.kinds.certificate import Certificate
 from edgek.api.kinds.ingress import ANY_HOST, DEFAULT_CERTIFICATE, backends
 from edgek.api.kinds.ingress_annotations import ignored_message
 from edgek.api.meta import Object
-from edgek.behaviours.backends import proxy_verdict, route_verdict
+from edgek.behaviours.backends import failing_verdict, proxy_verdict, route_verdict
 from edgek.behaviours.base import Behaviour
 from edgek.behaviours.certificates import certificate_lines, certificate_verdict, unissued
 from edgek.cache.snapshot import Snapshot
@@ -96,6 +96,8 @@ def combined(
     warnings = tuple(dict.fromkeys(warning for part in parts for warning in part.warnings))
     warnings += tuple(_shared_names(obj, snapshot))
     bad = [part for part in parts if part.state != SETTLED]
+    if not bad and (failing := failing_verdict(snapshot, obj.key, now)):
+        bad = [failing]  # Any other fault explains it better.
     if not bad:
         since_s = seconds_since(obj.metadata.creation_timestamp, now)
         return Settled(SETTLED, note, since_s, changes_in_s=changes_in_s, warnings=warnings)

@@ -1,23 +1,22 @@
 """The lines of a route's backend section in HAProxy: its filters, timeouts and servers. Pure.
 
-Source: HAProxy 2.6 configuration manual, §4.2 (http-request) and §5.2 (server options).
+Source: HAProxy 2.6 configuration manual, §4.2 (http-request).
 """
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from edgek.api.kinds.ingress_annotations import Access
-from edgek.ingress import logins
+from edgek.ingress import logins, servers
 from edgek.ingress.access import address_rules
 from edgek.ingress.screening import encoded
 from edgek.ingress.text import Put, anchored, answer, literal, quoted, undecided
 from edgek.routes.model import (
     HTTP,
     HTTPS,
-    Backend,
     BodyLimit,
     Headers,
     NewPath,
@@ -29,8 +28,6 @@ from edgek.routes.model import (
 
 TUNNEL_S = 3600  # of a WebSocket on which nothing is said
 TIMEOUT_S_MAX = 24 * 86_400  # HAProxy counts milliseconds in 31 bits.
-WEIGHT_MAX = 256
-NOT_SERVED = "this route is not served: edgek status says why"
 
 
 def rules(route: Route, put: Put) -> Iterator[str]:
@@ -49,7 +46,7 @@ def rules(route: Route, put: Put) -> Iterator[str]:
                 size = min(step.size, 2**62)
                 yield f"{answer(413, 'the body is too large')} if {{ req.body_size gt {size} }}"
             case Refuse():
-                yield answer(step.status, NOT_SERVED)
+                yield answer(step.status, servers.NOT_SERVED)
                 return
             case _:
                 yield from logins.rules(step, put)
@@ -57,36 +54,7 @@ def rules(route: Route, put: Put) -> Iterator[str]:
         timeout_s = min(route.timeout_s, TIMEOUT_S_MAX) if route.timeout_s > 0 else TIMEOUT_S_MAX
         yield f"timeout server {math.ceil(timeout_s * 1000)}ms"
         yield f"timeout tunnel {max(math.ceil(timeout_s), TUNNEL_S)}s"
-    yield from _servers([backend for backend in route.backends if backend.weight > 0], put)
-
-
-def server_options(backend: Backend, put: Put) -> str:
-    """Return the words, each after a space, that choose the protocol towards a backend."""
-    # An idle HTTP/2 connection would tie later requests to one endpoint.
-    words = ["proto h2 pool-max-conn 0"] if backend.http2 else []
-    if tls := backend.tls:
-        words.append("ssl alpn h2" if backend.http2 else "ssl")
-        words += [f"sni str({tls.host}) verifyhost {tls.host}"] if tls.host else []
-        if tls.authority:
-            roots = "@system-ca" if tls.authority == "system" else put("ca", tls.authority)
-        words.append(f"verify required ca-file {roots}" if tls.authority else "verify none")
-    return "".join(f" {word}" for word in words)
-
-
-def _servers(backends: Sequence[Backend], put: Put) -> Iterator[str]:
-    if not backends:
-        yield answer(500, NOT_SERVED)
-    scale = min(1, WEIGHT_MAX / max((backend.weight for backend in backends), default=1))
-    weights = [max(1, round(backend.weight * scale)) for backend in backends]
-    left = sum(weights)
-    for backend, weight in zip(backends, weights, strict=True):
-        if not backend.address:
-            yield f"{answer(backend.missing, NOT_SERVED)} if {{ rand({left}) lt {weight} }}"
-            left -= weight
-    for number, (backend, weight) in enumerate(zip(backends, weights, strict=True)):
-        if backend.address:
-            options = f"weight {weight}{server_options(backend, put)}"
-            yield f"server service{number} {backend.address}:{backend.port} {options}"
+    yield from servers.rules([backend for backend in route.backends if backend.weight > 0], put)
 
 
 def _headers(change: Headers) -> Iterator[str]:

@@ -3,9 +3,9 @@
 HAProxy is used because it reloads without losing requests. On Debian 12, HAProxy 2.6 (12 MB) lost 0
 of 23,406 requests in 12 reloads, nginx 1.22 (4 MB) lost 185 of 32,503, and Caddy 2.6 needed 31 MB.
 
-The frontend chooses a route (`matching`), and the route's backend section applies its `filters`. A
-server is a Service's address, so the dataplane picks the endpoint and pod changes need no reload.
-Backend connections are not reused, so no request goes to an endpoint that has just ended.
+The frontend chooses a route (`matching`), and the route's backend section applies its `filters`.
+Pod changes need no reload (`servers`). Backend connections are not reused, so no request goes to an
+endpoint that has just ended.
 
 Files are named by a digest of their content, so those of a running worker never change. Source:
 HAProxy 2.6 configuration manual, §4.2, §5.1 (crt-list), §7.3.1 (map).
@@ -21,7 +21,7 @@ from attrs import field, frozen
 
 from edgek.api.core import Service
 from edgek.api.meta import ObjectKey
-from edgek.ingress import filters, logins, matching
+from edgek.ingress import filters, logins, matching, servers
 from edgek.ingress.access import ranges, spelling_rules
 from edgek.ingress.screening import is_host, screened
 from edgek.ingress.text import Put, digest
@@ -35,6 +35,7 @@ RETRIES = 2
 REQUEST_S = 10  # for the whole head of a request: a slow sender holds a connection no longer
 IDLE_S = 60  # of a client between requests, and of an endpoint that does not answer
 REWRITE_BYTES = 1024  # the part of a buffer that HAProxy keeps for added headers
+LOG_SOCKET = "log.sock"  # for the requests that no server answered; `failures` reads it
 PROXIES_MAX = 3  # trusted proxies in a row
 _is_token = re.compile(r"[A-Za-z0-9_-]{1,256}").fullmatch
 
@@ -78,8 +79,8 @@ def render(
         return f"{place.directory}/{name}"
 
     served = list(screened(routes.routes))
-    bodies = {route: _indented(_backend(route, put, sleepers, measured)) for route in served}
-    names = {route: f"route-{digest(body)}" for route, body in bodies.items()}
+    texts = {route: _indented(_backend(route, put, sleepers, measured)) for route in served}
+    names = {route: f"route-{digest(body)}" for route, body in texts.items()}
     frontend = (
         *_binds(place, _certificates(routes.certificates, default_pem, put)),
         *_client(place.trusted_proxies, put),
@@ -89,17 +90,22 @@ def render(
         *_challenges(routes.challenges, put),
         *spelling_rules(served, put),
         *matching.rules(names, put),
+        "http-response set-log-level silent",
         "use_backend %[var(txn.to)]",
     )
     parts = [_global(place), f"frontend ingress\n{_indented(frontend)}"]
-    parts += logins.sections(served, put, filters.server_options)
+    parts += logins.sections(served, put)
     # Routes that treat their requests alike share a section.
-    parts += sorted({f"backend {names[route]}\n{body}" for route, body in bodies.items()})
+    parts += sorted({f"backend {names[route]}\n{body}" for route, body in texts.items()})
     if measured:
         from edgek.ingress.counters import SECTION
 
         parts.append(SECTION)
-    return Files("\n".join(parts), others)
+    config = "\n".join(parts)
+    if servers.MAP in config:
+        endpoints = put("exact", matching.map_text(servers.endpoint_map(served)))
+        config = config.replace(f"map_str({servers.MAP})", f"map_str({endpoints})")
+    return Files(config, others)
 
 
 def _indented(lines: Iterable[str]) -> str:
@@ -138,6 +144,7 @@ global
   nbthread {THREADS}
   tune.bufsize {place.header_bytes + REWRITE_BYTES}
   ssl-default-bind-options ssl-min-ver TLSv1.2
+  log {place.directory}/{LOG_SOCKET} format raw local0
 
 defaults
   mode http
@@ -149,6 +156,10 @@ defaults
   retries {RETRIES}
   option http-server-close
   option idle-close-on-response
+  log global
+  option dontlognull
+  option dontlog-normal
+  log-format "%ts %s %[var(txn.nowhere)]"
 """
 
 

@@ -9,9 +9,10 @@ size limit, so the action speaks to a private frontend, which does TLS, names an
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from posixpath import dirname
 
+from edgek.ingress import servers
 from edgek.ingress.text import Put, answer, digest, literal, quoted
 from edgek.routes.model import Backend, BasicLogin, ErrorPage, ForwardLogin, Login, Route
 
@@ -30,10 +31,8 @@ def rules(login: Login, put: Put) -> Iterable[str]:
     return _basic(login, put) if isinstance(login, BasicLogin) else _forward(login, put)
 
 
-def sections(
-    routes: Iterable[Route], put: Put, options: Callable[[Backend, Put], str]
-) -> list[str]:
-    """What the logins of these routes refer to. `options` are those of a `server` line."""
+def sections(routes: Iterable[Route], put: Put) -> list[str]:
+    """What the logins of these routes refer to."""
     found: dict[str, Iterable[str]] = {}
     for login in (step for route in routes for step in route.filters if isinstance(step, Login)):
         if isinstance(login, BasicLogin):
@@ -49,9 +48,7 @@ def sections(
             f"bind {_socket(put)} mode 600",
             "use_backend login.%[path,bytes(1)]",
         ]
-        found[f"backend login.{_name(login.server)}"] = _server(
-            login.server, options(login.server, put)
-        )
+        found[f"backend login.{_name(login.server)}"] = _server(login.server, put)
         if _has_name(login.server):
             found["resolvers login"] = ["parse-resolv-conf", "accepted_payload_size 1232"]
     return ["\n  ".join((title, *found[title])) + "\n" for title in sorted(found)]
@@ -101,18 +98,18 @@ def _forward(login: ForwardLogin, put: Put) -> Iterator[str]:
     yield "http-response lua.login_cookies if { var(txn.login_cookies) -m found }"
 
 
-def _server(server: Backend, options: str) -> Iterator[str]:
+def _server(server: Backend, put: Put) -> Iterator[str]:
     yield f"timeout server {ANSWER_S}s"
     yield "http-request set-uri %[req.fhdr(x-original-login)]"
     yield "http-request del-header x-original-login"
     if _has_name(server):
         # A name in a `server` line would make each reload wait for DNS.
         yield f"http-request do-resolve(txn.address,login,ipv4) str({server.address})"
-        yield "http-request deny status 503 unless { var(txn.address) -m found }"
-        yield "http-request set-dst var(txn.address)"
-        yield f"server login 0.0.0.0:{server.port}{options}"
-    elif server.address:
-        yield f"server login {server.address}:{server.port}{options}"
+        name = servers.name_of(server)
+        yield from servers.destination(f"str({name})")
+        yield f"server 0.{name} 0.0.0.0:{server.port}{servers.options(server, put)}"
+    elif server.address or server.is_direct:
+        yield from servers.rules([server], put)
 
 
 def _has_name(server: Backend) -> bool:

@@ -19,6 +19,7 @@ from edgek.api.core import ConfigMap, Namespace, Node, Secret, Service
 from edgek.api.ingress import Ingress, IngressClass
 from edgek.api.kinds.autoscaler import Autoscaler
 from edgek.api.kinds.certificate import Certificate
+from edgek.api.kinds.endpointslice import EndpointSlice
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute
 from edgek.api.kinds.issuer import ClusterIssuer, Issuer
@@ -39,6 +40,8 @@ from edgek.util.backoff import next_backoff_s
 from edgek.util.inotify import IN_CREATE, IN_MOVED_TO, Inotify
 
 if TYPE_CHECKING:
+    from edgek.ingress.aliases import Aliases
+    from edgek.ingress.failures import Failures
     from edgek.ingress.refusals import Refusals
     from edgek.routes.model import Routes
 
@@ -49,7 +52,7 @@ SOURCES = (Ingress, Gateway, Certificate)  # Without one of these there is nothi
 FOR_GATEWAYS = (GatewayClass, HTTPRoute, BackendTLSPolicy, ConfigMap, Namespace)
 FOLLOWED = (
     *SOURCES, *FOR_GATEWAYS, IngressClass, Middleware, ReferenceGrant, Issuer, ClusterIssuer,
-    Service, Secret, Node, Autoscaler,
+    Service, Secret, Node, Autoscaler, EndpointSlice,
 )  # fmt: skip
 # Changes that come together make one reload, each of which costs a new worker.
 GATHER_S = 0.3
@@ -77,9 +80,9 @@ async def run(
 ) -> None:
     """Until cancelled; leaves the proxy running. Started at once. `ipv6_prefix`: as the
     dataplane has it."""
-    reconciler = _Reconciler(config, cache, health, host_ports, ipv6_prefix)
     with cache.changes(FOLLOWED) as changes:
         async with trio.open_nursery() as nursery:
+            reconciler = _Reconciler(config, cache, health, host_ports, ipv6_prefix, nursery)
             nursery.start_soon(reconciler.follow_objects, changes)
             task_status.started()
             await reconciler.run()
@@ -93,7 +96,9 @@ class _Reconciler:
         health: HealthRegistry,
         host_ports: HostPorts,
         ipv6_prefix: str,
+        nursery: trio.Nursery,
     ) -> None:
+        self._nursery = nursery
         self._config = config
         self._snapshot = cache.snapshot
         self._health = health
@@ -103,13 +108,21 @@ class _Reconciler:
         self._retry_s = 0.0  # 0: the last attempt succeeded
         self._missing = False
         self._refusals: Refusals | None = None
+        self._failures: Failures | None = None
+        self._aliases: Aliases | None = None
+        self._headless: set[str] = set()  # the namespaces whose endpoints the proxy has
         self._prefix = ipv6_prefix
         self._measured = _measured(self._snapshot)
         host_ports.listen_as_proxy(lambda: self._changed.set())
 
     async def follow_objects(self, changes: Changes) -> None:
         while True:
-            kinds = {key.kind for key in await changes.wait()}
+            keys = await changes.wait()
+            kinds = {
+                k.kind
+                for k in keys
+                if k.kind != EndpointSlice.KIND or k.namespace in self._headless
+            }
             before = self._measured
             if Autoscaler.KIND in kinds:
                 self._measured = _measured(self._snapshot)
@@ -161,12 +174,20 @@ class _Reconciler:
         if not address:
             return self._host_ports.gateway, ""  # not yet: what is there stays
         wanted = _wanted(self._snapshot)
+        servers = [
+            server for route in (wanted.routes if wanted else ()) for server in route.servers
+        ]
+        self._headless = {s.namespace for s in servers if s.is_direct and not s.alias}
         if wanted is None:
+            if self._failures:
+                self._failures.close()
             if self._proxy.directory.exists():  # also what it refused: private keys lie there
                 self._host_ports.forward_to("")
                 await self._proxy.stop()
-            self._refusals = None
+            self._refusals = self._failures = self._aliases = None
             return "", ""
+        from edgek.ingress.aliases import Aliases
+        from edgek.ingress.failures import Failures
         from edgek.ingress.haproxy import ListenConfig, render
         from edgek.ingress.refusals import Refusals
 
@@ -176,6 +197,13 @@ class _Reconciler:
         place = ListenConfig(where, address, config.http_port, config.https_port, ipv6, *front)
         default_pem = default_certificate(self._proxy.directory)
         sleepers, measured = self._host_ports.sleepers, self._measured
+        if self._failures is None:
+            failures = Failures(self._snapshot, self._health)
+            await self._nursery.start(failures.run, self._proxy.directory)
+            self._failures = failures
+        self._aliases = self._aliases or Aliases(config, self._snapshot)
+        wanted = await self._aliases.resolved(wanted)
+        self._failures.follow(wanted, self._aliases.faults)
         self._refusals = self._refusals or Refusals()
         refused = await self._refusals.serve(
             wanted, lambda some: render(some, place, default_pem, sleepers, measured), self._proxy
@@ -187,6 +215,8 @@ class _Reconciler:
     async def _wait(self) -> None:
         """Until there is a reason to look again."""
         reasons: list[Callable[[], object]] = [self._changed.wait]
+        if self._aliases:
+            reasons.append(self._aliases.wait_changed)
         if self._missing:
             reasons.append(_installed)
         elif self._retry_s:

@@ -15,7 +15,7 @@ from edgek.api.kinds.node import NodeImages, NodeStorage, NodeVolume
 
 RUNTIME, NETWORK, STORE, DISK = "runtime", "network", "store", "disk"
 MEMORY, PIDS = "memory", "pids"
-INGRESS, DNS = "ingress", "dns"
+INGRESS, BACKENDS, DNS = "ingress", "backends", "dns"
 NEARLY_FULL = "DiskIsNearlyFull"  # the reason of a DiskPressure that is still False
 HIDES_LAN = "RangeHidesLan"  # the reason of a network that works, inside a wider LAN
 NEARLY_FULL_BYTES = 5 << 30

@@ -88,6 +88,8 @@ from edgek.store.api import Delete
 
 if TYPE_CHECKING:
     from edgek.pods.host.lan import LanAddress
+from edgek.routes.targets import is_direct
+from edgek.routes.usage import routed_ports
 
 log = logging.getLogger(__name__)
 
@@ -406,7 +408,7 @@ class PodWorker:
             probes=state.probes,
             stopping=state.stopping,
             serving=bool(self._deleting_since is not None and self._services()),
-            shared=self._deleting_since is not None and self._shared(),
+            shared=self._deleting_since is not None and (self._shared() or self._is_proxied()),
             out_since=self._drained_since(now),
             held=self._closing or held or obstacle.stop,
             stale={**self._moved, **self.devices.stale},
@@ -490,12 +492,18 @@ class PodWorker:
         """Whether the pod is being deleted and Services may still route to it."""
         return self._deleting_since is not None and self._drained_at is None
 
+    def _is_proxied(self) -> bool:
+        """Whether the proxies hold its address themselves. They take longer than the dataplane."""
+        snapshot = self._deps.snapshot
+        return any(is_direct(s) and routed_ports(s, snapshot) for s in self._services())
+
     def _drained_since(self, now: float) -> float | None:
         """Return since when this node has routed no new connections to the deleted pod."""
         routing = self._deps.routing
         if routing is None or self._deleting_since is None:
             return None
-        if any(routing.reaches(service.key, self.state.address) for service in self._services()):
+        reached = (routing.reaches(s.key, self.state.address) for s in self._services())
+        if any(reached) or self._is_proxied():
             self._drained_at = None
         elif self._drained_at is None:
             self._drained_at = now

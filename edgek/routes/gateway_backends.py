@@ -10,10 +10,9 @@ from attrs import evolve
 
 from edgek.api.core import ConfigMap, Secret, Service, ServicePort
 from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPBackendRef, HTTPRoute
-from edgek.api.kinds.service import HEADLESS
-from edgek.api.machinery.dualstack import ipv4_of
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
+from edgek.routes import targets
 from edgek.routes.certificates import CERTIFICATES_KEPT, is_authority
 from edgek.routes.gateways import attachments, not_granted, seniority
 from edgek.routes.grants import is_granted
@@ -36,9 +35,8 @@ def service_port(
     if ref.port not in ports:
         remedy = f"name one of its ports (it has {', '.join(map(str, ports)) or 'none'})"
         return Problem("BackendNotFound", f"Service {ref.name} has no TCP port {ref.port}", remedy)
-    if service.spec.cluster_ip == HEADLESS or service.spec.type == "ExternalName":
-        message = f"Service {ref.name} has no cluster IP"
-        return Problem("BackendNotFound", message, "use a Service that has one")
+    if refused := targets.refusal(service):
+        return evolve(refused, reason="BackendNotFound")
     return service, ports[ref.port]
 
 
@@ -59,8 +57,8 @@ def backend(route: HTTPRoute, ref: HTTPBackendRef, snapshot: Snapshot) -> Backen
     tls = tls_of(policy, snapshot) if policy else None
     if isinstance(tls, Problem):  # Nothing is sent as plain text instead.
         return made
-    address = ipv4_of(service.spec.cluster_ip or "")
-    return evolve(made, address=address, tls=tls, http2=port.app_protocol == "kubernetes.io/h2c")
+    made = targets.located(made, service, port, snapshot)
+    return evolve(made, tls=tls, http2=port.app_protocol == "kubernetes.io/h2c")
 
 
 def policy_of(service: Service, port: ServicePort, snapshot: Snapshot) -> BackendTLSPolicy | None:

@@ -1,7 +1,7 @@
 """Translates Ingresses, with their Services and Secrets, into routes and problems. Pure.
 
 `defaultBackend` is a prefix "/" with the lowest precedence. If two Ingresses claim a path, the
-older wins on every node. A backend is a Service address, so endpoint changes do not affect routes.
+older wins on every node.
 
 An error in one Ingress does not affect others. A missing Service results in 503, and a host whose
 Secret is missing has no certificate of its own. An Ingress that restricts access keeps its paths
@@ -32,9 +32,9 @@ from edgek.api.ingress import (
 from edgek.api.kinds import ingress_annotations
 from edgek.api.kinds.ingress import IngressServiceBackend, backends, class_of
 from edgek.api.kinds.ingress_annotations import ACCESS_UNSUPPORTED, NOBODY, Annotations
-from edgek.api.machinery.dualstack import ipv4_of
 from edgek.api.machinery.rules import show
 from edgek.cache.snapshot import Snapshot
+from edgek.routes import targets
 from edgek.routes.certificates import covers, pem_of
 from edgek.routes.model import (
     CLOSED,
@@ -148,6 +148,8 @@ def routed_ports(service: Service, snapshot: Snapshot) -> list[ServicePort]:
 
 def port_of(service: Service, backend: IngressServiceBackend) -> ServicePort | None:
     named = backend.port.name or backend.port.number
+    if service.spec.external_name and not service.spec.ports and backend.port.number:
+        return ServicePort(port=backend.port.number)
     tcp = [port for port in service.spec.ports if (port.protocol or "TCP") == "TCP"]
     behind = next((port for port in tcp if named == port.target_port), None)  # as ingress-nginx
     return next((port for port in tcp if named in (port.name, port.port)), behind)
@@ -317,11 +319,9 @@ def _target(
         has = ", ".join(str(p.port) for p in service.spec.ports if p.protocol != "UDP") or "none"
         remedy = f"name one of its ports in the backend (it has {has}), or add that port to it"
         return nowhere, Problem("PortMissing", message, remedy)
-    if service.spec.cluster_ip == "None" or service.spec.type == "ExternalName":
-        message = f"Service {wanted.name} has no cluster IP"
-        return nowhere, Problem("ServiceWithoutAddress", message, "use a Service that has one")
-    # A new Service briefly has no address. That is not an error.
-    return Backend(namespace, wanted.name, port.port, ipv4_of(service.spec.cluster_ip or "")), None
+    if refused := targets.refusal(service):
+        return nowhere, refused
+    return targets.located(evolve(nowhere, port=port.port), service, port, snapshot), None
 
 
 def _service_closed(target: Backend, snapshot: Snapshot) -> Problem | None:

@@ -14,10 +14,10 @@ from functools import lru_cache
 from typing import Literal
 
 from edgek.api.core import Secret, Service
-from edgek.api.machinery.dualstack import ipv4_of
 from edgek.api.machinery.rules import show
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
+from edgek.routes import targets
 from edgek.routes.model import (
     HTTP,
     HTTPS,
@@ -192,10 +192,11 @@ def forward(
     if authority is None:
         authority = "" if key else "system"
     tls = BackendTls(name.rstrip("."), authority) if secure else None
-    address = name.rstrip(".") if key is None else _address(key, port, snapshot)
-    if isinstance(address, Problem):
-        return address
-    server = Backend(key.namespace if key else "", key.name if key else "", port, address, tls=tls)
+    server: Backend | Problem = Backend("", "", port, name.rstrip("."), tls=tls)
+    if key is not None:
+        server = _located(Backend(key.namespace, key.name, port, tls=tls), key, snapshot)
+    if isinstance(server, Problem):
+        return server
     if sign_in and not re.search(r"[?&]rd=", sign_in):  # as ingress-nginx does
         sign_in += f"{'&' if '?' in sign_in else '?'}rd=$scheme://$http_host$escaped_request_uri"
     header = name.rstrip(".") + (f":{port}" if parts["port"] else "")
@@ -221,19 +222,17 @@ def power(url: str, namespace: str, granted: Callable[[ObjectKey], bool]) -> str
     return ""
 
 
-def _address(key: ObjectKey, port: int, snapshot: Snapshot) -> str | Problem:
+def _located(server: Backend, key: ObjectKey, snapshot: Snapshot) -> Backend | Problem:
     service = snapshot.get(Service, key.namespace, key.name)
     title = f"Service {key.name} in {key.namespace}"
     if service is None:
         remedy = "create it, or correct the login server's URL"
         return Problem("ServiceMissing", f"there is no {title} for the login", remedy)
-    if service.spec.cluster_ip == "None" or service.spec.type == "ExternalName":
-        message = f"the login's {title} has no cluster IP"
-        return Problem("ServiceWithoutAddress", message, "use a Service that has one")
-    if not any(p.port == port and (p.protocol or "TCP") == "TCP" for p in service.spec.ports):
-        remedy = "write one of its ports in the login server's URL"
-        return Problem("PortMissing", f"the login's {title} has no TCP port {port}", remedy)
-    return ipv4_of(service.spec.cluster_ip or "")
+    for port in service.spec.ports:
+        if port.port == server.port and (port.protocol or "TCP") == "TCP":
+            return targets.refusal(service) or targets.located(server, service, port, snapshot)
+    remedy = "write one of its ports in the login server's URL"
+    return Problem("PortMissing", f"the login's {title} has no TCP port {server.port}", remedy)
 
 
 def _unusable(path: str, sign_in: str, identity: tuple[str, ...]) -> Problem | None:

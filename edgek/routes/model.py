@@ -40,7 +40,8 @@ class BackendTls:
 
 @frozen
 class Backend:
-    """One port of a Service. While `address` is "", its share of the requests gets `missing`."""
+    """One port of a Service. With neither `address` nor `endpoints`, its share of the requests
+    gets `missing`."""
 
     namespace: str
     service: str
@@ -50,6 +51,13 @@ class Backend:
     http2: bool = False
     tls: BackendTls | None = None
     missing: int = 503
+    # Without a cluster IP, it has addresses and ports. They are no part of its identity.
+    endpoints: tuple[tuple[str, int], ...] | None = field(default=None, eq=False, repr=False)
+    alias: tuple[str, int] | None = None  # the outside name and port, which each host resolves
+
+    @property
+    def is_direct(self) -> bool:
+        return self.endpoints is not None
 
 
 @frozen
@@ -164,6 +172,12 @@ class Route:
     ports: tuple[int, ...] = (HTTP, HTTPS)
     subdomains: bool = False  # a wildcard covers any number of labels, not just one
     timeout_s: float | None = None  # for the backend's answer; 0 is no limit
+
+    @property
+    def servers(self) -> tuple[Backend, ...]:
+        """Its backends, and then its login servers."""
+        asked = (step for step in self.filters if isinstance(step, ForwardLogin | ErrorPage))
+        return (*self.backends, *(step.server for step in asked))
 
     @property
     def restricted(self) -> bool:

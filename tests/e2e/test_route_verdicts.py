@@ -6,6 +6,7 @@ import time
 import pytest
 
 from tests.e2e.conftest import hosts
+from tests.e2e.test_journey import report
 from tests.e2e.test_many_hosts import HELLO, until
 from tests.unit.behaviours.delivered.cases_routes import CHART, policy
 from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pair, secret_yaml
@@ -82,3 +83,33 @@ def test_an_expired_certificate(two):
     pem = "".join(f"echo {part} | base64 -d;" for part in key_pair().values())
     two[0].run("sh", "-c", f"f=$(mktemp); ({pem}) >$f; {command.replace('FILE', '$f')} && rm $f")
     works(two)
+
+
+@pytest.mark.long
+def test_https_to_a_backend_that_speaks_plain_http(two):
+    key = "nginx.ingress.kubernetes.io/backend-protocol"
+    two[0].edgek("annotate", "ingress/site", f"{key}=HTTPS")
+
+    def told():
+        answers(two)
+        return "TLS handshake" in str(two[0].json("status")["causes"])
+
+    until(told, "the failing requests are told")
+    remedy(two[0], "Ingress", "the TLS handshake with Service hello fails")
+    two[0].edgek("annotate", "ingress/site", f"{key}-")
+    works(two)
+
+
+@pytest.mark.long
+@pytest.mark.alone
+def test_a_headless_service_loses_no_request_to_a_rolling_update(two):
+    spec = "{clusterIP: None, selector: {app: hello}, ports: [{port: 8080}]}"
+    two[0].apply(f"{{apiVersion: v1, kind: Service, metadata: {{name: direct}}, spec: {spec}}}")
+    two[0].apply(ingress_yaml("site", "/ Prefix direct:8080"))
+    two[0].edgek("delete", "service/hello")
+    time.sleep(2)  # Both proxies are to have the new route.
+    works(two)
+    loads = [node.start_load(f"http://{node.address}/", rate=50, seconds=15) for node in two]
+    two[0].edgek("rollout", "restart", "deployment/hello")
+    for result in map(report, loads):
+        assert (result["failed"], len(result["bodies"])) == (0, 2), result

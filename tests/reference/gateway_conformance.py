@@ -28,7 +28,7 @@ CORE = {"Gateway", "HTTPRoute", "ReferenceGrant"}
 SERVICES = ["", *(f"infra-backend-v{n}" for n in (1, 2, 3)), "web-backend", "app-backend-v1"]
 FAILING = {
     "HTTPRouteMultipleGateways": "all Gateways have the same addresses",
-    "HTTPRouteServiceTypes": "it needs headless Services as backends, and IPv6 EndpointSlices",
+    "HTTPRouteServiceTypes": "it needs IPv6 EndpointSlices",
 }
 EXPECTED = (AssertionError, Invalid)
 TOKEN = re.compile(r'"(?:[^"\\\n]|\\.)*"|//.*|[\w.]+|[{},:]')

@@ -26,6 +26,7 @@ from edgek.api.kinds.node import (
     ANNOUNCING,
     API_PORT_OPEN,
     BACKED_UP,
+    BACKENDS_REACHED,
     IMAGES_IMPORTED,
     MANIFESTS_APPLIED,
     NAMES_RESOLVE,
@@ -55,6 +56,7 @@ from edgek.controllers.runtime.writes import create, edit, put_status
 from edgek.network import blocks
 from edgek.node.facts import NodeFacts
 from edgek.node.health import (
+    BACKENDS,
     COMPARISON,
     DISK,
     DNS,
@@ -208,6 +210,7 @@ def reconcile_node(
         IMAGES_IMPORTED: archives,
         NAMES_RESOLVE: parts.get(DNS, PartHealth(ok=True)),
         ROUTES_SERVED: parts.get(INGRESS),
+        BACKENDS_REACHED: parts.get(BACKENDS, PartHealth(ok=True)),
         STORES_EQUAL: parts.get(COMPARISON, PartHealth(ok=True)),
     }
     for type_, health in problems.items():

@@ -9,7 +9,7 @@ from attrs import evolve
 from edgek.api.apps import Deployment
 from edgek.api.core import Secret, Service
 from edgek.api.ingress import Ingress
-from edgek.api.kinds.node import ROUTE_REFUSED, ROUTES_SERVED
+from edgek.api.kinds.node import BACKENDS_REACHED, ROUTE_REFUSED, ROUTES_SERVED
 from edgek.api.machinery.validation import warnings
 from edgek.api.meta import Condition
 from edgek.api.networkpolicy import NetworkPolicy
@@ -221,6 +221,24 @@ def test_a_route_that_haproxy_refuses_unsettles_only_its_ingress(cluster, named,
     cluster.commit(*put_status(node, evolve(node.status, conditions=conditions)))
     assert verdict(cluster, Ingress).state == state
     assert "other/" not in verdict(cluster, Ingress).reason
+
+
+@pytest.mark.parametrize("name", ["web", "web2"])
+def test_requests_that_keep_failing_unsettle_only_their_ingress(cluster, name):
+    applied(*SITE)(cluster)
+    node, message = (
+        cluster.node("n2"),
+        f"Ingress a/web: no; no | Ingress default/{name}: down; mend",
+    )
+    failing = Condition(type=BACKENDS_REACHED, status="False", reason="Failing", message=message)
+    conditions = (*node.status.conditions, failing)
+    cluster.commit(*put_status(node, evolve(node.status, conditions=conditions)))
+    found = verdict(cluster, Ingress)
+    if name == "web":
+        told = ("Unsettled", "its requests fail on host n2: down", "mend")
+        assert (found.state, found.reason, found.remedy) == told
+    else:
+        assert found.state == "Settled"
 
 
 def test_a_lone_host_always_reaches_its_pods():

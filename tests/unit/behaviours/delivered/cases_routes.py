@@ -7,7 +7,7 @@ from attrs import evolve
 
 from edgek.api.core import Service
 from edgek.api.ingress import Ingress
-from edgek.api.kinds.node import ROUTES_SERVED
+from edgek.api.kinds.node import BACKENDS_REACHED, ROUTES_SERVED
 from edgek.api.kinds.service import SOURCE_RANGES
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.patch.merge import json_merge, json_patch
@@ -119,6 +119,13 @@ def without_proxy(cluster):
     cluster.commit(*put_status(node, evolve(node.status, conditions=conditions)))
 
 
+def failing(cluster):
+    node, message = cluster.node("n2"), "Ingress default/web: it takes no connection; start it"
+    told = Condition(type=BACKENDS_REACHED, status="False", reason="Failing", message=message)
+    conditions = (*node.status.conditions, told)
+    cluster.commit(*put_status(node, evolve(node.status, conditions=conditions)))
+
+
 def starting(cluster):
     cluster.scale("web", 0)
     cluster.serve()
@@ -192,6 +199,11 @@ CASES = (
         kind="Ingress", field="`rules`", when="A host lacks HAProxy, or it refuses the routes.",
         healthy=applied(*SITE), broken=without_proxy, words="host n2 does not serve it",
         remedy="install haproxy", causes=("Node",),
+    ),
+    Case(
+        kind="Ingress", field="`rules`", when="A host keeps failing to connect for its requests.",
+        healthy=applied(*SITE), broken=failing, words="fail on host n2: it takes no connection",
+        remedy="start it",
     ),
     Case(
         kind="Ingress", field="`ingressClassName`", when="The class does not exist.",

@@ -182,7 +182,7 @@ def test_the_older_of_two_has_the_path_until_it_goes(bench: Bench):
     ],
 )
 def test_what_is_missing_is_said_and_spares_the_others(bench: Bench, rule: str, reason: str):
-    bench.apply(service_yaml("db", extra="  clusterIP: None\n"))
+    bench.apply(service_yaml("db", extra="  type: ExternalName\n  externalName: db.b.svc\n"))
     bench.apply(ingress_yaml("site", rule), ingress_yaml("good", "good.test/ Prefix web:80"))
     bench.settle()
     assert state(bench) == [(80, reason)]
