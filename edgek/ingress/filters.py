@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 
 from edgek.api.kinds.ingress_annotations import Access
-from edgek.ingress import logins, servers
+from edgek.ingress import bodies, logins, servers
 from edgek.ingress.access import address_rules
 from edgek.ingress.screening import encoded
 from edgek.ingress.text import Put, anchored, answer, literal, quoted, undecided
@@ -43,8 +43,7 @@ def rules(route: Route, put: Put) -> Iterator[str]:
             case Headers():
                 yield from _headers(step)
             case BodyLimit():
-                size = min(step.size, 2**62)
-                yield f"{answer(413, 'the body is too large')} if {{ req.body_size gt {size} }}"
+                yield from bodies.rules(step)
             case Refuse():
                 yield answer(step.status, servers.NOT_SERVED)
                 return

@@ -21,7 +21,7 @@ from attrs import field, frozen
 
 from edgek.api.core import Service
 from edgek.api.meta import ObjectKey
-from edgek.ingress import filters, logins, matching, servers
+from edgek.ingress import bodies, filters, logins, matching, servers
 from edgek.ingress.access import ranges, spelling_rules
 from edgek.ingress.screening import is_host, screened
 from edgek.ingress.text import Put, digest
@@ -94,7 +94,7 @@ def render(
         "use_backend %[var(txn.to)]",
     )
     parts = [_global(place), f"frontend ingress\n{_indented(frontend)}"]
-    parts += logins.sections(served, put)
+    parts += [*logins.sections(served, put), *bodies.sections(served, put)]
     # Routes that treat their requests alike share a section.
     parts += sorted({f"backend {names[route]}\n{body}" for route, body in texts.items()})
     if measured:
