@@ -49,7 +49,9 @@ def reason(namespace: str, name: str, snapshot: Snapshot) -> str:
 
 
 def lost_with(obj: Object, snapshot: Snapshot) -> Iterator[str]:
-    """Yield the credentials that would be deleted with this Namespace or owner."""
+    """Yield how deleting the object would delete a credential, or make it an ordinary Secret."""
+    if isinstance(obj, Issuer) and obj.spec.acme:
+        yield "that would open its Secrets to the namespace's editors"
     is_namespace = obj.KIND == "Namespace"
     namespace = obj.key.name if is_namespace else obj.key.namespace
     if is_namespace and namespace in NAMESPACES:

@@ -110,7 +110,7 @@ def secrets(gateway: Gateway, listener: Listener, snapshot: Snapshot) -> Iterato
         elif not is_granted(gateway.key, key, snapshot):
             yield not_granted(gateway.key, key)
         elif problem := pem_of(key.namespace, key.name, snapshot)[1]:
-            yield Problem("InvalidCertificateRef", problem.message, problem.remedy)
+            yield Problem("InvalidCertificateRef", problem.message, problem.remedy, about=key)
         elif secret := snapshot.get(Secret, key.namespace, key.name):
             yield secret
 

@@ -58,6 +58,7 @@ async def test_no_role_reaches_a_credential(at, user):
             *(("GET", f"{NATIVE}/{v}/secrets/{at}/c") for v in ("inspect", "edit", "describe")),
             ("POST", f"{path(pod('its', at))}/exec?command=env&stdout=true"),
             ("DELETE", path(doc("Namespace", at))),
+            ("DELETE", path(user)),
         ):
             assert await it.code("all", method, target) == 403, (method, target)
         for query in ("", "limit=9", "fieldSelector=metadata.name=c", "watch=1&timeoutSeconds=1"):
@@ -110,3 +111,15 @@ async def test_an_editor_cannot_delete_a_notifiers_secret_through_its_owner():
         }
         await it.put(secret("c", meta={"ownerReferences": [ref]}), NOTIFIER)
         assert await it.code("ed", "DELETE", path(owner)) == 403
+
+
+async def test_an_editor_cannot_have_the_root_of_a_cluster_issuer_issued_again():
+    async with cluster() as it:
+        at, issuer = USERS[2]
+        asked = {"secretName": "c", "commonName": "root", "isCA": True, "issuerRef": {"name": "a"}}
+        await it.put(doc("Namespace", at), issuer, doc("Certificate", "c", at, spec=asked))
+        await it.put(binding("all", "edit", at))
+        await it.refuses("all", doc("Issuer", "a", at, spec={"selfSigned": {}}), "ClusterIssuer x")
+        assert (
+            await it.create("all", doc("Issuer", "b", at, spec={"selfSigned": {}}))
+        ).status == 201

@@ -99,3 +99,12 @@ async def test_a_malformed_message_ends_the_connection(site, message):
     page = await Page.open(await site.world.client())
     await page.socket.send(message)
     await page.until(lambda: page.closed)
+
+
+@pytest.mark.slow
+async def test_an_editor_of_the_whole_cluster_is_not_sent_the_secrets_of_kube_system(site):
+    await create(site, "/api/v1/namespaces/kube-system/secrets", "offsite")
+    await create(site, "/api/v1/namespaces/default/secrets", "plain")
+    page = await Page.open(await site.client(await site.user("ed", role="edit")))
+    assert await page.list(1, "/api/v1/secrets") == {"default/plain"}
+    assert await page.list(2, "/api/v1/namespaces/kube-system/secrets") == 403
