@@ -23,7 +23,7 @@ _APPLICATIONS = {
     "gateway.networking.k8s.io": "backendtlspolicies gateways httproutes referencegrants",
     "networking.k8s.io": "ingresses networkpolicies",
     "policy": "poddisruptionbudgets",
-    "traefik.io": "middlewares",
+    "traefik.io": "ingressroutes middlewares",
 }
 _READ_ONLY = {
     "": "endpoints limitranges namespaces namespaces/status persistentvolumeclaims/status pods/log "

@@ -97,7 +97,7 @@ def of_object(obj: Object, rights: Rights) -> Powers:
         for user, labels, pods in _pods_in(namespace, snapshot) if obj.spec.selector else ():
             if pods.host_network and matches(obj.spec.selector, labels):
                 yield "spec.selector", f"it reaches any port of a host through {user.key}"
-    elif obj.KIND in ("Ingress", "Middleware"):
+    elif obj.KIND in ("Ingress", "IngressRoute", "Middleware"):
         from edgek.routes import powers  # An agent without routes never needs it.
 
         yield from powers.of_object(obj, snapshot)

@@ -20,12 +20,15 @@ from edgek.api.kinds.certificate import (
 from edgek.api.kinds.gateway import Gateway
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.ingress import Ingress
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.issuer import ClusterIssuer, Issuer
 from edgek.api.meta import Object
 from edgek.cache.snapshot import Snapshot
 
 
-def hosts_by_secret(route: Ingress | Gateway) -> dict[str, list[str]]:
+def hosts_by_secret(route: Ingress | Gateway | IngressRoute) -> dict[str, list[str]]:
+    if isinstance(route, IngressRoute):
+        return route.hosts_by_secret()
     if isinstance(route, Ingress):
         implied = implied_secret(route)
         pairs = [(t.secret_name or implied, host) for t in route.spec.tls for host in t.hosts]
@@ -73,7 +76,8 @@ def _of_certificate(certificate: Certificate, view: Snapshot) -> Iterator[tuple[
     ):
         if value:
             yield f"spec.{path}", "it asks for more than a server's certificate for host names"
-    routes = chain(*(view.list(cls, namespace) for cls in (Ingress, Gateway, HTTPRoute)))
+    kinds = (Ingress, Gateway, HTTPRoute, IngressRoute)
+    routes = chain(*(view.list(cls, namespace) for cls in kinds))
     routed = {name for route in routes for _, name in names_of(cast("Named", route), view)}
     for path, name in names.items():
         if name.startswith("*"):

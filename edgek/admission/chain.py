@@ -89,7 +89,7 @@ def record_approval(request: Request) -> Request:
 
     What an administrator states is kept, so that an import or a copy approves nothing.
     """
-    if request.doc["kind"] not in ("Ingress", "Middleware") or request.delete:
+    if request.doc["kind"] not in ("Ingress", "IngressRoute", "Middleware") or request.delete:
         return request
     from edgek.routes.powers import APPROVED, reaches_out
 

@@ -13,14 +13,15 @@ from edgek.api.kinds.gateway import Gateway, listener_names
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.ingress import ANY_HOST, DEFAULT_CERTIFICATE, Ingress, class_of, host_names
 from edgek.api.kinds.ingressclass import CLASS
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.cache.snapshot import Snapshot
 from edgek.errors import FieldError
 
 if TYPE_CHECKING:
     from edgek.access.authorizer import Rights
 
-Named = Ingress | Gateway | HTTPRoute
-_KINDS: tuple[type[Named], ...] = (Ingress, Gateway, HTTPRoute)
+Named = Ingress | Gateway | HTTPRoute | IngressRoute
+_KINDS: tuple[type[Named], ...] = (Ingress, Gateway, HTTPRoute, IngressRoute)
 
 
 def names_of(obj: Named, view: Snapshot) -> Iterator[tuple[str, str]]:
@@ -30,6 +31,8 @@ def names_of(obj: Named, view: Snapshot) -> Iterator[tuple[str, str]]:
     """
     if isinstance(obj, Ingress):
         yield from host_names(obj)
+    elif isinstance(obj, IngressRoute):
+        yield from obj.names()
     elif isinstance(obj, Gateway):
         yield from listener_names(obj)
         nameless = view.indexed(HTTPRoute, "name", ANY_HOST)
@@ -52,7 +55,7 @@ def names_of(obj: Named, view: Snapshot) -> Iterator[tuple[str, str]]:
 def sharing(obj: Named, name: str, view: Snapshot) -> Iterator[Named]:
     """The objects of other namespaces that have this name, or one that it overlaps."""
     if name == ANY_HOST:  # It gets the paths that the rules of any host name leave out.
-        found: list[Named] = [*view.list(Ingress), *view.list(HTTPRoute)]
+        found: list[Named] = [*view.list(Ingress), *view.list(HTTPRoute), *view.list(IngressRoute)]
     elif name.startswith("*"):
         found = [other for cls in _KINDS for other in view.list(cls)]
     else:
@@ -90,6 +93,8 @@ def _is_agreed(obj: Named, name: str, other: Named, view: Snapshot) -> bool:
 
 def _server(obj: Named) -> set[str]:
     """Its class, or the namespaces of its Gateways."""
+    if isinstance(obj, IngressRoute):
+        return {obj.class_name()}
     if isinstance(obj, HTTPRoute):
         return {obj.target(ref).namespace for ref in obj.spec.parent_refs}
     return {obj.spec.gateway_class_name if isinstance(obj, Gateway) else class_of(obj) or CLASS}

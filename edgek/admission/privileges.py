@@ -103,7 +103,7 @@ def _refusals(request: Request, rights: Rights) -> Refusals:
 
 def _is_protected(old: Object) -> bool:
     """A route's powers do nothing without approval, and its editors must be able to remove them."""
-    if old.KIND not in ("Ingress", "Middleware"):
+    if old.KIND not in ("Ingress", "IngressRoute", "Middleware"):
         return True
     from edgek.routes.powers import is_approved
 

@@ -41,6 +41,7 @@ _MODULES = (
     "ingressclass",
     "gateway",
     "httproute",
+    "ingressroute",
     "middleware",
     "poddisruptionbudget",
     "resourcequota",

@@ -20,6 +20,7 @@ from edgek.api.kinds.certificate import (
 )
 from edgek.api.kinds.gateway import Gateway
 from edgek.api.kinds.ingress import Ingress
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.issuer import ClusterIssuer
 from edgek.api.machinery.rules import show
 from edgek.api.machinery.times import epoch_to_wire
@@ -55,7 +56,9 @@ def _makers(secret: Secret, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
     return tuple(c.key for c in found if c.key.name == secret.metadata.annotations.get(ISSUED_FOR))
 
 
-def unissued(route: Ingress | Gateway, snapshot: Snapshot, now: float) -> dict[str, Settled]:
+def unissued(
+    route: Ingress | Gateway | IngressRoute, snapshot: Snapshot, now: float
+) -> dict[str, Settled]:
     """The verdicts on missing Secrets that an issuer will fill, by the message they replace."""
     asks = any(name in route.metadata.annotations for name in (ISSUER, CLUSTER_ISSUER))
     if not any((asks, snapshot.list(ClusterIssuer), snapshot.list(Certificate))):
@@ -65,6 +68,8 @@ def unissued(route: Ingress | Gateway, snapshot: Snapshot, now: float) -> dict[s
     if isinstance(route, Ingress):
         names = (tls.secret_name or implied_secret(route) for tls in route.spec.tls)
         keys = [ObjectKey(Secret.KIND, route.key.namespace, name) for name in names]
+    elif isinstance(route, IngressRoute):
+        keys = [ObjectKey(Secret.KIND, route.key.namespace, n) for n in route.hosts_by_secret()]
     else:
         keys = list(route.secrets())
     return {

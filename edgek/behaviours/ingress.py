@@ -119,7 +119,7 @@ def _shared_names(obj: Named, snapshot: Snapshot) -> Iterator[Caution]:
     ]
     if shared:
         text = f"it shares {named('host name', shared)} with another namespace"
-        command = "edgek get ingress,httproute,gateway -A -o yaml"
+        command = "edgek get ingress,httproute,gateway,ingressroute -A -o yaml"
         remedy = f"give each namespace its own names; `{command}` shows them all"
         yield Caution(f"{text}, whose editors can answer there too", remedy)
 

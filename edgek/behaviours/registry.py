@@ -76,6 +76,7 @@ BEHAVIOURS = {
     "BackendTLSPolicy": Entry("gateway:BACKEND_TLS_POLICY"),
     "Gateway": Entry("gateway:GATEWAY"),
     "HTTPRoute": Entry("gateway:HTTP_ROUTE"),
+    "IngressRoute": Entry("ingressroute:INGRESS_ROUTE"),
     "Middleware": Entry("middleware:MIDDLEWARE"),
     "Ingress": Entry("ingress:INGRESS", at_start=True),
     "BackupSchedule": Entry("backupschedule:BACKUP_SCHEDULE"),

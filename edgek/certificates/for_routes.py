@@ -1,4 +1,4 @@
-"""Keeps a Certificate for each Secret that an Ingress or a Gateway asks an issuer for. Pure.
+"""Keeps a Certificate for each Secret that a route or a Gateway asks an issuer for. Pure.
 
 It is named after the Secret, and has the host names of all routes that share both. None is made
 before its issuer exists, so annotations that an older edgek has stored cause no write.
@@ -22,6 +22,7 @@ from edgek.api.kinds import certificate as kind
 from edgek.api.kinds.certificate import Certificate, CertificatePrivateKey, CertificateSpec
 from edgek.api.kinds.gateway import Gateway
 from edgek.api.kinds.ingress import Ingress
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.issuer import DEFAULT, GROUP, AnyIssuer, ClusterIssuer, Issuer
 from edgek.api.machinery.validation import validate
 from edgek.api.meta import Object, ObjectKey, ObjectMeta
@@ -31,9 +32,10 @@ from edgek.certificates.issuers import Unusable
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit
 from edgek.explain.settled import SETTLING, Settled
-from edgek.routes import gateways, ingress
+from edgek.routes import gateways, ingress, ingressroutes
 
-Route = Ingress | Gateway
+Route = Ingress | Gateway | IngressRoute
+_KINDS: tuple[type[Route], ...] = (Ingress, Gateway, IngressRoute)
 
 
 def _named(route: Route) -> str | None:
@@ -60,6 +62,8 @@ def asks(route: Route, name: str, snapshot: Snapshot) -> tuple[ObjectKey, list[s
         return None
     if isinstance(route, Ingress):
         served = ingress.is_ours(route, snapshot)
+    elif isinstance(route, IngressRoute):
+        served = ingressroutes.is_ours(route, snapshot)
     else:
         served = gateways.is_ours(route, snapshot)
     return (ObjectKey(ClusterIssuer.KIND, "", default), hosts) if served else None
@@ -67,7 +71,7 @@ def asks(route: Route, name: str, snapshot: Snapshot) -> tuple[ObjectKey, list[s
 
 def wanted(namespace: str, name: str, snapshot: Snapshot) -> Certificate | None:
     """Raises Unusable. The oldest route that names an issuer, or else the oldest, decides."""
-    routes: list[Route] = [*snapshot.list(Ingress, namespace), *snapshot.list(Gateway, namespace)]
+    routes: list[Route] = [route for cls in _KINDS for route in snapshot.list(cls, namespace)]
     routes.sort(key=lambda it: (not _named(it), str(it.metadata.creation_timestamp), it.key))
     staying = (route for route in routes if not route.metadata.deletion_timestamp)
     asking = [(route, *asked) for route in staying if (asked := asks(route, name, snapshot))]
@@ -131,7 +135,7 @@ def reconcile(cls: type[AnyIssuer], me: str, view: Snapshot, key: ObjectKey, now
     old = view.get(Certificate, key.namespace, key.name)
     others = (c for c in view.indexed(Certificate, "secret", "/".join(key[1:])) if c is not old)
     refs = old.metadata.owner_references if old else ()
-    if old and not any(ref.kind in (Ingress.KIND, Gateway.KIND) for ref in refs):
+    if old and not any(ref.kind == each.KIND for ref in refs for each in _KINDS):
         return DONE  # A person wrote it.
     for ref in refs:  # An owner that is missing here may only be late.
         if not (
@@ -160,7 +164,7 @@ def _of_route(route: Route, _: Snapshot) -> Iterator[ObjectKey]:
 
 
 def _of_all(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    for route in snapshot.list(Ingress) + snapshot.list(Gateway):
+    for route in (route for cls in _KINDS for route in snapshot.list(cls)):
         yield from _of_route(route, snapshot)
 
 
@@ -169,7 +173,7 @@ def _key(obj: Object, name: str) -> ObjectKey:
 
 
 def controller(cls: type[AnyIssuer], me: str) -> Controller:
-    watches: Any = {Ingress: _of_route, Gateway: _of_route, cls: _of_all}
+    watches: Any = {**dict.fromkeys(_KINDS, _of_route), cls: _of_all}
     watches[Secret] = lambda obj, _: (_key(obj, obj.key.name),) if "tls.crt" in obj.data else ()
     watches[Certificate] = lambda obj, _: (_key(obj, obj.spec.secret_name),)
     return Controller(f"{cls.KIND.lower()}-routes", partial(reconcile, cls, me), watches)

@@ -10,6 +10,7 @@ from edgek.api.files.documents import invalid
 from edgek.api.files.places import BOOLEAN_WORDS
 from edgek.api.kinds.ingress_annotations import NGINX
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE
+from edgek.api.kinds.traefik_rules import Match
 from edgek.api.machinery.fields import did_you_mean
 from edgek.api.quantity import Quantity
 from edgek.compose import labels, routers
@@ -193,6 +194,6 @@ def _router(draft: Draft, unit: Unit, others: list[routers.Router]) -> routers.R
         notes |= {f"{NGINX}auth-type": "basic", f"{NGINX}auth-secret": login.value}
     port = routers.port_of(draft, unit, given["port"], host, "add `port`")
     return routers.Router(
-        unit.name, host, [routers.Match(host.value.lower())], len(f"Host(`{host.value}`)"),
+        unit.name, host, [Match(host.value.lower())], len(f"Host(`{host.value}`)"),
         {443} if tls else {80, 443}, unit, port, notes, tls, bool(login),
     )  # fmt: skip

@@ -14,6 +14,7 @@ import attrs
 
 from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX, public_ports
 from edgek.api.kinds.middleware import Middleware, MiddlewareSpec
+from edgek.api.kinds.traefik_rules import parse
 from edgek.api.machinery import fields
 from edgek.compose import following, routers
 from edgek.compose.draft import Draft, Node, Unit, dns_name
@@ -130,7 +131,7 @@ def _defined(draft: Draft, at: Node, groups: _Groups, also: str = "") -> list[st
 def _router(draft: Draft, name: str, group: _Group, groups: _Groups) -> routers.Router | None:
     rule, priority, entry_points = group["rule"], group["priority"], group["entrypoints"]
     try:
-        matches = routers.parse(rule.value or "")
+        matches = parse(rule.value or "")
     except ValueError as error:
         hint = "join Host, Path and PathPrefix with && and ||; for clients, use ipallowlist"
         draft.refuse(rule, str(error) if rule else "the router has no rule", hint)

@@ -22,6 +22,7 @@ from edgek.api.kinds.certificate import Certificate
 from edgek.api.kinds.endpointslice import EndpointSlice
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.issuer import ClusterIssuer, Issuer
 from edgek.api.kinds.middleware import Middleware
 from edgek.api.kinds.node import PORT_IN_USE, ROUTE_REFUSED
@@ -48,7 +49,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 PART = INGRESS  # this component's name in the health registry
-SOURCES = (Ingress, Gateway, Certificate)  # Without one of these there is nothing to serve.
+SOURCES = (Ingress, Gateway, IngressRoute, Certificate)  # Without one there is nothing to serve.
 FOR_GATEWAYS = (GatewayClass, HTTPRoute, BackendTLSPolicy, ConfigMap, Namespace)
 FOLLOWED = (
     *SOURCES, *FOR_GATEWAYS, IngressClass, Middleware, ReferenceGrant, Issuer, ClusterIssuer,

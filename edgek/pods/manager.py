@@ -25,6 +25,7 @@ from edgek.api.ingress import Ingress, IngressClass
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.image import Image
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -102,7 +103,9 @@ class Helper(UserNamespace, MountNamespace, Protocol):
 
 
 # They decide what ports pods need.
-ROUTING = (Service, Ingress, IngressClass, HTTPRoute, Gateway, GatewayClass, ReferenceGrant)
+ROUTING = (
+    Service, Ingress, IngressClass, IngressRoute, HTTPRoute, Gateway, GatewayClass, ReferenceGrant,
+)  # fmt: skip
 ROUTING_KINDS = tuple(cls.KIND for cls in ROUTING)
 
 

@@ -196,12 +196,12 @@ def _claims(ingress: Ingress, snapshot: Snapshot) -> tuple[list[_Claim], list[_C
     closed = {host: _host_closed(ingress, host, snapshot) for host in hosts}
 
     def claim(host: str | None, path: HTTPIngressPath) -> _Claim:
-        target, problem = _target(ingress, path.backend, snapshot)
-        unenforced = closed[host] or _service_closed(target, snapshot)
+        to, problem = target(ingress, path.backend, snapshot)
+        unenforced = closed[host] or _service_closed(to, snapshot)
         access = CLOSED if unenforced or asked.access == NOBODY else asked.access
         plain, cover = _matches(path)
         filters, name = (access,) if access else (), (host or "").lower()
-        route = Route(ingress.key, name, plain, filters, (target,), asked.ports)
+        route = Route(ingress.key, name, plain, filters, (to,), asked.ports)
         found: list[Problem] = []
         if asked.given:
             from edgek.routes.annotations import honour  # Most agents never need it.
@@ -301,7 +301,7 @@ def _taken(ingress: Ingress, paths: list[_Claim], snapshot: Snapshot) -> Iterato
 # --- Services --------------------------------------------------------------------------------
 
 
-def _target(
+def target(
     ingress: Ingress, backend: IngressBackend, snapshot: Snapshot
 ) -> tuple[Backend, Problem | None]:
     namespace = ingress.metadata.namespace or ""

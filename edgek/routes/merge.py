@@ -5,6 +5,7 @@ from __future__ import annotations
 from edgek.api.kinds.certificate import Certificate as CertificateKind
 from edgek.api.kinds.gateway import Gateway
 from edgek.api.kinds.httproute import HTTPRoute
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.cache.snapshot import Snapshot
 from edgek.routes import ingress
 from edgek.routes.model import Certificate, Routes
@@ -17,6 +18,10 @@ def routes(snapshot: Snapshot) -> Routes:
         from edgek.routes import gateway_rules  # Most agents never need it.
 
         parts.append(gateway_rules.translate(snapshot))
+    if snapshot.list(IngressRoute):
+        from edgek.routes import ingressroutes
+
+        parts.append(ingressroutes.translate(snapshot))
     if snapshot.list(CertificateKind):
         from edgek.routes import issued
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api.kinds.ingress_annotations import AUTH_URL, MIDDLEWARES, read
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.middleware import Middleware
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.snapshot import Snapshot
@@ -27,6 +28,9 @@ def of_object(obj: Object, snapshot: Snapshot) -> Iterator[tuple[str, str]]:
     if isinstance(obj, Middleware):
         yield from _of_middleware(obj, snapshot)
         return
+    if isinstance(obj, IngressRoute):
+        yield from _of_ingressroute(obj, snapshot)
+        return
     source, asked = obj.key, read(obj.metadata.annotations)
     if (url := asked.given.get("auth-url")) and (reason := _of_login(source, url, snapshot)):
         yield f"metadata.annotations[{AUTH_URL}]", reason
@@ -37,10 +41,14 @@ def of_object(obj: Object, snapshot: Snapshot) -> Iterator[tuple[str, str]]:
 
 
 def reaches_out(obj: Object) -> bool:
-    """Whether it names a login server or a Middleware that is not in its namespace."""
+    """Whether it names a Service, a login server or a Middleware that is not in its namespace."""
     home = obj.key.namespace
     if isinstance(obj, Middleware):
         url, own = middlewares.server_url(obj), all(_is_own(home, *link) for link in obj.links())
+    elif isinstance(obj, IngressRoute):
+        links = (ref.link(home) for rule in obj.spec.routes for ref in rule.middlewares)
+        url, own = "", all(_is_own(home, *link) for link in links)
+        own &= all(obj.target(ref).namespace == home for ref in obj.backends())
     else:
         asked = read(obj.metadata.annotations)
         url = asked.given.get("auth-url", "")
@@ -84,6 +92,18 @@ def _of_middleware(middleware: Middleware, snapshot: Snapshot) -> Iterator[tuple
     for n, link in enumerate(middleware.links()):
         if reason := _of_use(source, middlewares.linked(*link, snapshot), snapshot):
             yield f"spec.chain.middlewares[{n}]", reason
+
+
+def _of_ingressroute(route: IngressRoute, snapshot: Snapshot) -> Iterator[tuple[str, str]]:
+    source = route.key
+    for n, rule in enumerate(route.spec.routes):
+        for m, ref in enumerate(rule.middlewares):
+            key = middlewares.linked(*ref.link(source.namespace), snapshot)
+            if reason := _of_use(source, key, snapshot):
+                yield f"spec.routes[{n}].middlewares[{m}]", reason
+        for m, to in enumerate(map(route.target, rule.services)):
+            if not is_granted(source, to, snapshot):
+                yield f"spec.routes[{n}].services[{m}]", f"no ReferenceGrant allows {to}"
 
 
 def _of_login(source: ObjectKey, url: str, snapshot: Snapshot) -> str:

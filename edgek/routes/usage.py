@@ -8,6 +8,7 @@ from __future__ import annotations
 from edgek.api.core import Secret, Service, ServicePort
 from edgek.api.kinds.gateway import Gateway
 from edgek.api.kinds.httproute import HTTPRoute
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.cache.snapshot import Snapshot
 from edgek.routes import ingress
 from edgek.routes.grants import is_granted
@@ -20,6 +21,10 @@ def routed_ports(service: Service, snapshot: Snapshot) -> list[ServicePort]:
         from edgek.routes.gateway_backends import used
 
         ports += (port for each, port in used(route, snapshot) if each.key == key)
+    for other in snapshot.indexed(IngressRoute, key.kind, f"{key.namespace}/{key.name}"):
+        from edgek.routes import ingressroutes
+
+        ports += (port for each, port in ingressroutes.used(other, snapshot) if each.key == key)
     return list(dict.fromkeys(ports))
 
 
@@ -30,4 +35,6 @@ def is_served(secret: Secret, snapshot: Snapshot) -> bool:
 
         if is_ours(gateway, snapshot) and is_granted(gateway.key, key, snapshot):
             return True
+    if any(key.name in r.hosts_by_secret() for r in snapshot.list(IngressRoute, key.namespace)):
+        return True
     return bool(ingress.routes_using(secret, snapshot))

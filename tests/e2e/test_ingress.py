@@ -17,6 +17,7 @@ from edgek.network.ipam import gateway
 from tests.e2e.conftest import ROOT, Node
 from tests.e2e.test_journey import agent_answers, report, wait_until
 from tests.support import gatewaykit
+from tests.unit.behaviours.delivered.cases_middlewares import ingressroute, middleware, rule
 from tests.unit.compose.test_routes import LOGIN
 from tests.unit.controllers.networking.test_ingress import ingress_yaml, key_pair, secret_yaml
 
@@ -95,13 +96,26 @@ def test_get_says_where_it_is_served_and_what_is_wrong(shop: Node) -> None:
 def test_an_http_route_is_served_and_says_so(shop: Node) -> None:
     listener = gatewaykit.HTTPS.replace("name: web", "name: shop-tls")
     rewrite = "urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /api}}"
-    rule = f"matches: [{{path: {{value: /v2}}}}], filters: [{{type: URLRewrite, {rewrite}}}]"
-    route = gatewaykit.route(f"{rule}, backendRefs: [{{name: shop-api, port: 8080}}]", hosts=HOST)
+    asked = f"matches: [{{path: {{value: /v2}}}}], filters: [{{type: URLRewrite, {rewrite}}}]"
+    route = gatewaykit.route(f"{asked}, backendRefs: [{{name: shop-api, port: 8080}}]", hosts=HOST)
     shop.apply(f"---\n{gatewaykit.gateway(listener)}\n---\n{route}")
     wait_until(lambda: get(shop, "/v2/") == ('["apples", "pears"]', "200"))
     wait_until(lambda: shop.edgek("get", "gateway,httproute").count("Accepted") == 2)
     shop.settled()
     shop.edgek("delete", "httproute/web", "gateway/web")
+
+
+@pytest.mark.long
+def test_an_ingressroute_is_served(shop: Node) -> None:
+    to_api = rule("Host(`route.test`)", "api", to={"name": "shop-api", "port": 8080})
+    shop.apply(middleware("api", addPrefix={"prefix": "/api"}))
+    shop.apply(ingressroute(to_api, entryPoints=["websecure"]))
+    wait_until(lambda: get(shop, "/", host="route.test") == ('["apples", "pears"]', "200"))
+    assert get(shop, "/", "http", "route.test")[1] == "308"
+    assert "route.test" in shop.edgek("get", "ingressroute")
+    assert "Settled" in shop.edgek("why", "ingressroute/web")
+    shop.edgek("delete", "ingressroute/web", "middleware/api")
+    wait_until(lambda: get(shop, "/", "http", "route.test")[1] == "200")
 
 
 def test_a_compose_project_is_served_with_its_logins(shop: Node, tmp_path) -> None:

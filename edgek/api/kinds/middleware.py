@@ -1,4 +1,4 @@
-"""Middleware (traefik.io/v1alpha1): a named filter for the requests of Ingresses and HTTPRoutes.
+"""Middleware (traefik.io/v1alpha1): a named filter for the requests of any kind of route.
 
 Source: Traefik's reference of the Kubernetes CRD provider and its HTTP middlewares.
 """
@@ -363,12 +363,12 @@ def _warnings(doc: Document) -> Iterator[str]:
         yield f"Middleware {doc['metadata']['name']}: errors replaces only a forwardAuth's answers"
 
 
-def _from_older_group(doc: dict[str, Any]) -> dict[str, Any]:
+def from_older_group(doc: dict[str, Any]) -> dict[str, Any]:
     older = doc.get("apiVersion") == f"{GROUPS[1]}/v1alpha1"
     return {**doc, "apiVersion": Middleware.API_VERSION} if older else doc
 
 
 KIND = Kind(
-    Middleware, "middlewares", "middleware", level=3, validate=_validate, upgrade=_from_older_group,
+    Middleware, "middlewares", "middleware", level=3, validate=_validate, upgrade=from_older_group,
     warnings=_warnings,
 )  # fmt: skip

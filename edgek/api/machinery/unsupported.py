@@ -49,10 +49,6 @@ _KINDS = {
     "GRPCRoute": "use an HTTPRoute, and appProtocol kubernetes.io/h2c on the Service's port",
     "TCPRoute TLSRoute UDPRoute": "use a Service of type LoadBalancer",
     "ListenerSet": "put the listeners into the Gateway",
-    "IngressRoute": (
-        "write an HTTPRoute, with Host(...) in spec.hostnames, PathPrefix(...) in rules.matches, "
-        "services in rules.backendRefs, and each middleware as a filter of type ExtensionRef"
-    ),
     "IngressRouteTCP IngressRouteUDP": "use a Service of type LoadBalancer",
     "BGPAdvertisement BGPPeer BFDProfile": "addresses are announced on the LAN only, not by BGP",
     "ServiceMonitor PodMonitor ScrapeConfig": (

@@ -21,6 +21,7 @@ from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.kinds.gateway import Gateway
 from edgek.api.kinds.ingress import Ingress, class_of
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.issuer import DEFAULT, ClusterIssuer, Issuer
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS, PersistentVolumeClaim
@@ -91,7 +92,7 @@ class Survey:
             yield from self._addresses(obj, view)
         elif isinstance(obj, Certificate):
             yield from _issuer(obj.issuer_key(), view)
-        elif isinstance(obj, Ingress | Gateway):
+        elif isinstance(obj, Ingress | Gateway | IngressRoute):
             yield from _of_route(obj, view)
         for pod in _pods(obj, view):
             if lack := lacking(pod, view):
@@ -196,7 +197,7 @@ def _share(volume: PersistentVolume, nodes: Sequence[Node], view: Snapshot) -> I
             yield Missing(need.what, need.command, blocks=True, nodes=names)
 
 
-def _of_route(route: Ingress | Gateway, view: Snapshot) -> Iterator[Missing]:
+def _of_route(route: Ingress | Gateway | IngressRoute, view: Snapshot) -> Iterator[Missing]:
     if isinstance(route, Gateway) and gateways.class_problem(route, view):
         name = route.spec.gateway_class_name
         what = f"a controller for the Gateway class {name}"

@@ -9,7 +9,13 @@ from edgek.api.kinds.ingress_annotations import TRAEFIK
 from edgek.routes.merge import routes
 from tests.integration.ingress.test_routes import FRIEND, app, ask, play, pytestmark
 from tests.support.controllerkit import Bench, service_yaml
-from tests.unit.behaviours.delivered.cases_middlewares import HTTPS, chain, middleware
+from tests.unit.behaviours.delivered.cases_middlewares import (
+    HTTPS,
+    chain,
+    ingressroute,
+    middleware,
+    rule,
+)
 from tests.unit.compose.test_routes import LOGIN, labelled
 from tests.unit.ingress.test_annotations import annotated
 from tests.unit.ingress.test_honoured_annotations import BASIC, nginx, users, using
@@ -65,6 +71,32 @@ def test_redirects_to_another_site(play):
         (308, "http://n.test:81/new/"),
         (302, "https://n.test/"),
     ]
+
+
+def test_ingressroutes_choose_as_traefik_does(play):
+    """Traefik 3.7 gave the numbered answers."""
+    host = "Host(`a.test`)"
+    served = translated(
+        *(middleware(f"p{n}", addPrefix={"prefix": f"/{n}"}) for n in range(1, 7)),
+        middleware("lan", ipAllowList={"sourceRange": [FRIEND]}),
+        ingressroute(
+            rule(host, "p1"), rule(f"{host} && PathPrefix(`/api`)", "p2"),
+            rule(f"{host} && Path(`/admin/open`)", "p4"),
+            rule(f"{host} && PathPrefix(`/dir/`)", "p5"),
+            rule(f"{host} && Path(`/low`)", "p6", priority=1),
+        ),
+        ingressroute(rule("PathPrefix(`/admin`)", "p3", priority=100), name="high"),
+        ingressroute(rule(f"{host} && PathPrefix(`/lan`)", "lan"), name="lan", tls={}),
+    )  # fmt: skip
+    numbers = {
+        "/": 1, "/api": 2, "/apiv2": 2, "/admin": 3, "/admin.php": 3, "/admin/open": 3, "/dir": 1,
+        "/dir/x": 5, "/low": 1,
+    }  # fmt: skip
+    wanted = {f"a.test{path}": f"/{number}{path}" for path, number in numbers.items()}
+    wanted |= {"a.test/lan": 308, "https://a.test/lan.php": 403, "https://a.test//lan": 400}
+    *got, friend = play(served, [*wanted, ask("https://a.test/lan", source=FRIEND)])
+    assert dict(zip(wanted, (answer.path for answer in got), strict=True)) == wanted
+    assert friend.path == "/lan"
 
 
 def test_traefik(play):

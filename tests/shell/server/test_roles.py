@@ -984,6 +984,31 @@ async def test_an_editor_needs_a_grant_for_another_namespaces_login():
         await accepts(*private)
 
 
+async def test_an_editors_ingressroute_stays_in_its_namespace():
+    def site(match="Host(`shop.test`)", namespace="shop", **rule):
+        return doc("IngressRoute", namespace=namespace, spec={"routes": [{"match": match, **rule}]})
+
+    service = site(services=[{"name": "web", "namespace": "bank", "port": 80}])
+    links = ({"name": "token", "namespace": "bank"}, {"name": "bank-token@kubernetescrd"})
+    token = {"headers": {"customRequestHeaders": {"Authorization": "hunter2"}}}
+    rules = {"rules": [{"host": "bank.test"}]}
+    async with cluster() as it:
+        await it.put(
+            site("Host(`bank.test`)", "bank"), doc("Middleware", "token", "bank", spec=token)
+        )
+        for document in (service, *(site(middlewares=[link]) for link in links)):
+            await it.refuses("ed", document, "ReferenceGrant")
+        for match in ("Host(`shop.test`) || Host(`BANK.test.`)", "PathPrefix(`/x`)"):
+            await it.refuses("ed", site(match), "share host names")
+        await it.refuses("ed", doc("Ingress", spec=rules), "share host names")
+        source = {"group": "traefik.io", "kind": "IngressRoute", "namespace": "shop"}
+        grant = {"from": [source], "to": [{"group": "", "kind": "Service"}]}
+        await it.put(doc("ReferenceGrant", "shop", "bank", spec=grant))
+        service["metadata"]["annotations"] = {"edgek.dev/approved": "true"}
+        made = (await it.create("ed", service)).json()
+        assert made["metadata"]["annotations"]["edgek.dev/approved"] == "false"
+
+
 async def test_only_an_administrator_approves_a_routes_references():
     def asking(url, approved=""):
         meta = {"annotations": {"edgek.dev/approved": approved}} if approved else None

@@ -6,8 +6,8 @@ import random
 import pytest
 
 from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX, TRAEFIK
+from edgek.api.kinds.traefik_rules import Match, parse
 from edgek.api.machinery.validation import warnings
-from edgek.compose.routers import Match, parse
 from edgek.errors import Invalid
 from tests.unit.compose.test_translate import Result, claim, web
 

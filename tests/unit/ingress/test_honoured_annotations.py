@@ -349,9 +349,10 @@ def test_the_older_group_is_converted():
     assert admitted(older) == admitted(text)
 
 
-def test_an_ingressroute_is_refused_with_what_to_write():
-    with pytest.raises(Invalid, match=r"write an HTTPRoute.*ExtensionRef"):
-        admitted(middleware().replace("Middleware", "IngressRoute"))
+@pytest.mark.parametrize("kind", ["IngressRouteTCP", "IngressRouteUDP"])
+def test_traefiks_other_routes_are_refused_with_what_to_write(kind):
+    with pytest.raises(Invalid, match="LoadBalancer"):
+        admitted(middleware().replace("Middleware", kind))
 
 
 def test_the_manuals_manifests_are_valid():

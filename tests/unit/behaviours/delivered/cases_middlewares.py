@@ -1,7 +1,8 @@
-"""Traefik's Middlewares."""
+"""Traefik's Middlewares and IngressRoutes."""
 
 import json
 
+from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.unit.behaviours.delivered.case import Case, applied
 
 
@@ -14,6 +15,18 @@ def chain(name, *links):
     return middleware(name, chain={"middlewares": [{"name": link} for link in links]})
 
 
+def rule(match="Host(`web.test`)", *links, to=None, **more):
+    services = [{"name": "web", "port": 80, **(to or {})}]
+    links = [{"name": link} if isinstance(link, str) else link for link in links]
+    return {"kind": "Rule", "match": match, "middlewares": links, "services": services, **more}
+
+
+def ingressroute(*rules, name="web", namespace="default", **spec):
+    doc = json.loads(middleware(name, namespace, routes=rules or [rule()], **spec))
+    return json.dumps({**doc, "kind": "IngressRoute"})
+
+
+SITE = applied(deployment_yaml(replicas=1), service_yaml(), ingressroute())
 HTTPS = {"scheme": "https"}
 FINE = applied(middleware(redirectScheme=HTTPS))
 CASES = (
@@ -35,6 +48,20 @@ CASES = (
         for spec, words in (
             ({"basicAuth": {"secret": "users"}}, "no Secret 'users'"),
             ({"forwardAuth": {"address": "http://login/verify"}}, "no Service login"),
+        )
+    ),
+    *(
+        Case(
+            kind="IngressRoute", field="`routes`, `tls`", healthy=SITE, words=words,
+            when="Its class, a Service, a Middleware or the Secret is missing, or a rule is taken.",
+            broken=applied(broken), mended=None if "belongs" in words else SITE,
+        )
+        for broken, words in (
+            (ingressroute(ingressClassName="traefik-internal"), "may be a private one"),
+            (ingressroute(rule(to={"port": 81})), "no TCP port 81"),
+            (ingressroute(rule("Host(`web.test`)", "login")), "no Middleware 'login'"),
+            (ingressroute(tls={"secretName": "web"}), "Secret web"),
+            (ingressroute(rule(priority=99), name="other"), "web.test/ belongs to"),
         )
     ),
 )  # fmt: skip
