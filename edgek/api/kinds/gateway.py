@@ -43,6 +43,8 @@ class GatewayClassSpec:
     description: str | None = None  # What the class is for.
     parameters_ref: ParametersReference | None = None  # It is ignored.
 
+    UNSUPPORTED = dict[str, str]()  # The name is public.
+
 
 @frozen(kw_only=True)
 class GatewayClassStatus:
@@ -77,6 +79,8 @@ class ListenerTLSConfig:
     mode: str = "Terminate"  # Only Terminate is served.
     certificate_refs: tuple[SecretObjectReference, ...] = ()  # Secrets of type kubernetes.io/tls.
     options: Mapping[str, str] | None = None  # They are ignored.
+
+    UNSUPPORTED = dict[str, str]()  # The name is public.
 
 
 @frozen(kw_only=True)
