@@ -80,6 +80,7 @@ from edgek.pods.interface import Pods
 from edgek.pods.probes.runner import Prober
 from edgek.pods.stale_status import correct_stale_statuses
 from edgek.runtime.exec.nsexec import Zygote, open_zygote
+from edgek.runtime.podman import keyring
 from edgek.security import clone_detection, identity, wirekey
 from edgek.security.nodekey import Identity
 from edgek.security.trust import Trust, choose_address, chosen_network
@@ -129,6 +130,7 @@ def main(config: Config, log_level: str) -> int:
     set_logging(log_level)
     faulthandler.enable(2)  # Print the stacks if the watchdog aborts the process.
     raise_fd_limit()
+    keyring.turn_off(spawns_podman=config.podman_spawn)
     forbid_core_dumps()
     share_interpreter()
     config, who = open_state(config)

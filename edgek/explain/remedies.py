@@ -24,6 +24,7 @@ from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.storage.matching import why_unmatched
 from edgek.controllers.storage.problems import why_unusable
 from edgek.controllers.workloads.moves import by_hand
+from edgek.explain import host_limits
 from edgek.explain.findings import top_workload
 from edgek.explain.settled import UNSETTLED, Settled
 from edgek.scheduling.demand import room
@@ -140,7 +141,7 @@ def unmountable(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
 
 def waits_for_a_person(message: str) -> bool:
     """Return whether the message of a waiting container names something that is missing."""
-    return bool(_MISSING.search(message) or _LASTING.search(message))
+    return bool(_MISSING.search(message) or _LASTING.search(message) or host_limits.of(message))
 
 
 def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled:
@@ -163,6 +164,8 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
             remedy = f"it is only for {' and '.join(sorted(built))}, so {move}{remedy}"
         remedy += f", or correct its name: {edit}"
         return Settled(UNSETTLED, remedy=remedy, causes=known, topic=f"image {image}")
+    if limit := host_limits.of(message, pod.spec.node_name):
+        return Settled(UNSETTLED, remedy=limit)
     if missing := _MISSING.search(message):
         where = "" if missing[1] == "RuntimeClass" else f" in the namespace {namespace}"
         remedy = f"create the {missing[1]} {missing[2]}{where}, or correct the name: {edit}"
@@ -186,7 +189,8 @@ def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot, *, last: b
     if ended is not None and "unresolvable CDI devices" in (ended.message or ""):
         return f"Podman on node {pod.spec.node_name} rejects the CDI spec: see `edgek help devices`"
     if ended is not None and ended.started_at is None:
-        return f"it cannot start, so check its command and its mounts: {change(pod, snapshot)}"
+        own = f"it cannot start, so check its command and its mounts: {change(pod, snapshot)}"
+        return host_limits.of(ended.message or "", pod.spec.node_name) or own
     arguments = f"-c {container.name}" + " --previous" * (not last)
     return f"read why it exits: {command('logs', pod.key, arguments)}"
 

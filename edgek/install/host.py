@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from edgek.install import environment, packages, supervised, units
+from edgek.install import environment, limits, packages, supervised, units
 from edgek.install.grants import ledger
 from edgek.install.record import Record, refuse_mounts_below, remove
 from edgek.install.system import (
@@ -71,6 +71,7 @@ def install(
         _doubt_unchecked(record, report, ready)
         _install_program(record, report)
         ledger.repair(report)
+        limits.raise_all(record)
         if environment.has_previous(record):
             _upgrade(record, contents, before, report, ready)
         else:
