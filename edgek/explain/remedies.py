@@ -162,7 +162,7 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
         if node is not None and not suits(architecture(node), built):
             move = f"{by_hand(pod, snapshot)}, or " * claims.keeps_data_on_node(pod, snapshot)
             remedy = f"it is only for {' and '.join(sorted(built))}, so {move}{remedy}"
-        remedy += f", or correct its name: {edit}"
+        remedy += f", or correct its name: {edit}" * ("rate limit" not in hint)
         return Settled(UNSETTLED, remedy=remedy, causes=known, topic=f"image {image}")
     if limit := host_limits.of(message, pod.spec.node_name):
         return Settled(UNSETTLED, remedy=limit)

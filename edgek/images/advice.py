@@ -18,6 +18,7 @@ _DENIED = re.compile(
 )
 _UNKNOWN = re.compile(r"manifest unknown|name unknown|(?:artifact|repository) \S* ?not found")
 NO_PLATFORM = re.compile("no image found in (image index|manifest list) for architecture")
+LIMITED = re.compile(r"toomanyrequests|too many requests|HTTP 429", re.IGNORECASE)
 _RESTART = "to /etc/edgek/agent.toml and restart the agent"
 
 
@@ -51,6 +52,9 @@ def advice(reference: str, error: str, stored: Iterable[str]) -> str:
         bring = "import it under a tag with `edgek image import FILE`, and use that name"
     if name in stored:
         bring = "set imagePullPolicy: IfNotPresent, which runs the copy that is here"
+    if LIMITED.search(error):
+        login = LOGIN.format(registry).replace("it is private", "an account has a higher limit")
+        return f"wait for the rate limit to end; {login}; or {bring}"
     if _DENIED.search(error):
         return f"{LOGIN.format(registry)}; if it is your own, {bring}"
     return f"check the name, or {bring}"

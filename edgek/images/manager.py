@@ -27,6 +27,7 @@ from edgek.images import advice, architectures
 from edgek.images.access import Access
 from edgek.images.imported import Imported
 from edgek.images.pulls import ANSWER_S, STALLED_S, Pulled, Pulls
+from edgek.images.rate_limits import RateLimits
 from edgek.runtime import image_names
 from edgek.runtime.credentials import Credentials
 from edgek.runtime.interface import Runtime
@@ -105,6 +106,7 @@ class Images:
         self.foreign: set[str] = set()  # the ids of images that this host has but cannot run
         self._ensuring: dict[trio.CancelScope, str] = {}  # calls of `ensure`, and for which image
         self.pulled: Callable[[], None] = lambda: None  # called after each pull
+        self.rate_limits: RateLimits | None = None  # It asks registries, so only for a real Podman.
         self._runtime = runtime
         self._pulls = Pulls(runtime, pulls_max)
         # for local images, so they never queue behind downloads
@@ -237,6 +239,8 @@ class Images:
     ) -> Pulled:
         pulls, answer_s = (self._renewals, ANSWER_S) if renews else (self._pulls, STALLED_S)
         ask = partial(pulls.pull, answer_s=answer_s, credentials=credentials)
+        if self.rate_limits:
+            ask = partial(self.rate_limits.pull, ask, credentials)
         pulled: Pulled = await self._once("pull", reference, ask, credentials)
         await self.access.pulled(reference, before, pulled.image.id, credentials)
         return pulled

@@ -44,6 +44,7 @@ from edgek.errors import EdgekError, RuntimeFailed, RuntimeUnavailable
 from edgek.images.gc_task import ImageCollector
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, Peers
+from edgek.images.rate_limits import RateLimits
 from edgek.images.store import ImageStore
 from edgek.mounts.cleanup import UserNamespace, cleanup, empty, pause_pid
 from edgek.mounts.prepare import POD_VOLUMES
@@ -172,6 +173,7 @@ async def run(
             routing=routing,
             leases=leases,
         )
+        deps.images.rate_limits = RateLimits() if isinstance(runtime, Client) else None
         pods = Pods(deps, health_registry, storage, users)
         stack.enter_context(deps.logs)
         nursery = await stack.enter_async_context(trio.open_nursery())

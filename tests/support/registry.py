@@ -136,8 +136,10 @@ class Registry:
         repository, kind, reference = path.rsplit("/", 2)
         if repository in self.refuse:
             status, words = self.refuse[repository]
-            body = json.dumps({"errors": [{"code": "DENIED", "message": words}]}).encode()
-            self._send(request, status, body, {"Content-Type": "application/json"})
+            code = "TOOMANYREQUESTS" if status == 429 else "DENIED"
+            body = json.dumps({"errors": [{"code": code, "message": words}]}).encode()
+            headers = {"Content-Type": "application/json", "Retry-After": "3600"}
+            self._send(request, status, body, headers)
         elif kind == "manifests" and (found := self._manifest(repository, reference)):
             headers = {"Content-Type": MANIFEST, "Docker-Content-Digest": self._digest(found)}
             self._send(request, 200, found, headers)

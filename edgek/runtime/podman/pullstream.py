@@ -5,6 +5,9 @@ silent while a layer downloads. The route gets the full image name, because it w
 name to any stored image that ends with it. The response is a stream of JSON lines. Podman stops the
 pull when the connection closes, which is why this uses trio and not a worker thread.
 
+A layer is "complete" only once it is unpacked, and its last bytes are seldom reported. So the
+stream cannot tell unpacking from a stalled download, and only Podman's process for unpacking can.
+
 Source: Podman 4.3.1, pkg/api/handlers/compat/images.go.
 """
 
@@ -12,6 +15,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -27,6 +31,8 @@ from edgek.util.http_client import Connection, HTTPError
 
 API_VERSION = "1.41"
 LINE_BYTES_MAX = 1 << 20  # a line is about 200 bytes; more than this is garbage
+LOOK_S = 5.0  # between looks for that process while the stream is silent
+_UNPACKERS = (b"storage-untar\0", b"storage-applyLayer\0")  # chrootarchive of containers/storage
 _HERE_BEFORE = "Already exists"
 _HERE = ("Download complete", _HERE_BEFORE, "Pull complete")
 
@@ -49,7 +55,7 @@ async def pull(
             await http.ask(h11.Request(method="POST", target=target, headers=headers))
             if (status := (await http.head()).status_code) >= 400:
                 raise RuntimeFailed(refusal(status, await http.read(LINE_BYTES_MAX)))
-            while data := await http.piece():
+            while data := await layers.next_piece(http):
                 *lines, rest = (rest + data).split(b"\n")
                 if len(rest) > LINE_BYTES_MAX:
                     raise RuntimeUnavailable("a line in Podman's response is too long")
@@ -68,6 +74,14 @@ class _Progress:
         self._coming: set[str] = set()
         self._came = False  # a layer was downloaded; until then, more layers may be announced
 
+    async def next_piece(self, http: Connection) -> bytes:
+        while True:
+            with trio.move_on_after(LOOK_S):
+                return await http.piece()
+            is_unpacking: bool = await trio.to_thread.run_sync(_is_unpacking)
+            if is_unpacking and self._coming:
+                self._on_progress(True)
+
     def take(self, line: bytes) -> None:
         if not line.strip():
             return
@@ -81,6 +95,14 @@ class _Progress:
         else:
             self._coming.add(layer)
         self._on_progress(bool(self._coming) or not self._came)
+
+
+def _is_unpacking() -> bool:
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "cmdline").read_bytes().startswith(_UNPACKERS):
+                return True
+    return False
 
 
 def _parse(line: bytes) -> dict[str, Any]:

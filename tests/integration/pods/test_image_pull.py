@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 import trio
 
+from edgek.images.pulls import STALLED_S
 from tests.support.podman_agent import running_agent
 from tests.support.podman_host import PodmanHost, root_archive
 from tests.support.podman_rig import pod_document
@@ -73,6 +74,21 @@ async def test_pods_get_their_images(host, registry):
         await agent.until_gone("slow")
         registry.let_go("team/slow")
     assert "team/slow" not in host.podman("images"), "its pull ended with it"
+
+
+@pytest.mark.long
+async def test_a_rate_limit_is_named_although_podman_is_silent(host, registry):
+    registry.refuse["team/late"] = (429, "slow down")
+    async with running_agent(host) as agent:
+        await agent.tell(do="create", doc=pod("limited", f"{registry.address}/team/late:1"))
+        await trio.sleep(STALLED_S)
+        await agent.until(lambda: agent.waiting("limited") == "ImagePullBackOff")
+        events = (await agent.tell(do="events"))["events"]
+        assert any("(HTTP 429), so pulls wait until" in e for e in events), "\n".join(
+            events + registry.asked
+        )
+        await agent.tell(do="delete", name="limited", grace=0)
+        await agent.until_gone("limited")
 
 
 async def test_unused_images_go_when_the_disk_is_full(host, registry):
