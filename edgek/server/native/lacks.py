@@ -14,6 +14,7 @@ from edgek.admission.certificates import hosts_by_secret
 from edgek.admission.reserved import ENSURED
 from edgek.api.advice import command
 from edgek.api.core import Namespace, Node, Secret, Service
+from edgek.api.grant import HOST_NETWORK, host_command
 from edgek.api.kinds import service as services
 from edgek.api.kinds.addresspool import IPAddressPool
 from edgek.api.kinds.certificate import CLUSTER_ISSUER, TLS_ACME, Certificate
@@ -44,6 +45,7 @@ from edgek.scheduling.affinity import admits
 
 # A host has one lowest port, so only the command with the lowest of all is listed.
 _PORT = re.compile(r" --lowest-port (\d+)$")
+_ANY_PORT = "its option `--lowest-port PORT` if a pod listens on an undeclared port below 1024"
 
 
 @frozen
@@ -98,6 +100,9 @@ class Survey:
             if lack := lacking(pod, view):
                 for need in lack.needs:
                     yield Missing(need.what, need.command, blocks=need.required, nodes=lack.nodes)
+                    declares = any(c.ports for c in pod.spec.every_container)
+                    if need.command == host_command(HOST_NETWORK) and not declares:
+                        yield Missing(_ANY_PORT, need.command, nodes=lack.nodes)
             for claim in filter(
                 None, (*claims.claims_of(pod, view).values(), *ephemeral.claims_for(pod))
             ):

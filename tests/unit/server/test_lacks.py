@@ -103,6 +103,13 @@ def test_only_the_lowest_port_is_listed_because_each_command_replaces_the_last(b
     assert commands(bench, *pods) == ["sudo edgek host host-network --lowest-port 53"]
 
 
+@pytest.mark.parametrize("ports", [[], [{"containerPort": 8123}]])
+def test_the_option_for_low_ports_is_named_for_a_pod_that_declares_none(bench, ports):
+    (entry,) = entries(bench, pod(container(ports=ports), hostNetwork=True))
+    assert (entry["command"], entry["blocks"]) == ("sudo edgek host host-network", True)
+    assert ("`--lowest-port PORT`" in "".join(lack_lines([entry]))) == (not ports)
+
+
 def test_a_policy_among_the_manifests_counts_for_a_workload_that_is_new(bench):
     spec = {"targets": {"kind": "Deployment", "selector": {}}, "lan": {"address": "192.0.2.9/24"}}
     docs = deployment(strategy={"type": "Recreate"}), obj("WorkloadPolicy", spec=spec)
