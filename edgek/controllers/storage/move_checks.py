@@ -14,9 +14,9 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.scheduler.needs import needs, refusal
 from edgek.controllers.scheduler.placement import namespaces_of
-from edgek.controllers.storage import folders, matching, move, switch
+from edgek.controllers.storage import folders, matching, move
 from edgek.controllers.storage.protection import consumers
-from edgek.controllers.storage.space import report_on, room_bytes, storage_on
+from edgek.controllers.storage.space import data_bytes, storage_on
 from edgek.scheduling.demand import room
 from edgek.scheduling.filters import refusals
 from edgek.scheduling.topology import Topology
@@ -143,20 +143,18 @@ def _why_unschedulable(pods: Sequence[Pod], node: Node, snapshot: Snapshot) -> s
 
 
 def _room_left(volumes: Volumes, name: str, snapshot: Snapshot) -> int:
-    """Volumes that are on their way to the node count, and so does data beyond a request."""
-    node, source = snapshot.get(Node, "", name), snapshot.get(Node, "", volumes[0].node())
+    """Return the free space after the move. Volumes that are on their way to the node count."""
+    node = snapshot.get(Node, "", name)
     assert node is not None
     every = snapshot.list(PersistentVolume)
     arriving = [v for v in every if (its := move.move_of(v)) is not None and its.node == name]
-    planned = [
-        switch.successor(volume, name, snapshot)
-        for volume in (*volumes, *arriving)
-        if storage_on(node, claims.volume_class(volume, snapshot)) is not None
-    ]
-    reports = ((v, report_on(source, v) if source is not None else None) for v in volumes)
-    excess = sum(max(0, (r.used_bytes or 0) - v.capacity_bytes()) for v, r in reports if r)
-    classes = filter(None, (storage_on(node, claims.volume_class(v, snapshot)) for v in volumes))
-    return min(room_bytes(node, storage, snapshot, planned) for storage in classes) - excess
+    left: dict[str, int] = {}  # by file system
+    for volume in (*volumes, *arriving):
+        storage = storage_on(node, claims.volume_class(volume, snapshot))
+        if storage is not None and (volume in volumes or storage.file_system in left):
+            free = left.get(storage.file_system, storage.free_bytes or 0)
+            left[storage.file_system] = free - data_bytes(volume, snapshot)
+    return min(left.values())
 
 
 def _pods(volumes: Volumes, snapshot: Snapshot) -> list[Pod]:

@@ -37,7 +37,6 @@ from edgek.controllers.storage import ephemeral, folder_claims, matching
 from edgek.controllers.storage.problems import why_unusable
 from edgek.controllers.storage.space import room_bytes, storage_on
 from edgek.scheduling.demand import NodeUsage
-from edgek.util.humanize import binary_size
 
 NAME_CHARS_MAX = 253
 
@@ -91,8 +90,10 @@ class VolumeFit:
             for node in nodes
             if self.choices.get(node)
         }
-        most = max((min(left) for left in rooms.values() if left), default=0)
-        return {n: 100 * min(left) // max(most, 1) if left else 100 for n, left in rooms.items()}
+        each = [min(left) for left in rooms.values() if left]
+        low = min([0, *each])  # Claims may ask for more than there is.
+        span = max(max(each, default=0) - low, 1)
+        return {n: 100 * (min(left) - low) // span if left else 100 for n, left in rooms.items()}
 
 
 NO_CLAIMS = VolumeFit()
@@ -228,9 +229,6 @@ class VolumePlanner:
             return f"node(s) hadn't reported on storage class {class_name} yet"
         planned = (choice.volume for choice in earlier if choice.room_bytes is not None)
         left = room_bytes(node, storage, snapshot, planned) - claim.requested_bytes()
-        if left < 0:
-            lacks = f"{name} lacks {binary_size(-left)}"
-            return f"node(s) didn't have room for claim {claim.metadata.name} ({lacks})"
         return Choice(claim, _provisioned(claim, storage_class, name, storage.path), left)
 
 

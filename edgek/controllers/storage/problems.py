@@ -13,8 +13,6 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage.known_copies import advice
 from edgek.controllers.storage.matching import mismatch
-from edgek.controllers.storage.space import room_bytes, storage_on
-from edgek.util.humanize import binary_size
 
 
 def why_unusable(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
@@ -70,25 +68,11 @@ def why_not_expanded(
     claim: PersistentVolumeClaim, volume: PersistentVolume, snapshot: Snapshot
 ) -> str:
     """Explain why the volume cannot grow to the claim's request, or return ""."""
-    more = claim.requested_bytes() - volume.capacity_bytes()
-    if more <= 0:
+    if claim.requested_bytes() <= volume.capacity_bytes():
         return ""
-    class_name = volume.spec.storage_class_name or ""
-    if problem := volume.why_fixed_size(claims.storage_class(class_name, snapshot)):
-        return problem
-    rooms = {
-        node.metadata.name: room_bytes(node, storage, snapshot)
-        for node in snapshot.list(Node)
-        if volume.node() in ("", node.metadata.name)
-        and (storage := storage_on(node, class_name)) is not None
-        and not storage.problem
-    }
-    if not rooms:
-        return f"no node of the volume reports free space for storage class {class_name}"
-    best = max(rooms, key=lambda name: rooms[name])
-    if rooms[best] >= more:
-        return ""
-    return f"node {best} lacks {binary_size(more - rooms[best])}; free space there, or ask for less"
+    return volume.why_fixed_size(
+        claims.storage_class(volume.spec.storage_class_name or "", snapshot)
+    )
 
 
 def is_removed(node: str, snapshot: Snapshot) -> bool:

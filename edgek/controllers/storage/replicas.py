@@ -21,9 +21,10 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import folders, matching
 from edgek.controllers.storage.protection import consumers
-from edgek.controllers.storage.space import report_on, room_bytes, storage_on
+from edgek.controllers.storage.space import data_bytes, report_on, storage_on
 from edgek.replication.copies import Copies
 from edgek.scheduling.ownership import weight
+from edgek.util.humanize import binary_size
 
 NOBODY = Copies()
 PREFIX = "replica-"  # of a copy's name, which the VolumeReplica's uid follows
@@ -217,6 +218,6 @@ def _why_unfit(node: Node, volume: PersistentVolume, snapshot: Snapshot, *, has_
         return f"has not reported on storage class {class_name}"
     if storage.problem:
         return f"cannot use storage class {class_name}: {storage.problem}"
-    if not has_copy and room_bytes(node, storage, snapshot) < volume.capacity_bytes():
-        return f"has less than {volume.spec.capacity['storage']} of room"
+    if not has_copy and (storage.free_bytes or 0) < (needed := data_bytes(volume, snapshot)):
+        return f"has less than {binary_size(needed)} free"
     return ""

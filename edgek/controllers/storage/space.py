@@ -1,7 +1,8 @@
-"""Computes how much disk space a node can still promise to new volumes.
+"""Computes how much disk space a node would have left if its volumes grew to their size.
 
 A node's room is the free space of a file system, minus what the provisioned volumes on it have
 requested but not used yet. Static volumes reserve nothing, because their capacity is only a label.
+Sizes are not enforced, so room only ranks nodes. A copy needs free space for the data that exists.
 """
 
 from __future__ import annotations
@@ -20,6 +21,13 @@ def storage_on(node: Node, class_name: str | None) -> NodeStorage | None:
 
 def report_on(node: Node, volume: PersistentVolume) -> NodeVolume | None:
     return next((v for v in node.status.volumes if v.name == volume.metadata.name), None)
+
+
+def data_bytes(volume: PersistentVolume, snapshot: Snapshot) -> int:
+    """Return what a copy of the volume takes, which is its size until it has been measured."""
+    node = snapshot.get(Node, "", volume.node())
+    report = report_on(node, volume) if node is not None else None
+    return volume.capacity_bytes() if not report or report.used_bytes is None else report.used_bytes
 
 
 def room_bytes(

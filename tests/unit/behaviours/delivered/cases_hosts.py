@@ -151,7 +151,7 @@ CASES = (
     Case(
         kind="PersistentVolumeClaim", name="data", field="`resources`",
         when="Its volume holds more than it asks for, or cannot grow.", healthy=IN_USE,
-        broken=applied(claim_yaml(size="1Ti")), mended=applied(claim_yaml()),
+        broken=applied(class_yaml("local"), claim_yaml(size="1Ti")), mended=applied(claim_yaml()),
         words="cannot be expanded",
     ),
     Case(

@@ -77,19 +77,16 @@ def test_a_volume_whose_claim_is_merely_unknown_is_kept(bench):
     assert len(volumes(bench)) == 2
 
 
-def test_expansion_needs_room_and_goes_only_upward(bench):
+def test_expansion_needs_no_room_and_goes_only_upward(bench):
     submit(bench, claim_yaml(size="600Gi"))
     bench.settle()
-    assert "Unsettled: cannot be expanded: node n2 lacks 100 GiB" in state(bench, claim(bench))
-    submit(bench, claim_yaml(size="5Gi"))
-    bench.settle()
-    assert str(claim(bench).status.capacity["storage"]) == "5Gi"
+    assert str(claim(bench).status.capacity["storage"]) == "600Gi"
     assert claim(bench).status.conditions == ()
     with pytest.raises(EdgekError, match="cannot shrink"):
         submit(bench, claim_yaml(size="4Gi"))
     bench.apply(class_yaml("local"))
     with pytest.raises(EdgekError, match="cannot be expanded"):
-        submit(bench, claim_yaml(size="6Gi"))
+        submit(bench, claim_yaml(size="700Gi"))
 
 
 def test_a_claim_of_any_size_may_hold_more_than_it_asks_for(bench):

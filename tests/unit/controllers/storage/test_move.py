@@ -295,3 +295,5 @@ def test_the_target_needs_room_beside_the_volumes_on_their_way():
     bench.commit(*move.request(move.Move(id="1", node="n3", volumes=(logs.key.name,)), [logs]))
     found = move_checks.best_target([data], bench.snapshot)
     assert found == ("n1", ["node n3 lacks 512 MiB of disk space"])
+    report(bench, data.node(), volumes=[{"name": data.key.name, "usedBytes": GI // 4}])
+    assert move_checks.why_refused([data], "n3", bench.snapshot) == ""

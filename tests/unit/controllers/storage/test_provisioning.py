@@ -5,6 +5,7 @@ import yaml
 
 from edgek.api.apps import Deployment
 from edgek.api.codec import structure_lenient
+from edgek.api.core import Node
 from edgek.api.home import HOME
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import IS_DEFAULT
@@ -13,6 +14,7 @@ from edgek.api.pod import Pod
 from edgek.behaviours import registry
 from edgek.controllers.scheduler.controller import reconcile_pod
 from edgek.controllers.storage import claim as claim_controller
+from edgek.controllers.storage.space import room_bytes
 from edgek.scheduling.ownership import shard_of
 from tests.support.controllerkit import Bench
 from tests.support.storagekit import (
@@ -71,42 +73,46 @@ def test_the_node_with_the_most_room_gets_the_volume():
     assert pod(bench).spec.node_name == volumes(bench)[0].node() == "n2"
 
 
-def test_a_burst_does_not_promise_the_same_space_twice():
+def test_a_burst_is_spread_by_the_room_that_each_claim_leaves():
     bench = three_nodes(n1=10, n2=10, n3=1)
     for name in "abc":
         bench.apply(claim_yaml(name, size="6Gi"))
     bench.settle()
     bench.apply(*(pod_yaml(name, [name]) for name in "abc"))
     bench.step(["scheduler"])
-    assert sorted(v.node() for v in volumes(bench)) == ["n1", "n2"]
-    bench.settle()
-    for lacks in ("n1 lacks 2 GiB", "n2 lacks 2 GiB", "n3 lacks 5 GiB"):
-        assert lacks in state(bench, claim(bench, "c"))
-    assert state(bench, claim(bench, "c")).startswith("Unsettled")
+    assert len(volumes(bench)) == 3
+    assert {v.node() for v in volumes(bench)} == {"n1", "n2"}
 
 
-def test_used_bytes_and_other_file_systems_reserve_nothing():
+def test_used_bytes_and_other_file_systems_take_no_room():
     bench = Bench()
     disks = [storage(free=10 * GI), storage("ssd", 6 * GI, "b")]
     report(bench, storage=disks)
     bench.apply(class_yaml(), claim_yaml("a", size="6Gi"), pod_yaml("a", ["a"]))
     bench.settle()
-    bench.apply(claim_yaml("b", size="6Gi"), pod_yaml("b", ["b"]))
-    bench.apply(claim_yaml("c", size="6Gi", storageClassName="ssd"), pod_yaml("c", ["c"]))
-    bench.settle()
-    assert "n1 lacks 2 GiB" in refusal(pod(bench, "b"))
-    assert pod(bench, "c").spec.node_name == "n1"
     name = claim(bench, "a").spec.volume_name
     report(bench, volumes=[{"name": name, "fileSystem": "a", "usedBytes": 2 * GI}])
-    assert pod(bench, "b").spec.node_name == "n1"
+    node = bench.snapshot.get(Node, "", "n1")
+    assert [room_bytes(node, it, bench.snapshot) for it in node.status.storage] == [6 * GI] * 2
 
 
-def test_all_claims_of_a_pod_must_fit_on_one_node():
-    bench = three_nodes(n1=10, n2=10, n3=10)
+def test_claims_may_ask_for_more_than_the_disk_has_and_the_node_warns_when_it_fills():
+    bench = Bench()
+    report(bench, storage=[storage(free=74 * GI)])
+    for name in "abcdefghijkl":
+        bench.apply(claim_yaml(name, size="100Gi"), pod_yaml(name, [name]))
+    bench.settle()
+    assert [p.spec.node_name for p in bench.pods()] == ["n1"] * 12
+    for free, warns in ((74, False), (4, True)):
+        report(bench, storage=[storage(free=free * GI)])
+        verdict = registry.settled(bench.snapshot.get(Node, "", "n1"), bench.snapshot, bench.now)
+        assert any("4 GiB are free" in it.text for it in verdict.warnings) == warns
+
+
+def test_all_claims_of_a_pod_count_for_the_choice_of_its_node():
+    bench = three_nodes(n1=10, n2=10, n3=12)
     bench.apply(claim_yaml("a", size="6Gi"), claim_yaml("b", size="6Gi"), pod_yaml(claims="ab"))
     bench.settle()
-    assert volumes(bench) == ()
-    report(bench, "n3", storage=[storage(free=12 * GI)])
     assert [v.node() for v in volumes(bench)] == ["n3", "n3"]
 
 
@@ -147,8 +153,7 @@ def test_a_pod_that_names_its_node_gets_the_volume_there(bench):
     bench.apply(claim_yaml(), claim_yaml("big", size="1Ti"))
     bench.apply(pod_yaml(claims=["data", "big"], nodeName="n3"))
     bench.settle()
-    assert [v.node() for v in volumes(bench)] == ["n3"]
-    assert "n3 lacks 925 GiB" in state(bench, claim(bench, "big"))
+    assert [v.node() for v in volumes(bench)] == ["n3", "n3"]
 
 
 def test_the_default_class_and_its_topology_apply(bench):
@@ -258,7 +263,7 @@ def test_a_pod_with_an_ephemeral_volume_is_replaced_when_its_node_is_lost():
     assert len(bench.on("n1", "n3")) == 1
 
 
-def test_a_dry_run_counts_the_space_of_new_claims():
+def test_a_dry_run_places_a_claim_that_is_larger_than_the_disk():
     bench = three_nodes(n1=1, n2=0, n3=0)
     docs = map(yaml.safe_load, (claim_yaml(size="3Gi"), workload_yaml()))
     objects = [
@@ -268,7 +273,7 @@ def test_a_dry_run_counts_the_space_of_new_claims():
         for d in docs
     ]
     (outcome,) = filter(None, registry.simulate_scheduling(objects, bench.snapshot, bench.now))
-    assert "n1 lacks 2 GiB" in next(iter(outcome.waiting))
+    assert not outcome.waiting
 
 
 def test_a_dry_run_foresees_that_a_rolling_update_waits_for_its_own_claim(bench):

@@ -138,7 +138,9 @@ def test_full_and_cordoned_nodes_are_not_chosen():
     report(bench, "n3", storage=[storage(free=GI // 2)])
     assert target(bench) == ("n1", "")
     bench.edit(Node, "n1", lambda doc: doc["spec"].update(unschedulable=True), "")
-    assert target(bench)[1].endswith("n1 is cordoned; n3 has less than 1Gi of room")
+    assert target(bench)[1].endswith("n1 is cordoned; n3 has less than 1 GiB free")
+    report(bench, "n2", volumes=[{"name": claim(bench).spec.volume_name, "usedBytes": GI // 4}])
+    assert target(bench) == ("n3", "")
 
 
 def test_two_replicas_of_a_claim_use_different_nodes():

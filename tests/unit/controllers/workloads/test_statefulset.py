@@ -450,13 +450,12 @@ def test_a_new_pod_does_not_get_a_claim_that_is_being_deleted():
     assert state(bench).state == "Settled"
 
 
-def test_a_plan_knows_where_the_claims_are_and_whether_new_ones_fit():
+def test_a_plan_knows_where_the_claims_are_and_where_new_ones_go():
     bench = running(**claimed(replicas=1))
     report(bench, storage=[storage(free=0)])
     report(bench, "n2", storage=[storage(free=3 << 19)])
     doc = admit(document("img:2", **claimed(replicas=3)), create=True)
     doc["metadata"] = bench.doc(StatefulSet, "db")["metadata"]
     *_, planned = simulate_scheduling([structure_lenient(doc)], bench.snapshot, bench.now)
-    assert (planned.stay, planned.go, planned.placed) == (0, 1, {"n1": 1, "n2": 1})
-    (reason,) = planned.waiting
-    assert "n2" in reason
+    assert (planned.stay, planned.go, planned.placed) == (0, 1, {"n1": 1, "n2": 2})
+    assert not planned.waiting
