@@ -29,6 +29,7 @@ def raise_all(record: Record) -> None:
                 lines += line
     if lines != before:
         record.own(FILE)
+        file.parent.mkdir(parents=True, exist_ok=True)  # A minimal system has none.
         atomic.write(file, lines.encode(), mode=0o644)
     for name, _, value in map(str.split, lines.splitlines()):
         with suppress(OSError):
