@@ -11,7 +11,7 @@ from edgek.api import saved
 from edgek.api.codec import unstructure
 from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
-from edgek.api.kinds.certificate import implied_secret
+from edgek.api.kinds.certificate import Certificate, implied_secret
 from edgek.api.kinds.gateway import Gateway
 from edgek.api.kinds.gitsource import SECRETS_NAMESPACE, GitSource
 from edgek.api.kinds.ingress import Ingress
@@ -48,8 +48,18 @@ def reason(namespace: str, name: str, snapshot: Snapshot) -> str:
     return f"{found[name]} uses it" if name in found else ""
 
 
+def filled_by(obj: Object, snapshot: Snapshot) -> Iterator[str]:
+    """Yield the credentials that this Certificate or Issuer renews, such as a local CA's key."""
+    namespace, is_concerned = obj.key.namespace, isinstance(obj, Certificate | Issuer)
+    for it in snapshot.list(Certificate, namespace) if is_concerned else ():
+        name = it.spec.secret_name
+        if obj.key in (it.key, it.issuer_key()) and (why := reason(namespace, name, snapshot)):
+            yield f"it fills the Secret {name}, and {why}"
+
+
 def lost_with(obj: Object, snapshot: Snapshot) -> Iterator[str]:
-    """Yield how deleting the object would delete a credential, or make it an ordinary Secret."""
+    """Yield how deleting the object would delete a credential, open it or end its renewal."""
+    yield from filled_by(obj, snapshot)
     if isinstance(obj, Issuer) and obj.spec.acme:
         yield "that would open its Secrets to the namespace's editors"
     is_namespace = obj.KIND == "Namespace"

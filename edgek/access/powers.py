@@ -109,9 +109,7 @@ def of_object(obj: Object, rights: Rights) -> Powers:
     elif isinstance(obj, Issuer) and obj.spec.acme:
         yield "spec.acme", "it makes the agent connect to any address"
     elif isinstance(obj, Issuer):  # A change makes it issue its certificates again.
-        for it in (c for c in snapshot.list(Certificate, namespace) if c.issuer_key() == obj.key):
-            if reason := credentials.reason(namespace, it.spec.secret_name, snapshot):
-                yield "spec", f"it fills the Secret {it.spec.secret_name}, and {reason}"
+        yield from (("spec", reason) for reason in credentials.filled_by(obj, snapshot))
     elif obj.KIND in ("ConfigMap", "Secret"):
         yield from _of_input(obj.key, rights)
 

@@ -123,3 +123,15 @@ async def test_an_editor_cannot_have_the_root_of_a_cluster_issuer_issued_again()
         assert (
             await it.create("all", doc("Issuer", "b", at, spec={"selfSigned": {}}))
         ).status == 201
+
+
+async def test_an_editor_cannot_delete_what_renews_the_root_of_a_cluster_issuer():
+    async with cluster() as it:
+        at, issuer = USERS[2]
+        await it.put(doc("Namespace", at), issuer, binding("all", "edit", ""))
+        for name, code in (("c", 403), ("plain", 200)):
+            asked = {"secretName": name, "commonName": "root", "issuerRef": {"name": name}}
+            signer = doc("Issuer", name, at, spec={"selfSigned": {}})
+            await it.put(signer, root := doc("Certificate", name, at, spec=asked))
+            for each in (signer, root):
+                assert await it.code("all", "DELETE", path(each)) == code
