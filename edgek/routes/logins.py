@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Literal
 
 from edgek.api.core import Secret, Service
-from edgek.api.machinery.rules import show
+from edgek.api.machinery.rules import show, subdomain_problem
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
 from edgek.routes import targets
@@ -76,7 +76,8 @@ def basic(
         return Problem(INVALID, message, f"copy it to {namespace}")
     secret, key = snapshot.get(Secret, namespace, name), ObjectKey(Secret.KIND, namespace, name)
     if secret is None:
-        remedy = f"create it: edgek create secret login NAME -n {namespace} --user USER"
+        word = "NAME" if subdomain_problem(name) else name
+        remedy = f"create it: edgek create secret login {word} -n {namespace} --user USER"
         message = f"there is no Secret {show(name)} for the login"
         return Problem("SecretMissing", message, remedy, about=key)
     users, wrong = _users(secret.type, tuple(sorted(secret.data.items())), form)

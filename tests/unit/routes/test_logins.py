@@ -51,6 +51,8 @@ def test_the_forms_of_a_secret():
 
 def test_secrets_that_give_no_login():
     assert basic({"auth": FILE}, name="absent").reason == "SecretMissing"
+    assert "secret login absent -n default" in basic({"auth": FILE}, name="absent").remedy
+    assert "secret login NAME -n default" in basic({"auth": FILE}, name="a; b").remedy
     assert "another namespace" in basic({"auth": FILE}, name="other/users").message
     assert "no key auth" in basic({"users": FILE}).message
     assert "no key auth" in basic({"a": FILE, "b": FILE}, "traefik").message
