@@ -29,7 +29,8 @@ def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
     if source.spec.suspend:
         return Settled(SETTLED, "it is suspended", since_s)
     if waiting := home.waiting(source, snapshot):
-        return Settled(SETTLING, waiting, since_s)
+        away = snapshot.presence.away.get(home.home_of(source, snapshot))
+        return Settled(SETTLING, waiting, max(now - away.since, 0.0) if away else 0.0)
     answered = status.observed_generation, status.last_handled_sync
     if ready is None or answered != (meta.generation, meta.annotations.get(SYNC)):
         return Settled(SETTLING, "fetching the repository")

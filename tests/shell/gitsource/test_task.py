@@ -14,6 +14,7 @@ from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
 from edgek.behaviours.registry import explain, settled
 from edgek.cache.cache import Cache
+from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.config import Config
 from edgek.errors import Invalid, StoreUnavailable
 from edgek.filedrop.commits import Committer
@@ -460,3 +461,11 @@ async def test_an_applied_commit_is_read_as_it_was_when_a_member_was_older(monke
         assert (it.git.as_docker, it.store.revision()) == (False, before)
         await it.push(maps("b"))
         assert it.git.as_docker
+
+
+async def test_the_wait_for_a_home_node_is_as_old_as_its_absence():
+    async with following(maps("a")) as it:
+        await trio.sleep(240)
+        it.cache.present(NodeLiveness(away={"n": Away(trio.current_time() - 20)}))
+        assert "waiting for its home node n" in it.verdict().reason
+        assert it.verdict().since_s == pytest.approx(20)
