@@ -63,6 +63,15 @@ def expose(
     target = targets.one(args)
     doc = Client().get(target.kind.path(how["namespace"], target.name))
     name = name or target.name
+    if name == target.name == doc["metadata"].get("labels", {}).get("edgek.dev/compose-service"):
+        own = kinds.find("Service").path(how["namespace"], name)  # Compose has made it.
+        doc = Client().get(own) if Client().exists(own) else doc
+        if doc["kind"] == "Service" and not ports_of(doc):
+            keys = {"host": host or "NAME", "port": target_port or port or "N"}
+            keys |= {key: value for key, value in (("issuer", issuer), ("login", login)) if value}
+            mark = ", ".join(f"{key}: {value}" for key, value in keys.items())
+            hint = f"give it `x-edgek: {{{mark}}}` in the Compose file, and apply that"
+            raise Failure(f"service/{name} belongs to a Compose service, and has no port", hint)
     if host and doc["kind"] == "Service" and name == target.name:
         if target_port or protocol or kind != "ClusterIP":
             raise Failure(f"{target} exists, and is not changed", "give --name for a new Service")

@@ -47,3 +47,18 @@ async def test_a_node_port_beside_a_login_draws_a_warning(edgek):
     asked = ("expose", "pod/web", "--port=81", "--host=a.test", "--login=family", "--dry-run")
     assert "without the login" not in await edgek(*asked)
     assert "without the login" in await edgek(*asked, "--type=NodePort")
+
+
+async def test_a_compose_service_without_ports_is_told_what_to_add_to_its_file(edgek, tmp_path):
+    file, asked = tmp_path / "compose.yaml", ("--port=81", "--host=a.test", "--login=us", "-nshop")
+    file.write_text("name: shop\nservices: {web: {image: x}}")
+    await edgek("apply", "-f", str(file))
+    said = await edgek("expose", "deploy/web", *asked, code=1)
+    assert said == await edgek("expose", "svc/web", *asked, code=1)
+    file.write_text(f"name: shop\nservices: {{web: {{image: x, {said.split('`')[1]}}}}}")
+    await edgek("apply", "-f", str(file))
+    (ingress,) = edgek.world.store.list("Ingress", "shop").docs
+    (rule,) = ingress["spec"]["rules"]
+    assert rule["host"] == "a.test"
+    assert rule["http"]["paths"][0]["backend"]["service"]["port"] == {"number": 81}
+    assert ingress["metadata"]["annotations"][f"{NGINX}auth-secret"] == "us"
