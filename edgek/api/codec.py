@@ -118,7 +118,8 @@ def kind_of(doc: Any) -> Kind:
         )
     kind = KINDS.get(name)
     if kind is None:
-        if message := unsupported.kind_refusal(name):
+        message = unsupported.kind_refusal(name) or unsupported.gitops_refusal(name, str(version))
+        if message:
             raise _refuse("kind", message, "FieldValueNotSupported")
         hint = fields.did_you_mean(name, KINDS.by_name)
         raise _refuse("kind", f"unknown kind {strict.show(name)}", "FieldValueNotSupported", hint)

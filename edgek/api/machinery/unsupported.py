@@ -18,6 +18,7 @@ from functools import cache
 from typing import Any
 
 from edgek.api import registry
+from edgek.api.machinery.rules import show
 
 # The server answers these kinds as requests. They are not stored, so no manifest can hold them.
 REQUESTS: Mapping[str, str] = {
@@ -94,6 +95,21 @@ def kind_refusal(kind: str) -> str:
     if kind in KINDS:
         return f"{kind} is a Kubernetes kind that edgek does not implement yet: {KINDS[kind]}"
     return ""
+
+
+def gitops_refusal(kind: str, api_version: str) -> str:
+    """Like `kind_refusal`, for the kinds of Flux and Argo CD, whose names others use too."""
+    group = api_version.partition("/")[0]
+    is_argo = group == "argoproj.io" and kind in ("Application", "ApplicationSet", "AppProject")
+    if not is_argo and not group.endswith(".fluxcd.io"):
+        return ""
+    way = "leave it out, and make a GitSource for each repository and path; see `edgek help git`"
+    if kind.startswith("Helm"):
+        way = "leave it out, and install the chart with Helm; see `edgek help helm`"
+    elif kind in ("Kustomization", "Application"):
+        way = "replace it with a GitSource that has its repository and path; see `edgek help git`"
+    owner = "Argo CD" if is_argo else "Flux"
+    return f"{show(kind)} is a kind of {owner}, which edgek does not run: {way}"
 
 
 @cache

@@ -171,6 +171,12 @@ def test_null_means_not_said():
         ({"kind": "PodTemplate", "apiVersion": "v1"}, "kind", "edgek does not implement yet"),
         ({"kind": "ServiceMonitor"}, "kind", "annotations prometheus.io/scrape"),
         ({"kind": "ScaledObject"}, "kind", "write an Autoscaler"),
+        ({"kind": "Kustomization", "apiVersion": "kustomize.toolkit.fluxcd.io/v1"}, "kind", "Flux"),
+        ({"kind": "HelmRelease", "apiVersion": "helm.toolkit.fluxcd.io/v2"}, "kind", "help helm"),
+        ({"kind": "Bucket", "apiVersion": "source.toolkit.fluxcd.io/v1"}, "kind", "a GitSource"),
+        ({"kind": "Application", "apiVersion": "argoproj.io/v1alpha1"}, "kind", "of Argo CD"),
+        ({"kind": "Application", "apiVersion": "app.k8s.io/v1beta1"}, "kind", "unknown kind"),
+        ({"kind": "Rollout", "apiVersion": "argoproj.io/v1alpha1"}, "kind", "unknown kind"),
     ],
 )
 def test_documents_of_no_kind(doc, path, part):
