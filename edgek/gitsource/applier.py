@@ -34,6 +34,7 @@ from edgek.settledness import fields
 from edgek.sources.process import file_of
 from edgek.store import preview
 from edgek.store.api import Apply, Delete, Store, Write
+from edgek.util.timeslice import TimeSlice
 
 ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.
 _FIXED = "differs in a field that cannot be changed"
@@ -109,7 +110,8 @@ class Applier:
             return {}
         manifests = tuple(m for key, m in wanted.items() if only is None or key in only)
         manifests = tuple(m for m in manifests if not self._is_left_alone(m))
-        replaced = tuple([(m.key, uid) for m in manifests if (uid := await self._to_replace(m))])
+        due = await self._hooks_due(commit, bool(action.deletes))
+        replaced = tuple([(m.key, u) for m in manifests if (u := await self._to_replace(m, due))])
         going = (*action.deletes, *replaced)
         admitted = await self._committer.admitted(before.file, manifests, going)
         if not home.may_act(self._source, self._cache.snapshot, me := self._config.node_name):
@@ -130,19 +132,33 @@ class Applier:
         left = (k for k in self.listed if k not in wanted and k not in before.objects)
         return {
             "Deleted": [f"{k} has left the repository" for k, _ in action.deletes],
-            "Replaced": [f"{k} could not be changed in place" for k, _ in replaced],
+            "Replaced": [f"{k} runs again as a new Job" for k, _ in replaced],
             "NotDeleted": [f"{k} was not created by this GitSource" for k in left if self._uid(k)],
         }
 
     def _is_left_alone(self, manifest: Manifest) -> bool:
         return bool(marks.left_alone(manifest.obj, self._cache.snapshot.find(manifest.key)))
 
-    async def _to_replace(self, manifest: Manifest) -> str:
+    async def _hooks_due(self, commit: Commit, deletes: bool) -> Collection[ObjectKey]:
+        """The hooks that run again because the commit is new and changes something. They are
+        written with the record that names the commit, so it is never new twice."""
+        if commit.id == self.commit or not self.applied.hash:  # There is no record, or two.
+            return ()
+        find, turn = self._cache.snapshot.find, TimeSlice()
+        due = [key for key, m in commit.manifests.items() if marks.is_due_again(m.obj, find(key))]
+        for manifest in commit.manifests.values() if due else ():
+            if deletes or await self.drift(manifest):
+                return due
+            await turn.rest()
+        return ()
+
+    async def _to_replace(self, manifest: Manifest, due: Collection[ObjectKey]) -> str:
         """The uid of the stored object if a new one must and may take its place, or ""."""
         old = self._store.get(manifest.key) if marks.is_replaceable(manifest.obj) else None
         if old is None or old["metadata"].get("finalizers"):  # A deletion would not remove it.
             return ""
-        return old["metadata"]["uid"] if await self.drift(manifest) == _FIXED else ""
+        is_needed = manifest.key in due or await self.drift(manifest) == _FIXED
+        return old["metadata"]["uid"] if is_needed else ""
 
     def _awaited(self, listed: Collection[ObjectKey]) -> Callable[[ObjectKey], str]:
         """As `Committer.awaited`, with the reasons that only a GitSource has."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
+from edgek.api.kinds.job import Job
 from edgek.api.meta import Object, ObjectKey
 
 _FLUX, _ARGO = "kustomize.toolkit.fluxcd.io/", "argocd.argoproj.io/"
@@ -18,7 +19,8 @@ def _all(key: str, values: str) -> _Marks:
     return {(key, value) for value in values.split()}
 
 
-_DURING_SYNC = _all(_HOOKS[0], "presync sync postsync") | _all(
+_EACH_SYNC = _all(_HOOKS[0], "presync sync postsync")
+_DURING_SYNC = _EACH_SYNC | _all(
     _HOOKS[1], "pre-install post-install pre-upgrade post-upgrade crd-install"
 )
 _REPLACE = {(f"{_FLUX}force", "enabled"), *_all(_OPTIONS, "replace=true force=true")}
@@ -45,6 +47,13 @@ def is_replaceable(obj: Object) -> bool:
     return obj.KIND == "Job" and bool(_marks(obj) & (_REPLACE | _DURING_SYNC))
 
 
+def is_due_again(obj: Object, stored: Object | None) -> bool:
+    """Whether it is a sync hook of Argo CD that has finished. One that runs is not interrupted."""
+    ended = stored.status.conditions if isinstance(stored, Job) else ()
+    has_ended = any(c.type in ("Complete", "Failed") and c.status == "True" for c in ended)
+    return has_ended and bool(_marks(obj) & _EACH_SYNC)
+
+
 def left_alone(obj: Object, stored: Object | None) -> str:
     """The mark for which the object is not written, or ""."""
     own = _marks(obj)
@@ -68,6 +77,8 @@ def warnings(
                 text += ", as only a Job is replaced"
             elif key in _HOOKS or key.endswith(("/sync-wave", "-weight")):
                 text = f"{key} sets no order, as a commit is applied at once"
+                if key in _HOOKS and obj.KIND == "Job" and not _marks(obj) & _EACH_SYNC:
+                    text += ", and the Job runs again only when it changes"
             found.setdefault(text, []).append(obj.key)
     for text, (first, *more) in found.items():
         yield f"{first}{f' and {len(more)} more' if more else ''}: {text}"

@@ -3,12 +3,14 @@
 import json
 
 import pytest
+import trio
 
+from edgek.api.kinds.gitsource import SYNC
 from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Delete
-from tests.shell.gitsource.test_task import following, key
-from tests.support.gitkit import maps
+from edgek.store.api import Delete, PutStatus
+from tests.shell.gitsource.test_task import POLL_S, SITE, World, following, key
+from tests.support.gitkit import gitsource, maps
 from tests.support.jobkit import job_doc
 
 FLUX, ARGO = "kustomize.toolkit.fluxcd.io/", "argocd.argoproj.io/"
@@ -141,3 +143,44 @@ async def test_each_ignored_mark_is_named():
             f"{ARGO}sync-wave sets no order, as a commit is applied at once",
             f"{FLUX}ssa has no effect",
         ]
+
+
+async def finish(it, how="Complete"):
+    await it.write(PutStatus(JOB, {"conditions": [{"type": how, "status": "True"}]}))
+    return uid(it)
+
+
+async def test_a_finished_sync_hook_runs_once_for_each_commit_that_changes_something():
+    hook, world = job("one", {f"{ARGO}hook": "PostSync"}), World()
+    async with world.agent() as it:
+        it.git.push(hook + maps("a", "b"))
+        await it.apply(gitsource(selfHeal=True))
+        first = await finish(it)
+        await it.push(f"# a comment\n{hook}" + maps("a", "b"))
+        assert uid(it) == first
+        await it.push(hook + maps("a", "b", value="2"))
+        assert (second := await finish(it, "Failed")) != first
+        await it.push(hook + maps("a", value="2"))
+        assert (third := await finish(it)) != second
+        await it.write(Delete(key("a")))
+        assert (it.values(), uid(it)) == ({"a": "2"}, third)
+    await world.write(Delete(key("a")))
+    await world.edit(SITE, lambda doc: doc["metadata"]["annotations"].update({SYNC: "now"}))
+    async with world.agent() as it:
+        await trio.sleep(POLL_S)
+        assert (it.values(), uid(it), it.verdict().state) == ({"a": "2"}, third, "Settled")
+
+
+@pytest.mark.parametrize("marks", [FORCE, {"helm.sh/hook": "pre-install"}])
+async def test_another_finished_job_does_not_run_again(marks):
+    async with following(job("one", marks)) as it:
+        first = await finish(it)
+        await it.push(job("one", marks) + maps("a"))
+        assert (it.values(), uid(it)) == ({"a": "1"}, first)
+        assert marks == FORCE or "only when it changes" in it.status().warnings[0]
+
+
+async def test_a_hook_with_a_generated_name_is_refused():
+    hook = job("one", {f"{ARGO}hook": "Sync"}).replace('"name": "work"', '"generateName": "w-"', 1)
+    async with following(hook) as it:
+        assert "set metadata.name" in it.verdict().reason
