@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 
 from attrs import evolve
 
@@ -19,6 +20,7 @@ from edgek.api.kinds.endpoints import Endpoints
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.kinds.node import BACKENDS_REACHED, PORT_IN_USE, ROUTE_REFUSED, ROUTES_SERVED
 from edgek.api.kinds.service import HEADLESS, ip_families
+from edgek.api.machinery.times import from_wire
 from edgek.api.meta import LabelSelector, ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
@@ -82,14 +84,17 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
 
 
 def failing_verdict(snapshot: Snapshot, key: ObjectKey, now: float) -> Settled | None:
-    """Return the fault if a host's proxy keeps failing to connect for the routes of `key`."""
+    """Return the fault if a host's proxy keeps failing to get answers for the routes of `key`."""
     for node in snapshot.list(Node):
         name, found = node.metadata.name, get_condition(node.status.conditions, BACKENDS_REACHED)
         if found is not None and name not in snapshot.presence.away:
             for line in (found.message or "").split(" | "):
                 if line.startswith(f"{key}: "):
-                    fault, _, remedy = line.removeprefix(f"{key}: ").partition("; ")
-                    since_s = seconds_since(found.last_transition_time, now)
+                    said, _, at = line.removeprefix(f"{key}: ").partition(" (since ")
+                    fault, _, remedy = said.partition("; ")
+                    since_s = 0.0
+                    with suppress(ValueError):
+                        since_s = seconds_since(from_wire(at.removesuffix(")")), now)
                     reason = f"its requests fail on host {name}: {fault}"
                     return Settled(UNSETTLED, reason, since_s, remedy=remedy)
     return None

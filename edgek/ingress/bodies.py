@@ -17,6 +17,8 @@ def rules(limit: BodyLimit) -> Iterator[str]:
     yield f"{answer(413, 'the body is too large')} if {{ req.body_size gt {size} }}"
     yield f"filter lua.body_limit {size}"
     yield "http-after-response set-status 413 if { var(txn.too_large) -m found }"
+    text = "%[var(txn.too_large,0),iif(the body is too large,the request is not valid)]"
+    yield f'http-error status 400 content-type text/plain lf-string "{text}"'
 
 
 def sections(routes: Iterable[Route], put: Put) -> list[str]:

@@ -1,32 +1,36 @@
-"""Finds the backends and login servers to which HAProxy cannot connect, and reports their routes.
+"""Finds the backends and login servers that HAProxy cannot use, and reports their routes.
 
 HAProxy logs each request that no server answered to a socket, so the agent does nothing while all
-is well. Only a failure to connect counts: until then the server has seen nothing of the request, so
-neither a client nor the application's answer can cause it. The agent then tries the same connection
-until it succeeds. That finds the cause, and ends the report on a host that gets no more requests.
+is well. A client can cause such a line, so it counts only while the agent's own attempts fail too.
+The agent connects, and if the server took a request without answering, it also sends a request, to
+which any status will do. That finds the cause, and ends the report without further clients.
 
 Source: HAProxy 2.6 configuration manual, §8.5 (termination states).
 """
 
 from __future__ import annotations
 
+import math
 import re
 import ssl
+import time
 from collections.abc import Mapping
 from pathlib import Path
 
 import trio
-from attrs import define
+from attrs import define, evolve
 
+from edgek.api.machinery.times import epoch_to_wire
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
-from edgek.ingress.haproxy import CONNECT_S, LOG_SOCKET
+from edgek.ingress.haproxy import CONNECT_S, IDLE_S, LOG_SOCKET
+from edgek.ingress.logins import ANSWER_S
 from edgek.ingress.servers import name_of
 from edgek.node.health import BACKENDS, HealthRegistry
-from edgek.routes.model import Backend, BackendTls, Routes
+from edgek.routes.model import Backend, BackendTls, ForwardLogin, Routes
 from edgek.routes.targets import slices_of
 
-FAILURES_MIN, FAILING_S = 3, 10.0  # It takes so many over so long, with no connection between them.
+FAILURES_MIN, FAILING_S = 3, 10.0  # It takes so many over so long, with no success between them.
 FORGET_S = 600.0  # for failures that were too few
 PROBE_S_MIN, PROBE_S_MAX = 1.0, 10.0  # The pause grows with the time since the last failure.
 READ_S = 0.01  # between two lines; the kernel drops the rest of a flood
@@ -41,6 +45,15 @@ HANDSHAKE = (
     "the TLS handshake with {} fails",
     "if it speaks plain HTTP, remove backend-protocol or the BackendTLSPolicy, or write http:// "
     "for a login server",
+)
+ONLY_TLS = (
+    "{} speaks TLS on that port",
+    "write https:// for a login server, annotate an Ingress with nginx.ingress.kubernetes.io/"
+    "backend-protocol=HTTPS (or GRPCS), or use a BackendTLSPolicy or an IngressRoute's scheme",
+)
+SILENT = (
+    "{} takes connections but gives no HTTP answer",
+    "restart it if it hangs, or correct the port or protocol, such as backend-protocol for gRPC",
 )
 AUTHORITY = (
     "the certificate of {} has expired, or its CA is not trusted",
@@ -59,6 +72,12 @@ INSIDE = (
     "route to the pods' own Service, or have an administrator list the address in the Endpoints of "
     "a Service without a selector",
 )
+_HTTP2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"  # the preface, with empty SETTINGS
+_OPTIONS = "OPTIONS * HTTP/1.1\r\nHost: localhost\r\n\r\n"  # It names no resource.
+_WEBSOCKET = (  # for a server that ignores all else
+    "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+    "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+)
 _LINE = re.compile(r"(\S\S) (?:\d+\.)?(\S+) (\S+)\n?")  # the format in `haproxy._global`
 
 
@@ -68,6 +87,7 @@ class _Streak:
     last: float
     cause: Fault | None  # None until the agent has tried
     count: int = 0
+    unanswered: bool = False  # The server took some request, so a connection proves nothing.
 
     @property
     def lasting(self) -> bool:
@@ -80,17 +100,27 @@ class Failures:
         self._health = health
         self._servers: dict[str, Backend] = {}  # by their names in HAProxy
         self._users: dict[tuple[str, ObjectKey], bool] = {}  # (server, route) -> for its login
+        self._questions: dict[str, dict[str, float]] = {}  # server -> request -> seconds to wait
+        self._since: dict[str, str] = {}  # by the lines of the report
         self._streaks: dict[str, _Streak] = {}
         self._unusable: Mapping[str, Fault] = {}
         self._scope = trio.CancelScope()
 
     def follow(self, routes: Routes, unusable: Mapping[str, Fault]) -> None:
         """Say what the proxy serves, and which outside names it cannot use."""
-        self._servers, self._users, self._unusable = {}, {}, unusable
+        self._servers, self._users, self._questions, self._unusable = {}, {}, {}, unusable
         for route in routes.routes:
+            logins = {step.server: step for step in route.filters if isinstance(step, ForwardLogin)}
+            wait_s = math.inf if route.timeout_s == 0 else max(route.timeout_s or 0, IDLE_S)
             for backend in route.servers:
                 self._servers[name := name_of(backend)] = backend
                 self._users[name, route.source] = backend not in route.backends
+                asked = self._questions.setdefault(name, {})
+                if login := logins.get(backend):
+                    asked[f"GET {login.path} HTTP/1.1\r\nHost: {login.host}\r\n\r\n"] = ANSWER_S
+                else:
+                    for request in (_HTTP2,) if backend.http2 else (_OPTIONS, _WEBSOCKET):
+                        asked[request] = max(asked.get(request, 0), wait_s)
         self._report()
 
     def close(self) -> None:
@@ -112,7 +142,8 @@ class Failures:
         if (found := _LINE.fullmatch(line)) is None:
             return
         state, name, nowhere = found.groups()
-        name = name if state in ("SC", "sC") else nowhere
+        unanswered = state in ("SH", "sH", "PH")
+        name = name if unanswered or state in ("SC", "sC") else nowhere
         if self._matters(name):
             now = trio.current_time()
             if name not in self._streaks:
@@ -121,6 +152,7 @@ class Failures:
                 nursery.start_soon(self._probe, name)
             streak = self._streaks[name]
             streak.last, streak.count = now, streak.count + 1
+            streak.unanswered |= unanswered
             self._report()
 
     def _matters(self, name: str) -> bool:
@@ -134,11 +166,15 @@ class Failures:
 
     async def _probe(self, name: str) -> None:
         streak = self._streaks[name]
+        await trio.sleep(PROBE_S_MIN)  # Clients must not set the pace.
         while self._matters(name):
             quiet_s = trio.current_time() - streak.last
             # HAProxy does not read /etc/hosts, so its own word on a name counts for a while.
             if streak.cause != UNRESOLVED or quiet_s > 6 * FAILING_S:
-                fault = await _fault(self._servers[name])
+                asked = self._questions[name] if streak.unanswered else {"": 0}
+                if streak.cause == SILENT:  # A long wait would hide that it is back.
+                    asked = {request: min(wait_s, IDLE_S) for request, wait_s in asked.items()}
+                fault = await _fault(self._servers[name], asked)
                 if fault is None or (quiet_s > FORGET_S and not streak.lasting):
                     break
                 if streak.cause not in (fault, UNRESOLVED):
@@ -158,26 +194,50 @@ class Failures:
                 title = alias or (f"Service {server.service}" if server.service else server.address)
                 title = f"the login server ({title})" if is_login else title
                 lines[source] = f"{source}: {fault.format(title)}; {remedy}"
-        said = " | ".join(sorted(lines.values())[:NAMED_MAX])
+        now = epoch_to_wire(time.time())
+        self._since = {line: self._since.get(line, now) for line in sorted(lines.values())}
+        said = " | ".join([f"{line} (since {at})" for line, at in self._since.items()][:NAMED_MAX])
         self._health.report(BACKENDS, ok=not said, reason="Failing", message=said, blocking=False)
 
 
-async def _fault(server: Backend) -> Fault | None:
-    """Connect as HAProxy does, and send no request. None if some endpoint takes the connection."""
-    fault = CONNECT
+async def _fault(server: Backend, asked: Mapping[str, float]) -> Fault | None:
+    """None if some endpoint answers one of the requests."""
+    fault: Fault | None = CONNECT
     for place in [(server.address, server.port)] if server.address else server.endpoints or ():
-        fault = CONNECT
-        try:
-            with trio.fail_after(2 * CONNECT_S):
-                async with await trio.open_tcp_stream(*place) as stream:
-                    if tls := server.tls:
-                        fault, host = HANDSHAKE, tls.host or None
-                        secure = trio.SSLStream(stream, _context(tls), server_hostname=host)
-                        await secure.do_handshake()
+        for request, wait_s in asked.items():
+            if (fault := await _attempt(server, place, request, wait_s)) is None:
+                return None
+        if fault == SILENT and not server.tls:
+            fault = SILENT if await _attempt(evolve(server, tls=BackendTls()), place) else ONLY_TLS
+    return fault
+
+
+async def _attempt(
+    server: Backend, place: tuple[str, int], request: str = "", wait_s: float = 0
+) -> Fault | None:
+    """Connect as HAProxy does. Without a request, that is all."""
+    fault = CONNECT
+    stream: trio.abc.Stream
+    try:
+        with trio.fail_after(2 * CONNECT_S) as limit:
+            async with await trio.open_tcp_stream(*place) as stream:
+                if tls := server.tls:
+                    fault, context = HANDSHAKE, _context(tls)
+                    context.set_alpn_protocols(["h2"] if server.http2 else [])
+                    stream = trio.SSLStream(stream, context, server_hostname=tls.host or None)
+                    await stream.do_handshake()
+                if not request:
                     return None
-        except (OSError, ValueError, trio.BrokenResourceError, trio.TooSlowError) as error:
-            if isinstance(cause := error.__cause__, ssl.SSLCertVerificationError):
-                fault = HOST_NAME if "mismatch" in cause.verify_message else AUTHORITY
+                fault, limit.deadline = SILENT, trio.current_time() + wait_s
+                await stream.send_all(request.encode())
+                answer = b""
+                while len(answer) < 4 and (more := await stream.receive_some()):
+                    answer += more
+                if answer[3:4] == b"\4" if server.http2 else answer.startswith(b"HTTP"):
+                    return None
+    except (OSError, ValueError, trio.BrokenResourceError, trio.TooSlowError) as error:
+        if isinstance(cause := error.__cause__, ssl.SSLCertVerificationError):
+            fault = HOST_NAME if "mismatch" in cause.verify_message else AUTHORITY
     return fault
 
 

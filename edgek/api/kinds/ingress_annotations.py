@@ -279,7 +279,12 @@ def warnings(doc: Mapping[str, Any]) -> Iterator[str]:
 
 
 def ignored_message(found: Annotations) -> str:
-    return f"edgek ignores {named(list(found.ignored))}" if found.ignored else ""
+    keys = [key for key in found.ignored if key.removeprefix(TRAEFIK) not in found.given]
+    said = [f"edgek ignores {named(keys)}"] if keys else []
+    if len(keys) < len(found.ignored):
+        other = 443 if 80 in found.ports else 80
+        said.append(f"it is also served on port {other}, unless another Ingress has the path there")
+    return "; ".join(said)
 
 
 def named(keys: list[str]) -> str:

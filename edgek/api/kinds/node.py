@@ -24,7 +24,7 @@ IMAGES_IMPORTED = "ImagesImported"  # only while an archive in images-import is 
 ROUTES_SERVED = "RoutesServed"  # only while the host's proxy does not have the routes
 PORT_IN_USE = "PortInUse"  # its reason, if the proxy does not get a port of the host
 ROUTE_REFUSED = "RouteRefused"  # its reason, if the proxy lacks only those that the message names
-# Only while the host's proxy cannot connect for some routes: "KEY: fault; remedy | KEY: ...".
+# Only while the host's proxy gets no answers for some routes: "KEY: fault; remedy (since T) | ...".
 BACKENDS_REACHED = "BackendsReached"
 STORES_EQUAL = "StoresEqual"  # only while this store differs from another member's
 NAMES_RESOLVE = "NamesResolve"  # only while no name server answers the pods' outside queries

@@ -32,15 +32,16 @@ async def test_a_body_without_a_length_is_limited(world, version):
 
     async def upload(size):
         argv = ["curl", "-sk", "--noproxy", "*", version, "-T", "-", "-H", "Host: web.test"]
+        argv += ["--expect100-timeout", "0.1"]
         argv += [
-            "-o",
-            "/dev/null",
             "-w",
             "%{http_code}",
             f"https://{GATEWAY}:{world.config.https_port}/x",
         ]
         done = await trio.run_process(argv, stdin=b"~" * size, capture_stdout=True, check=False)
-        return int(done.stdout)
+        cut = (b"000", b"413") if version == "--http2" else (b"000",)  # by a reset
+        assert done.stdout in (b"200", b"the body is too large413", *cut)
+        return int(done.stdout[-3:])
 
     stored = []
     world.put(service("web", ONE))

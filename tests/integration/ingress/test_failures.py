@@ -1,10 +1,13 @@
-"""What the real HAProxy cannot connect to is reported, and Services without a cluster IP work."""
+"""What the real HAProxy gets no answer from is reported, and Services without a cluster IP work."""
 
 import base64
+import itertools
+import re
 import socket
 import ssl
 from contextlib import asynccontextmanager, suppress
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -18,7 +21,7 @@ from edgek.api.kinds.endpointslice import (
     EndpointPort,
     EndpointSlice,
 )
-from edgek.ingress import aliases, failures, task
+from edgek.ingress import aliases, failures, logins, task
 from edgek.node.health import BACKENDS
 from edgek.routes.model import Backend, BackendTls, ForwardLogin, Match, Route, Routes
 from tests.integration.ingress.test_counters import get
@@ -166,6 +169,8 @@ async def test_neither_clients_nor_answers_nor_a_stray_failure_are_reported(worl
             await stream.send_all(b"HTTP/1.1 503 Busy\r\nContent-Length: 0\r\n\r\n")
         elif path == b"/bad":
             await stream.send_all(b"nonsense\r\n\r\n")
+        elif path != b"/end":
+            await stream.send_all(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n")
 
     world.put(ingress(root="web", stray="stray", stopped="stopped"))
     for obj in (service("web", ONE), service("stray", TWO), service("stopped", THREE)):
@@ -185,6 +190,93 @@ async def test_neither_clients_nor_answers_nor_a_stray_failure_are_reported(worl
                     await rude.send_all(sent)
             await trio.sleep(0.1)
         assert changes == []
+
+
+async def test_a_server_that_gives_no_answer_is_told_from_one_that_does(
+    world, monkeypatch, tmp_path
+):
+    async def hang(stream):
+        if not mended:
+            await trio.sleep_forever()
+        await plain(stream)
+
+    async def slow(stream):
+        await trio.sleep(0.7)  # too long for one of its routes, and for the default
+        await plain(stream)
+
+    async def websocket(stream):
+        if b"Upgrade: websocket" in await read_head(stream):
+            await stream.send_all(b"HTTP/1.1 101 Switching Protocols\r\n\r\n")
+
+    async def grpc(stream):
+        if (await stream.receive_some()).startswith(b"PRI"):
+            await stream.send_all(b"\0\0\0\4\0\0\0\0\0")
+            await trio.sleep_forever()
+
+    def route(name, backend, login=None, timeout_s=0.1):
+        source, filters = ingress().key._replace(name=name), ()
+        if login:
+            filters = (ForwardLogin(login, "login", "/auth"),)
+        match = Match(path=f"/{name}")
+        return Route(source, "web.test", match, filters, (backend,), timeout_s=timeout_s)
+
+    def lines():
+        return dict(re.findall(r"default/(\S+): ([^|]+\))", said(world)))
+
+    handlers = {"tls": plain, "hang": hang, "login": hang, "slow": slow, "ws": websocket}
+    handlers |= {"grpc": grpc, "both": plain}
+    at = {
+        name: Backend("default", name, 8080, f"127.81.4.{number}", http2=name == "grpc")
+        for number, name in enumerate(handlers, 1)
+    }
+    served = [route(name, at[name]) for name in ("tls", "hang", "slow", "ws", "grpc")]
+    served += [route("no-h2", evolve(at["grpc"], http2=False))]
+    served += [route("login", at["slow"], at["login"]), route("tls-login", at["slow"], at["both"])]
+    asked, mended = [each.match.path for each in served], False
+    served += [route(f"long-{name}", at[name], timeout_s=9) for name in ("slow", "ws", "grpc")]
+    monkeypatch.setattr(task, "_wanted", lambda _: Routes(tuple(served)))
+    monkeypatch.setattr(failures, "CONNECT_S", 0.5)
+    monkeypatch.setattr(failures, "IDLE_S", 0.2)
+    monkeypatch.setattr(failures, "ANSWER_S", 0.2)
+    monkeypatch.setattr(logins, "ANSWER_S", "200m")  # The unit becomes ms.
+    monkeypatch.setattr(failures, "time", Mock(time=itertools.count().__next__))
+    context, pair = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), key_pair()
+    (tmp_path / "pem").write_bytes(b"".join(map(base64.b64decode, pair.values())))
+    context.load_cert_chain(tmp_path / "pem")
+    for name, backend in at.items():
+        world.put(endpoints(name, backend.address))
+    async with running(world) as nursery:
+        for name, handle in handlers.items():
+            await listen(nursery, at[name].address, handle, name in ("tls", "both") and context)
+
+        async def fails(path):
+            assert (await get(world, path))[0] in (502, 504), path
+
+        seen = set()
+        world.board.listen(lambda: seen.update(lines().items()))
+        end = trio.current_time() + 1
+        while len(lines()) < 5 or trio.current_time() < end:
+            async with trio.open_nursery() as clients:
+                for path in asked:
+                    clients.start_soon(fails, path)
+        silent = "takes connections but gives no HTTP answer"
+        assert {(name, line.partition(";")[0]) for name, line in seen} == {
+            ("tls", "Service tls speaks TLS on that port"),
+            ("tls-login", "the login server (Service both) speaks TLS on that port"),
+            ("hang", f"Service hang {silent}"),
+            ("login", f"the login server (Service login) {silent}"),
+            ("no-h2", f"Service grpc {silent}"),
+        }
+        assert len({line.partition("(since")[2] for _, line in seen}) == len(seen) == 5
+        mended = True
+        while len(lines()) > 3:  # noqa: ASYNC110
+            await trio.sleep(0.05)
+        assert set(lines()) == {"tls", "tls-login", "no-h2"}
+        secure = {name: evolve(at[name], tls=BackendTls()) for name in ("tls", "both")}
+        served[:] = [route("tls", secure["tls"], secure["both"], timeout_s=9)]
+        world.put(ingress(root="tls"))
+        await answers(world, "/tls", (200, ""))
+        assert not said(world)
 
 
 async def test_a_headless_service_follows_its_ready_endpoints_without_a_reload(world):

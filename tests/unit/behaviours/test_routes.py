@@ -10,6 +10,7 @@ from edgek.api.apps import Deployment
 from edgek.api.core import Secret, Service
 from edgek.api.ingress import Ingress
 from edgek.api.kinds.node import BACKENDS_REACHED, ROUTE_REFUSED, ROUTES_SERVED
+from edgek.api.machinery.times import epoch_to_wire
 from edgek.api.machinery.validation import warnings
 from edgek.api.meta import Condition
 from edgek.api.networkpolicy import NetworkPolicy
@@ -226,10 +227,9 @@ def test_a_route_that_haproxy_refuses_unsettles_only_its_ingress(cluster, named,
 @pytest.mark.parametrize("name", ["web", "web2"])
 def test_requests_that_keep_failing_unsettle_only_their_ingress(cluster, name):
     applied(*SITE)(cluster)
-    node, message = (
-        cluster.node("n2"),
-        f"Ingress a/web: no; no | Ingress default/{name}: down; mend",
-    )
+    node, (old, new) = cluster.node("n2"), (epoch_to_wire(cluster.now - s) for s in (56, 14))
+    message = f"Ingress a/web: no; no (since {old}) | "
+    message += f"Ingress default/{name}: down; mend (since {new})"
     failing = Condition(type=BACKENDS_REACHED, status="False", reason="Failing", message=message)
     conditions = (*node.status.conditions, failing)
     cluster.commit(*put_status(node, evolve(node.status, conditions=conditions)))
@@ -237,6 +237,7 @@ def test_requests_that_keep_failing_unsettle_only_their_ingress(cluster, name):
     if name == "web":
         told = ("Unsettled", "its requests fail on host n2: down", "mend")
         assert (found.state, found.reason, found.remedy) == told
+        assert 14 <= found.since_s < 15
     else:
         assert found.state == "Settled"
 

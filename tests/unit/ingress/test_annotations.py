@@ -4,7 +4,7 @@ import pytest
 import yaml
 
 from edgek.api.ingress import Ingress
-from edgek.api.kinds.ingress_annotations import NOBODY, read
+from edgek.api.kinds.ingress_annotations import NOBODY, ignored_message, read
 from edgek.api.machinery.validation import warnings
 from edgek.behaviours.registry import settled
 from edgek.routes.merge import routes
@@ -83,6 +83,15 @@ def test_a_restriction_that_cannot_be_enforced_lets_nobody_in(key: str):
 def test_other_annotations_of_controllers_are_named(key: str, value: str):
     found = read({key: value, "example.com/author": "x", "auth": "x"}, frozenset("/"))
     assert (found.access, found.refusals, found.ignored) == (None, (), (key,))
+
+
+@pytest.mark.parametrize(("name", "other"), [("web", 443), ("websecure", 80)])
+def test_one_entry_point_is_told_that_the_other_port_is_served(name: str, other: int):
+    given = {"traefik.ingress.kubernetes.io/router.entrypoints": name}
+    said = ignored_message(read(given))
+    assert said.startswith(f"it is also served on port {other},")
+    both = ignored_message(read({**given, f"{NGINX}app-root": "/x"}))
+    assert both == f"edgek ignores annotation {NGINX}app-root; {said}"
 
 
 @pytest.mark.parametrize("value", ["", " , ", "lan", "10.0.0.0/33", "fe80::1%x", "::1 !::2", "1"])

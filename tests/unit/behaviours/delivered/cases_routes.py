@@ -201,7 +201,7 @@ CASES = (
         remedy="install haproxy", causes=("Node",),
     ),
     Case(
-        kind="Ingress", field="`rules`", when="A host keeps failing to connect for its requests.",
+        kind="Ingress", field="`rules`", when="A host keeps getting no answer to its requests.",
         healthy=applied(*SITE), broken=failing, words="fail on host n2: it takes no connection",
         remedy="start it",
     ),
