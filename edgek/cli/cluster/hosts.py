@@ -35,7 +35,7 @@ def step(message: str) -> None:
 
 
 class Cluster:
-    """The person's cluster. It is asked by commands, so that sudo can stand in for the group."""
+    """Queries the cluster by running the CLI, with sudo if the user is not in the group edgek."""
 
     def __init__(self) -> None:
         client = Client()
