@@ -10,7 +10,7 @@ from enum import Enum
 from pathlib import Path
 from typing import TypeVar
 
-from attrs import field, frozen
+from edgek.classes import field, frozen
 
 T = TypeVar("T")
 

@@ -16,7 +16,7 @@ from enum import Enum
 from functools import cached_property
 from typing import Protocol
 
-from attrs import field, frozen
+from edgek.classes import field, frozen
 
 
 class State(Enum):

@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import product
 
-from attrs import frozen
-
 from edgek.access import built_in, credentials
 from edgek.access.principal import AUTHENTICATED, MASTERS, Principal
 from edgek.api.kinds.rbac import (
@@ -25,6 +23,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.api.selectors import matches
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.errors import Forbidden
 
 ACCOUNT_PREFIX = "system:serviceaccount:"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from attrs import field, frozen
+from edgek.classes import field, frozen
 
 MASTERS = "system:masters"
 AUTHENTICATED = "system:authenticated"

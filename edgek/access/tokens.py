@@ -16,13 +16,13 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import orjson
-from attrs import frozen
 
 from edgek.access.principal import AUTHENTICATED, Principal
 from edgek.api.machinery import times
 from edgek.api.machinery.rules import subdomain_problem
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.spec import DEFAULT_ACCOUNT
+from edgek.classes import frozen
 from edgek.errors import Unauthorized
 from edgek.security import nodekey
 from edgek.store.api import Store

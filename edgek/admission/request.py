@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
-from attrs import field, frozen
-
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.quantity import Resources
 from edgek.api.registry import KINDS
 from edgek.cache.node_liveness import NodeLiveness
+from edgek.classes import field, frozen
 from edgek.config import Config
 from edgek.errors import EdgekError, FieldError, Forbidden, Invalid, NotFound
 

@@ -24,7 +24,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import trio
-from attrs import asdict, define, evolve, frozen
 
 from edgek import __version__
 from edgek.agent import differences
@@ -33,6 +32,7 @@ from edgek.api.levels import LEVEL
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.cache import Cache
 from edgek.cache.node_liveness import START_GRACE_S
+from edgek.classes import asdict, define, evolve, frozen
 from edgek.config import Config
 from edgek.controllers.ipam.delegation import is_leaving
 from edgek.controllers.runtime import conflict_events

@@ -7,9 +7,8 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
-from attrs import field, frozen
-
 from edgek.api.meta import LabelSelector
+from edgek.classes import field, frozen
 
 # --- nodes ------------------------------------------------------------------------------------
 

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
-from attrs import field, frozen
-
 from edgek.api.meta import LabelSelector, ObjectMeta
 from edgek.api.quantity import Resources
+from edgek.classes import field, frozen
 
 
 @frozen(kw_only=True)

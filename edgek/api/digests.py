@@ -14,13 +14,13 @@ from hashlib import blake2b
 from typing import Any, TypeVar, cast
 
 import orjson
-from attrs import asdict, evolve, field, fields_dict, frozen
 
 from edgek.api import records, restarts
 from edgek.api.codec import unstructure_part
 from edgek.api.meta import Object
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.workload import Workload
+from edgek.classes import asdict, evolve, field, fields_dict, frozen
 
 PREFIX = f"{records.PREFIX}digests-"  # followed by a hash of the writing node's name
 STAMP = "edgek.dev/image-digests"  # an annotation of the pods: "IMAGE=DIGEST ..."

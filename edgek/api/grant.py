@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 
-from attrs import field, frozen
+from edgek.classes import field, frozen
 
 DEVICE, DOCKER = "device", "docker"
 HOST_NETWORK, PRIVILEGED = "host-network", "privileged"

@@ -6,11 +6,10 @@ One node writes it on every member in one commit, so it outlasts the policy and 
 
 from __future__ import annotations
 
-from attrs import frozen
-
 from edgek.api import records
 from edgek.api.duration import Duration
 from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS, RESTORE, PolicyRollback
+from edgek.classes import frozen
 
 PHASES = (
     "Waiting", "Fetching", "Stopping", "Switching", "Probation", "Reverting", "RolledBack", "Passed"

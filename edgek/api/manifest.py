@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 import attrs
-from attrs import frozen
 
 from edgek.api.files.documents import (
     ERRORS_MAX,
@@ -26,6 +25,7 @@ from edgek.api.machinery import fields
 from edgek.api.machinery.decode import examine, tidy
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS
+from edgek.classes import frozen
 from edgek.errors import FieldError
 
 OBJECTS_MAX = 20_000  # of one file, List items counted

@@ -12,7 +12,8 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 import attrs
-from attrs import field, frozen
+
+from edgek.classes import field, frozen
 
 StrMap = Mapping[str, str]
 IntOrString = int | str

@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 import orjson
-from attrs import asdict, fields_dict, frozen
 
 from edgek.api import digests, records
 from edgek.api.workload import Workload
+from edgek.classes import asdict, fields_dict, frozen
 
 PREFIX = f"{records.PREFIX}offers-"  # followed by a hash of the writing node's name
 SPARED = "edgek.dev/update-only-by-name"  # on a workload; the value is what asks for that

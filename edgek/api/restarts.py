@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterator
 from typing import Any, TypeVar, cast
 
 import orjson
-from attrs import evolve, field, fields_dict, frozen
 
 from edgek.api import records
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.workload import Workload
+from edgek.classes import evolve, field, fields_dict, frozen
 
 PREFIX = f"{records.PREFIX}config-"  # followed by a hash of the writing node's name
 STAMP = "edgek.dev/config-version"  # an annotation of the pods

@@ -14,9 +14,8 @@ import re
 from datetime import UTC, datetime, tzinfo
 from functools import lru_cache
 
-from attrs import frozen
-
 from edgek.api.duration import Duration
+from edgek.classes import frozen
 
 _MACROS = {
     "@yearly": "0 0 1 1 *",

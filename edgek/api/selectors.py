@@ -13,10 +13,10 @@ from contextlib import suppress
 from typing import Any
 
 import attrs
-from attrs import frozen
 
 from edgek.api.machinery import fields
 from edgek.api.meta import LabelSelector, LabelSelectorRequirement, Object, StrMap
+from edgek.classes import frozen
 from edgek.errors import BadRequest
 
 SELECTOR_CHARS_MAX = 8192  # of a typed selector; a request line cannot carry more either

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from attrs import frozen
-
 from edgek.api.container import SecretKeySelector
 from edgek.api.duration import Duration
 from edgek.api.quantity import Quantity
+from edgek.classes import frozen
 
 
 @frozen(kw_only=True)

@@ -11,7 +11,6 @@ from functools import lru_cache
 from typing import Any, TypeVar, cast
 
 import orjson
-from attrs import asdict, evolve, fields_dict, frozen
 
 from edgek.api import digests, records, restarts
 from edgek.api.codec import structure_lenient, unstructure_part
@@ -19,6 +18,7 @@ from edgek.api.groups import PHASES, Group
 from edgek.api.meta import Object
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.workload import Workload
+from edgek.classes import asdict, evolve, fields_dict, frozen
 
 T = TypeVar("T", bound=Object)
 

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from attrs import field, frozen
-
 from edgek.api.claimspec import PersistentVolumeClaimTemplate
 from edgek.api.container import ObjectFieldSelector, ResourceFieldSelector
 from edgek.api.quantity import Quantity
+from edgek.classes import field, frozen
 
 NO_DRIVERS = "edgek has no cloud or storage drivers"
 

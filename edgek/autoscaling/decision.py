@@ -11,10 +11,9 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from attrs import evolve, frozen
-
 from edgek.autoscaling.demand import Demand
 from edgek.autoscaling.policy import Policy, Rules
+from edgek.classes import evolve, frozen
 
 WAKE_S_MAX = 300.0  # A workload that was woken from zero is kept this long for its first ready pod.
 WOKEN_S_MIN = 5.0  # It then stays at least this long, so that the client who woke it gets through.

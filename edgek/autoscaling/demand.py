@@ -5,11 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from attrs import evolve, frozen
-
 from edgek.api.pod import Pod
 from edgek.autoscaling import latency
 from edgek.autoscaling.policy import Policy, Rules, Source
+from edgek.classes import evolve, frozen
 from edgek.util.humanize import binary_size
 
 STALE_S = 10.0  # An older reading is not used.

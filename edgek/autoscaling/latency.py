@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 
-from attrs import evolve, frozen
+from edgek.classes import evolve, frozen
 
 GROWTH_MAX = 4.0
 SETTLE_S = 15.0  # A reading covers the last seconds, so it shows a change only after this time.

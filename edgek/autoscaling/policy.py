@@ -5,8 +5,6 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from attrs import frozen
-
 from edgek.api.autoscalers import AnyAutoscaler
 from edgek.api.kinds.autoscaler import Autoscaler
 from edgek.api.kinds.horizontalpodautoscaler import (
@@ -17,6 +15,7 @@ from edgek.api.kinds.horizontalpodautoscaler import (
 )
 from edgek.api.quantity import Quantity
 from edgek.api.sensors import RequestRateSensor, ResourceSensor, Sensor
+from edgek.classes import frozen
 
 STABILIZATION_S = 60.0
 HPA_STABILIZATION_S = 300  # as in Kubernetes

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.errors import Unavailable
 from edgek.images.store import ImageStore
 from edgek.security.authority import Authority

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
-from attrs import frozen
-
 from edgek.api.grant import Grant
 from edgek.api.kinds.node import NodeDevice
 from edgek.api.meta import Object
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.quantity import Resources
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.config import Config
 from edgek.controllers.ipam.delegation import MemberSelf, PendingAllocations
 from edgek.controllers.partition.failover import Voters

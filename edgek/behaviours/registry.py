@@ -10,8 +10,6 @@ from functools import cache
 from pkgutil import resolve_name
 from typing import Any
 
-from attrs import evolve, frozen
-
 from edgek.api import digests
 from edgek.api.core import Event
 from edgek.api.kinds.backupschedule import BackupSchedule
@@ -25,6 +23,7 @@ from edgek.api.updates import as_run, stamped, update_of
 from edgek.api.workload import MOVED_FROM, Workload
 from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, frozen
 from edgek.controllers.lifecycle import gc
 from edgek.controllers.partition.policy import is_rebalanced
 from edgek.controllers.runtime.disruptions import TRACKING

@@ -24,7 +24,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
 
 import trio
-from attrs import frozen
 
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Event as CoreEvent
@@ -33,6 +32,7 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS
 from edgek.cache.index import Index
 from edgek.cache.node_liveness import NodeLiveness, present_node
+from edgek.classes import frozen
 from edgek.errors import Compacted
 from edgek.store.api import Document, Event, EventType, Listing, Revision, Store, Watcher
 from edgek.store.layout import REVISION_BITS

@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from attrs import define, field, frozen
-
 from edgek.api.meta import ObjectKey
+from edgek.classes import define, field, frozen
 
 CYCLES = 3  # This many cycles within a series' window are an oscillation.
 # An oscillation is over after twice its longest recent pause, but not sooner than this.

@@ -17,13 +17,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from attrs import evolve, field, frozen
-
 from edgek.api.core import Node
 from edgek.api.kinds.node import ANNOUNCING
 from edgek.api.machinery import times
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
+from edgek.classes import evolve, field, frozen
 from edgek.membership import State, View
 from edgek.store.api import Document
 

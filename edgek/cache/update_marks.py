@@ -9,8 +9,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator
 
-from attrs import asdict, evolve, frozen
-
 from edgek.api.apps import TEMPLATE_HASH
 from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -19,6 +17,7 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod, PodSpec
 from edgek.api.updates import Update
 from edgek.api.workload import Workload
+from edgek.classes import asdict, evolve, frozen
 
 # On a workload, after `rollout undo --with-data`: the revision to restore, the number of the
 # update before the undo, and the names of the snapshots.

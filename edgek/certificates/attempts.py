@@ -11,11 +11,11 @@ from hashlib import sha256
 from typing import Any
 
 import orjson
-from attrs import asdict, define, evolve, field, fields_dict, frozen
 
 from edgek.api.advice import namespace_flag
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.records import PREFIX, records_in
+from edgek.classes import asdict, define, evolve, field, fields_dict, frozen
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import Result, Wake
 from edgek.controllers.runtime.writes import edit, with_annotations

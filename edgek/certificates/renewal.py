@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import math
 
-from attrs import evolve, frozen
-
 from edgek.api.advice import namespace_flag
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Node, Secret
@@ -22,6 +20,7 @@ from edgek.certificates.acme.model import Dns01, Http01, Order
 from edgek.certificates.attempts import DAY_S, RETRY, SKEW_S, Record, digest
 from edgek.certificates.issuers import Unusable, decoded
 from edgek.certificates.signing import Bundle, Issue
+from edgek.classes import evolve, frozen
 from edgek.explain.settled import SETTLED, UNSETTLED, Settled
 from edgek.routes.certificates import Validity, pair, validity
 from edgek.routes.issued import solvers

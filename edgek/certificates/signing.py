@@ -8,7 +8,6 @@ from functools import lru_cache
 from ipaddress import ip_address
 from typing import Any
 
-from attrs import field, frozen
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
@@ -26,6 +25,7 @@ from edgek.api.kinds.certificate import (
     CertificateSubject,
 )
 from edgek.certificates.acme.model import Order
+from edgek.classes import field, frozen
 
 BACKDATE_S = 60  # for clients whose clock is a little behind
 REFUSALS = (ValueError, TypeError, UnsupportedAlgorithm)  # what the library raises for bad input

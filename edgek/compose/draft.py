@@ -7,10 +7,9 @@ import re
 from collections.abc import Iterator
 from typing import Any, cast
 
-from attrs import Factory, define, frozen
-
 from edgek.api.files.places import Place, Spot
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
+from edgek.classes import Factory, define, frozen
 from edgek.compose.host import Host
 from edgek.compose.project import Tree
 from edgek.document import Doc

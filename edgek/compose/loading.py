@@ -9,12 +9,11 @@ from collections.abc import Collection, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
-from attrs import evolve, frozen
-
 from edgek.api.files import documents, yamltext
 from edgek.api.files.documents import FILE_BYTES_MAX
 from edgek.api.files.places import FileSpot, Place, Spot, TextError
 from edgek.api.machinery.fields import did_you_mean
+from edgek.classes import evolve, frozen
 from edgek.compose import keys
 from edgek.compose.parsing import Parser, drop_unused
 from edgek.compose.project import Project, Tree

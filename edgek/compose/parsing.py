@@ -6,10 +6,9 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from attrs import evolve, frozen
-
 from edgek.api.files.places import FileSpot, Place, Spot
 from edgek.api.machinery.fields import did_you_mean, item
+from edgek.classes import evolve, frozen
 from edgek.compose import forms
 from edgek.compose.keys import Always, Pairs, Short, Unused, as_written
 from edgek.compose.values import Report, Value, merge

@@ -5,9 +5,8 @@ from __future__ import annotations
 import posixpath
 from typing import Any, Protocol
 
-from attrs import field, frozen
-
 from edgek.api.files.places import Place
+from edgek.classes import field, frozen
 from edgek.errors import FieldError
 
 

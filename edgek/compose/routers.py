@@ -5,11 +5,10 @@ from __future__ import annotations
 import re
 from itertools import permutations, product
 
-from attrs import frozen
-
 from edgek.api.kinds.ingress_annotations import MIDDLEWARES, NGINX, TRAEFIK
 from edgek.api.kinds.middleware import Middleware
 from edgek.api.kinds.traefik_rules import MATCHES_MAX, Match
+from edgek.classes import frozen
 from edgek.compose.draft import Draft, Node, Unit
 from edgek.document import Doc
 

@@ -12,8 +12,7 @@ import socket
 import time
 from collections.abc import Sequence
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.discovery import wire
 
 FOUND_MAX = 256  # distinct responses per query; the rest are ignored

@@ -16,7 +16,7 @@ import re
 import struct
 from hashlib import sha256
 
-from attrs import frozen
+from edgek.classes import frozen
 
 VERSION = 1
 NONCE_BYTES = CLUSTER_BYTES = 8

@@ -12,10 +12,9 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from attrs import evolve, frozen
-
 from edgek.api.core import Service
 from edgek.api.meta import ObjectKey
+from edgek.classes import evolve, frozen
 from edgek.dns import message as m
 from edgek.dns.zone import NEGATIVE_TTL_S, TTL_S, Found, Zone
 

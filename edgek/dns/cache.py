@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.dns import message as m
 
 ENTRIES_MAX = 1024  # distinct names a small node's pods ask for; the least recently used one goes

@@ -19,8 +19,8 @@ from pathlib import Path
 from random import SystemRandom
 
 import trio
-from attrs import frozen
 
+from edgek.classes import frozen
 from edgek.dns import message as m
 from edgek.dns.answers import failure, size_max
 from edgek.dns.cache import ResponseCache, question_key, readdress, truncated

@@ -11,8 +11,7 @@ from __future__ import annotations
 
 from struct import Struct
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.errors import BadRequest
 
 A, NS, CNAME, SOA, PTR, HINFO, TXT, AAAA, SRV, OPT, ANY = 1, 2, 5, 6, 12, 13, 16, 28, 33, 41, 255

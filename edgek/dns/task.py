@@ -16,7 +16,6 @@ from functools import partial
 from random import SystemRandom
 
 import trio
-from attrs import frozen
 
 from edgek.api.apps import EndpointSlice
 from edgek.api.core import Node, Service
@@ -24,6 +23,7 @@ from edgek.api.kinds.service import ALIASES, NETWORKS
 from edgek.api.machinery.dualstack import pair
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.cache import Cache
+from edgek.classes import frozen
 from edgek.config import Config
 from edgek.dns import message as m
 from edgek.dns import outage

@@ -19,8 +19,6 @@ from collections.abc import Callable, Iterable, Iterator
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address
 from typing import Protocol, TypeVar
 
-from attrs import evolve, frozen
-
 from edgek.access.accounts import api_service
 from edgek.api.apps import Endpoint, EndpointSlice
 from edgek.api.core import Namespace, Service
@@ -31,6 +29,7 @@ from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, listed
 from edgek.api.podspec.state import has_docker_names, is_deleting
+from edgek.classes import evolve, frozen
 from edgek.dns import message as m
 from edgek.errors import Invalid
 

@@ -10,9 +10,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from attrs import frozen
-
 from edgek.api.grant import DOCKER, host_command
+from edgek.classes import frozen
 from edgek.config import Config, Encryption
 from edgek.doctor import rootless, start
 from edgek.doctor.programs import broken_python

@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
 import attrs
-from attrs import define, field, frozen
 
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
@@ -24,6 +23,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.pinning import pinned
 from edgek.cache.index import Index
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import define, field, frozen
 from edgek.controllers.runtime.writes import controller_of
 from edgek.controllers.scheduler.needs import needs
 from edgek.controllers.scheduler.placement import Placer, decide, namespaces_of, room_of

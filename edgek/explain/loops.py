@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from attrs import frozen
-
 from edgek.api.autoscalers import AnyAutoscaler, is_paused
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
@@ -19,6 +17,7 @@ from edgek.api.restarts import restarts_of
 from edgek.api.updates import PROBATION, ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.controllers.partition.policy import is_rebalanced
 from edgek.util.humanize import counted
 

@@ -15,14 +15,13 @@ from datetime import datetime
 from hashlib import blake2s
 from typing import Any
 
-from attrs import evolve, field, frozen
-
 from edgek.api.core import Namespace
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.cache.history import Finding
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, field, frozen
 from edgek.controllers.lifecycle.gc import gone_owners
 from edgek.controllers.lifecycle.namespace import REMAINING
 from edgek.controllers.storage.protection import why_protected

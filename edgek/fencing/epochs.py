@@ -25,8 +25,8 @@ from collections.abc import Iterable, Set
 from typing import NamedTuple
 
 import attrs
-from attrs import field, frozen
 
+from edgek.classes import field, frozen
 from edgek.fencing.times import LEASE_S_DEFAULT, LEASE_S_MAX, LEASE_S_MIN, LeaseDurations
 
 VOTERS_MAX = 7  # each renewal contacts all of them; seven tolerate three failures

@@ -21,8 +21,7 @@ from __future__ import annotations
 from collections import deque
 from enum import Enum
 
-from attrs import define, field, frozen
-
+from edgek.classes import define, field, frozen
 from edgek.fencing import messages as m
 from edgek.fencing.claim import NEVER, Grants, deadline
 from edgek.fencing.epochs import NONE, Epoch

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from enum import IntEnum
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.fencing.epochs import Ballot, Epoch
 
 ITEMS_MAX = 64  # identities in one message; a node with more asks in several

@@ -18,8 +18,7 @@ from collections import deque
 from collections.abc import Iterable
 from enum import Enum
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.fencing import messages as m
 from edgek.fencing.epochs import NOBODY, NONE, Ballot, Epoch, joined, majority, settled
 from edgek.fencing.times import RandomSource

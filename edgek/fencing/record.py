@@ -16,8 +16,7 @@ forgotten grant. The stored epoch supplies that duration.
 
 from __future__ import annotations
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.fencing.epochs import NONE, UNDECIDED, Choice, Epoch
 
 TOKENS_RESERVED = 256  # a write per so many new holders; a restart skips as many tokens

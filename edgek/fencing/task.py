@@ -22,8 +22,8 @@ from pathlib import Path
 from random import SystemRandom
 
 import trio
-from attrs import field, frozen
 
+from edgek.classes import field, frozen
 from edgek.errors import BadRequest, EdgekError, Unavailable
 from edgek.fencing import messages as m
 from edgek.fencing import stream as streams

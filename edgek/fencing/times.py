@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from attrs import frozen
+from edgek.classes import frozen
 
 # What Linux lets anybody do to CLOCK_BOOTTIME: adjtimex(2) takes a tick of +-10 % and a frequency
 # of +-500 ppm on top (chrony slews at 8.3 % as shipped), and a quartz adds 100 ppm of its own. A

@@ -20,9 +20,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-from attrs import field, frozen
-
 from edgek.api.meta import ObjectKey
+from edgek.classes import field, frozen
 
 FILES_MAX = 1000  # manifests of one directory; each costs a read at start, and 1 kB of memory
 OBJECTS_MAX = 50_000  # of all files together: what the store of a small machine can hold

@@ -14,9 +14,8 @@ import stat
 from hashlib import blake2b
 from pathlib import Path
 
-from attrs import evolve, frozen
-
 from edgek.api.manifest import Manifest, load
+from edgek.classes import evolve, frozen
 from edgek.errors import FieldError, Invalid
 from edgek.filedrop.core import ManifestFile
 from edgek.util.safe_text import shown as shown

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-from attrs import frozen
-
 from edgek.api.kinds.node import MANIFEST_PENDING
 from edgek.api.meta import ObjectKey
+from edgek.classes import frozen
 from edgek.filedrop.core import Applied, Complain, Elsewhere, ManifestFile
 from edgek.filedrop.listing import Listing
 from edgek.filedrop.reading import NO_PYTHON, is_python, shown

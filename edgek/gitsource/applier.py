@@ -10,8 +10,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Collection, Mapping
 
-from attrs import evolve, frozen
-
 from edgek.admission import gate
 from edgek.admission.batch import Batch
 from edgek.admission.request import field_errors
@@ -22,6 +20,7 @@ from edgek.api.machinery.rules import IMMUTABLE
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
 from edgek.cache.cache import Cache
+from edgek.classes import evolve, frozen
 from edgek.config import Config
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.writes import controller_of

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.gossip.messages import Address
 
 

@@ -17,8 +17,7 @@ import struct
 from collections.abc import Sequence
 from functools import lru_cache
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.errors import BadRequest
 from edgek.membership import State
 

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.gossip.broadcast import Broadcasts
 from edgek.gossip.messages import SEAL_BYTES, Address, Message, encode, encode_header
 from edgek.gossip.settings import PACKET_BYTES_MIN, Settings

@@ -17,8 +17,7 @@ open. It accepts another member's declaration without a probe.
 
 from __future__ import annotations
 
-from attrs import define, field, frozen
-
+from edgek.classes import define, field, frozen
 from edgek.gossip.member import Member
 from edgek.gossip.messages import Ack, Address, Claim, Nack, Ping, PingReq
 from edgek.gossip.outbox import Outbox

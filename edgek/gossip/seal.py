@@ -28,10 +28,10 @@ from collections.abc import Callable
 from enum import Enum
 from hashlib import blake2b
 
-from attrs import define, field, frozen
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from edgek.classes import define, field, frozen
 from edgek.errors import Forbidden
 
 FORMAT = 1

@@ -12,8 +12,7 @@ from __future__ import annotations
 
 import math
 
-from attrs import evolve, frozen
-
+from edgek.classes import evolve, frozen
 from edgek.errors import Invalid
 
 PACKET_BYTES_MIN = 576  # below this one member's record might not fit beside a ping

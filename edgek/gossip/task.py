@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterable, Mapping
 from random import Random, SystemRandom
 
 import trio
-from attrs import evolve, field, frozen
 
+from edgek.classes import evolve, field, frozen
 from edgek.errors import EdgekError, Unavailable
 from edgek.gossip.events import Changed, Clone, Exchanged, NameClash, NameClashEnded
 from edgek.gossip.extension import level_field, with_moved

@@ -19,8 +19,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 
 import trio
-from attrs import frozen
 
+from edgek.classes import frozen
 from edgek.errors import BadRequest, EdgekError, Forbidden, TooLarge, Unavailable
 from edgek.gossip.messages import Address
 from edgek.gossip.outbox import EVERYBODY

@@ -18,8 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from attrs import define, field, frozen
-
+from edgek.classes import define, field, frozen
 from edgek.runtime.image_names import LOCAL
 from edgek.runtime.model import StoredImage
 

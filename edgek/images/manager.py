@@ -20,8 +20,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 import trio
-from attrs import define, field, frozen
 
+from edgek.classes import define, field, frozen
 from edgek.errors import EdgekError, RuntimeFailed
 from edgek.images import advice, architectures
 from edgek.images.access import Access

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import trio
-from attrs import define, frozen
 
+from edgek.classes import define, frozen
 from edgek.errors import RuntimeFailed
 from edgek.runtime.credentials import Credentials
 from edgek.runtime.interface import Runtime

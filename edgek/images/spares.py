@@ -11,8 +11,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
-from attrs import frozen
-
 from edgek.api import digests
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image
@@ -21,6 +19,7 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.pod import Pod
 from edgek.api.workload import OnNodeLost
 from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.classes import frozen
 from edgek.runtime import image_names
 from edgek.scheduling import filters, images
 from edgek.scheduling.demand import NodeUsage

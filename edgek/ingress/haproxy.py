@@ -17,10 +17,9 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Set
 from ipaddress import ip_network
 
-from attrs import field, frozen
-
 from edgek.api.core import Service
 from edgek.api.meta import ObjectKey
+from edgek.classes import field, frozen
 from edgek.ingress import bodies, filters, logins, matching, servers
 from edgek.ingress.access import ranges, spelling_rules
 from edgek.ingress.screening import is_host, screened

@@ -15,8 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.ingress.text import Put, anchored, answer, digest, quoted, undecided
 from edgek.routes.model import Match, Route
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 
-from attrs import field, frozen
+from edgek.classes import field, frozen
 
 FILE = re.compile(r"\b[0-9a-f]{16}\.[a-z]+\b")  # Its name is a digest of its content.
 VERSION = "@VERSION"  # stands for the number that `prepare map` answers

@@ -9,8 +9,6 @@ from __future__ import annotations
 import base64
 from collections.abc import Callable, Iterator, Mapping
 
-from attrs import field, frozen
-
 from edgek.api.core import ConfigMap
 from edgek.api.pod import Pod
 from edgek.api.quantity import Quantity
@@ -23,6 +21,7 @@ from edgek.api.volume import (
     ServiceAccountTokenProjection,
     Volume,
 )
+from edgek.classes import field, frozen
 from edgek.errors import ConfigError
 from edgek.mounts.downward import downward_files
 from edgek.mounts.env import ConfigMaps, Secrets, decode_secret

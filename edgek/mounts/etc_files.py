@@ -11,11 +11,10 @@ from __future__ import annotations
 
 import ipaddress
 
-from attrs import frozen
-
 from edgek.api.pod import Pod, PodDNSConfig
 from edgek.api.podspec.options import HOSTNAME, entries
 from edgek.api.podspec.validation_names import is_word
+from edgek.classes import frozen
 from edgek.errors import ConfigError
 
 # The resolver's own bounds where Kubernetes has them too; glibc before 2.26 reads only six.

@@ -19,14 +19,13 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from attrs import evolve, frozen
-
 from edgek.api import share
 from edgek.api.grant import KEEPS, Grant, host_command
 from edgek.api.kinds.persistentvolume import GRANT_AT, PersistentVolume
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, COMPOSE_UNGRANTED
+from edgek.classes import evolve, frozen
 from edgek.mounts.model import Mount, PathRefused
 
 FOLDER = "folder"

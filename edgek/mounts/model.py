@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.errors import ConfigError
 
 

@@ -25,13 +25,12 @@ import stat
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from attrs import evolve, frozen
-
 from edgek.api.container import Container, VolumeMount
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DOCKER_DEFAULTS
 from edgek.api.volume import EmptyDirVolumeSource, HostPathVolumeSource, Volume
+from edgek.classes import evolve, frozen
 from edgek.config import Config
 from edgek.errors import ConfigError
 from edgek.mounts import etc_files

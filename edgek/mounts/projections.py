@@ -20,9 +20,8 @@ import tempfile
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
-from attrs import frozen
-
 from edgek.api.volume import KeyToPath
+from edgek.classes import frozen
 from edgek.errors import ConfigError
 
 PROJECTION_BYTES_MAX = 1 << 20  # as Kubernetes bounds a ConfigMap or Secret; secrets cost memory

@@ -18,8 +18,7 @@ import stat
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path, PurePosixPath
 
-from attrs import evolve, frozen
-
+from edgek.classes import evolve, frozen
 from edgek.config import Config
 from edgek.mounts.folders import VIEWS
 from edgek.mounts.model import Mount, PathRefused

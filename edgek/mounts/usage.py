@@ -18,11 +18,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from attrs import field, frozen
-
 from edgek.api.container import Container
 from edgek.api.pod import Pod
 from edgek.api.quantity import Quantity
+from edgek.classes import field, frozen
 
 STORAGE, MEMORY = "ephemeral-storage", "Memory"
 MEMORY_BYTES = 64 << 20  # of an emptyDir in memory where no limit at all is known

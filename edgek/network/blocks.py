@@ -15,10 +15,9 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from ipaddress import AddressValueError, IPv4Address, IPv4Network
 
-from attrs import frozen
-
 from edgek.api.cluster import AddressBlocks
 from edgek.api.kinds.addresspool import address_span
+from edgek.classes import frozen
 from edgek.config import Config
 from edgek.errors import Invalid, Unavailable
 

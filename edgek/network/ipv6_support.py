@@ -5,8 +5,7 @@ The dataplane checks once at startup, and everything else uses `Dataplane.ipv6_p
 
 from __future__ import annotations
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.config import Config
 from edgek.errors import NetworkUnavailable
 from edgek.network.nftables.kernel import KernelTable

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_address
 
-from attrs import frozen
-
 from edgek.api.core import Namespace, Node, Service
 from edgek.api.kinds.addresspool import IPAddressPool, L2Advertisement, address_span
 from edgek.api.kinds.service import pool_name
@@ -18,6 +16,7 @@ from edgek.api.machinery.dualstack import family
 from edgek.api.meta import LabelSelector, Object
 from edgek.api.selectors import matches
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.network.blocks import Spans
 
 

@@ -15,9 +15,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from attrs import frozen
-
 from edgek.api.files.documents import read_one
+from edgek.classes import frozen
 from edgek.errors import Invalid, Unavailable
 
 log = logging.getLogger(__name__)

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import trio
-from attrs import frozen
 
 from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.pod import Pod
+from edgek.classes import frozen
 from edgek.node.health import DISK, NEARLY_FULL, NEARLY_FULL_BYTES, HealthRegistry
 from edgek.util.humanize import binary_size
 

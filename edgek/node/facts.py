@@ -9,11 +9,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from attrs import frozen
-
 from edgek import __version__
 from edgek.api.core import NodeSystemInfo
 from edgek.api.quantity import Quantity, Resources
+from edgek.classes import frozen
 from edgek.node.usage import read_text
 
 # uname's names -> Go's, which Kubernetes manifests select by (kubernetes.io/arch)

@@ -11,9 +11,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from attrs import asdict, frozen
-
 from edgek.api.grant import KEEPS, Grant
+from edgek.classes import asdict, frozen
 from edgek.util import atomic
 
 VERSION = 1

@@ -8,10 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
-from attrs import frozen
-
 from edgek.api.core import ContainerImage
 from edgek.api.kinds.node import NodeImages, NodeStorage, NodeVolume
+from edgek.classes import frozen
 
 RUNTIME, NETWORK, STORE, DISK = "runtime", "network", "store", "disk"
 MEMORY, PIDS = "memory", "pids"

@@ -15,8 +15,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from pathlib import Path
 
 import trio
-from attrs import frozen
 
+from edgek.classes import frozen
 from edgek.node.facts import pod_cgroups
 from edgek.node.health import MEMORY, PIDS, HealthRegistry
 from edgek.node.usage import read_text, working_set

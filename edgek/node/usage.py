@@ -12,7 +12,7 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from attrs import field, frozen
+from edgek.classes import field, frozen
 
 OWN_GROUP = "libpod-"  # in the path of a cgroup that Podman made for one container
 CGROUP_MOUNTS = ("sys/fs/cgroup", "sys/fs/cgroup/unified")  # pure v2, hybrid

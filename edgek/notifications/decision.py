@@ -17,9 +17,8 @@ import math
 from collections.abc import Sequence
 from typing import Protocol
 
-from attrs import define, evolve, field, frozen
-
 from edgek.api.kinds.notifier import Notifier, NotifierSpec
+from edgek.classes import define, evolve, field, frozen
 from edgek.controllers.runtime.naming import short_hash
 from edgek.explain.causes import Cause
 from edgek.explain.settled import SETTLING

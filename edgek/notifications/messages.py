@@ -12,11 +12,11 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 
 import orjson
-from attrs import field, frozen
 
 from edgek.api.kinds.notifier import NotifierSpec, NtfyReceiver
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.classes import field, frozen
 from edgek.explain.causes import Cause
 from edgek.explain.settled import NAMED_MAX, named
 from edgek.notifications.record import RESOLVED, TEST, UNSETTLED, UPDATED, WARNING, Told

@@ -6,12 +6,11 @@ import base64
 import re
 from urllib.parse import urlsplit
 
-from attrs import astuple, frozen
-
 from edgek.api.container import SecretKeySelector
 from edgek.api.core import Secret
 from edgek.api.kinds.notifier import Notifier
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import astuple, frozen
 from edgek.controllers.runtime.naming import short_hash
 from edgek.errors import BadRequest, Unavailable
 

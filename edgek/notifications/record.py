@@ -13,11 +13,11 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 import orjson
-from attrs import asdict, evolve, field, fields_dict, frozen
 
 from edgek.api.kinds.notifier import Notifier
 from edgek.api.meta import ObjectKey
 from edgek.api.records import PREFIX, records_in
+from edgek.classes import asdict, evolve, field, fields_dict, frozen
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.store.api import Write

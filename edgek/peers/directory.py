@@ -18,9 +18,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from attrs import frozen
-
 from edgek.api.meta import ObjectKey
+from edgek.classes import frozen
 from edgek.errors import PeerRefused, Removed
 from edgek.security.certificates import Certified
 from edgek.store.api import Store

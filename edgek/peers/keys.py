@@ -17,8 +17,8 @@ from hashlib import blake2b
 from typing import Any
 
 import trio
-from attrs import frozen
 
+from edgek.classes import frozen
 from edgek.errors import Conflict, EdgekError, PeerUnavailable
 from edgek.membership import Membership, Peer, View
 from edgek.peers import frames

@@ -22,8 +22,8 @@ from contextlib import contextmanager
 
 import orjson
 import trio
-from attrs import define, frozen
 
+from edgek.classes import define, frozen
 from edgek.errors import EdgekError, PeerRefused
 from edgek.peers import frames, tls_errors
 from edgek.peers.directory import Directory, PeerIdentity, authenticate

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 import trio
-from attrs import evolve, frozen
 
 from edgek import __version__
 from edgek.api.levels import LEVEL
+from edgek.classes import evolve, frozen
 from edgek.errors import (
     BadRequest,
     EdgekError,

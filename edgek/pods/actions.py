@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import trio
-from attrs import evolve, frozen
 
 from edgek.access import accounts
 from edgek.api import digests, restarts
@@ -32,6 +31,7 @@ from edgek.api.podspec.spec import HostAlias
 from edgek.api.podspec.state import is_evicted
 from edgek.api.updates import update_of
 from edgek.api.workload import GOOD_IMAGES, WORKLOADS, Workload
+from edgek.classes import evolve, frozen
 from edgek.errors import (
     ConfigError,
     EdgekError,

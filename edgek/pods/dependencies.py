@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 import trio
-from attrs import field, frozen
 
 from edgek.api.container import Container, LifecycleHandler
 from edgek.api.core import ConfigMap, Node, Secret
@@ -25,6 +24,7 @@ from edgek.api.podspec.state import is_deleting
 from edgek.api.quantity import Quantity
 from edgek.cache.cache import Cache
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import field, frozen
 from edgek.config import Config
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice

@@ -6,9 +6,9 @@ It also reports the runtime's health. `manager.py` creates and runs the workers 
 from __future__ import annotations
 
 import trio
-from attrs import frozen
 
 from edgek.api.meta import ObjectKey
+from edgek.classes import frozen
 from edgek.controllers.scheduler.priority import priorities
 from edgek.images.store import ImageStore
 from edgek.node.health import RUNTIME, HealthRegistry

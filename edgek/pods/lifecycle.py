@@ -12,9 +12,8 @@ from contextlib import suppress
 from math import inf
 from signal import SIGKILL
 
-from attrs import evolve, frozen
-
 from edgek.api.container import Lifecycle, LifecycleHandler
+from edgek.classes import evolve, frozen
 from edgek.controllers.partition.policy import CUT_OFF
 from edgek.pods.dependencies import Hooks
 from edgek.pods.probes.state import ProbeTasks

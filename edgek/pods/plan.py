@@ -26,12 +26,11 @@ from __future__ import annotations
 
 from math import inf
 
-from attrs import evolve, frozen
-
 from edgek.api.container import Container
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import RESTART, restart_rule
 from edgek.api.podspec.state import AWAITS, is_evicted
+from edgek.classes import evolve, frozen
 from edgek.controllers.partition.policy import CUT_OFF
 from edgek.pods.plan_builder import PlanBuilder
 from edgek.pods.termination import UNWANTED, end, grace_s

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from attrs import field, frozen
-
 from edgek.api.container import Container
 from edgek.api.pod import Pod
+from edgek.classes import field, frozen
 from edgek.runtime.model import Action, Plan, PlanInputs, WaitingReason
 
 

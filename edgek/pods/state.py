@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from attrs import define, evolve, field, frozen
-
 from edgek.api.container import Container
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.classes import define, evolve, field, frozen
 from edgek.mounts.pinned import Pinned
 from edgek.mounts.prepare import Prepared, Source
 from edgek.pods.files import PodFiles

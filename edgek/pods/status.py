@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from attrs import field, frozen
-
 from edgek.api.container import Container
 from edgek.api.kinds.pod import HEALTHY
 from edgek.api.machinery import times
@@ -28,6 +26,7 @@ from edgek.api.pod import (
 )
 from edgek.api.podspec.state import COMPLETED, IN_HOOK, LEASED, has_ended
 from edgek.api.quantity import Resources
+from edgek.classes import field, frozen
 from edgek.runtime.image_names import with_digest
 from edgek.runtime.model import (
     ContainerKind,

@@ -6,9 +6,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import trio
-from attrs import field, frozen
 
 from edgek.api.meta import ObjectKey
+from edgek.classes import field, frozen
 from edgek.errors import Unavailable
 from edgek.pods.state import PodState
 from edgek.pods.worker import PodWorker

@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.printers.ages import age
 from edgek.store.api import Document
 

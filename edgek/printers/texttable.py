@@ -11,9 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-from attrs import define, field, frozen
-
 from edgek.api.registry import Kind
+from edgek.classes import define, field, frozen
 from edgek.printers.tables import EVENT_HOST, NONE, Column
 from edgek.store.api import Document
 

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from attrs import field, frozen
-
+from edgek.classes import field, frozen
 from edgek.replication.registers import Record, seen
 from edgek.replication.topology import wanted
 

@@ -22,8 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.errors import PeerError
 from edgek.replication.comparisons import Comparisons
 from edgek.replication.feeds import Feeds

@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 
-from attrs import field, frozen
-
 from edgek.api.meta import ObjectKey
+from edgek.classes import field, frozen
 from edgek.replication.log import Position
 
 

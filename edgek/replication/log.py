@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from hashlib import blake2b
 from typing import NamedTuple
 
-from attrs import frozen
+from edgek.classes import frozen
 
 FORMAT = 1
 GENESIS = bytes(32)

@@ -24,8 +24,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 import orjson
-from attrs import frozen
 
+from edgek.classes import frozen
 from edgek.replication.hlc import Stamp
 
 Vector = Mapping[str, int]  # origin ("node.epoch") -> highest seq

@@ -16,9 +16,8 @@ from __future__ import annotations
 
 from collections import deque
 
-from attrs import define, field, frozen
-
 from edgek.api.meta import ObjectKey
+from edgek.classes import define, field, frozen
 from edgek.errors import PeerError
 from edgek.replication.foreign import START, Cursor, ForeignStatus, Source
 from edgek.replication.wire import (

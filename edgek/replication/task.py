@@ -26,9 +26,9 @@ from functools import partial
 from typing import Any, Protocol
 
 import trio
-from attrs import define, field, frozen
 
 from edgek.api.meta import Object, ObjectKey
+from edgek.classes import define, field, frozen
 from edgek.errors import Diverged, EdgekError, PeerError, first_of
 from edgek.membership import Membership, Peer, View
 from edgek.replication.copies import Copies, copies

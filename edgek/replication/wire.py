@@ -28,9 +28,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 import orjson
-from attrs import field, frozen
 
 from edgek.api.meta import ObjectKey
+from edgek.classes import field, frozen
 from edgek.errors import PeerError
 from edgek.replication.foreign import ForeignStatus, SnapshotItem
 

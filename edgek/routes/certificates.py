@@ -14,11 +14,10 @@ import ssl
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from attrs import frozen
-
 from edgek.api.core import Secret
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.routes.model import HTTPS, Problem
 
 if TYPE_CHECKING:

@@ -8,8 +8,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from attrs import frozen
-
 from edgek.api.core import Namespace, Secret
 from edgek.api.kinds.gateway import GROUP, PORTS, SERVE, Gateway, GatewayClass, Listener
 from edgek.api.kinds.httproute import HTTPRoute, ParentReference
@@ -18,6 +16,7 @@ from edgek.api.kinds.namespace import NAMESPACE_LABEL
 from edgek.api.meta import Object, ObjectKey, get_condition
 from edgek.api.selectors import matches
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.routes.certificates import pem_of, validity
 from edgek.routes.grants import is_granted
 from edgek.routes.model import Problem

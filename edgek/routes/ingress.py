@@ -16,8 +16,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from attrs import evolve, frozen
-
 from edgek.api.core import Secret, Service, ServicePort
 from edgek.api.ingress import (
     CLASS,
@@ -34,6 +32,7 @@ from edgek.api.kinds.ingress import IngressServiceBackend, backends, class_of
 from edgek.api.kinds.ingress_annotations import ACCESS_UNSUPPORTED, NOBODY, Annotations
 from edgek.api.machinery.rules import show
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, frozen
 from edgek.routes import targets
 from edgek.routes.certificates import covers, pem_of
 from edgek.routes.model import (

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 from typing import Literal
 
-from attrs import field, frozen
-
 from edgek.api.kinds.ingress_annotations import Access
 from edgek.api.meta import ObjectKey
+from edgek.classes import field, frozen
 
 HTTP, HTTPS = 80, 443
 Pairs = tuple[tuple[str, str], ...]

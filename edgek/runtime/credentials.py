@@ -14,9 +14,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatchcase
 from typing import Any
 
-from attrs import evolve, field, frozen
-
 from edgek.api.core import Secret
+from edgek.classes import evolve, field, frozen
 
 CONFIG_JSON, CONFIG = "kubernetes.io/dockerconfigjson", "kubernetes.io/dockercfg"
 _KEYS = {CONFIG_JSON: ".dockerconfigjson", CONFIG: ".dockercfg"}

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from attrs import frozen
+from edgek.classes import frozen
 
 
 @frozen

@@ -13,8 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.runtime.credentials import Credentials
 from edgek.runtime.model import Image, Phase, StoredImage
 

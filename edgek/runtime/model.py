@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from enum import Enum
 
-from attrs import field, frozen
+from edgek.classes import field, frozen
 
 
 class Phase(Enum):

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from attrs import frozen
-
 from edgek.api.container import Container
 from edgek.api.core import Node
 from edgek.api.pod import Pod
 from edgek.api.quantity import Resources
+from edgek.classes import frozen
 
 Amounts = dict[str, int]  # resource name -> cpu in milli, everything else in whole units
 PODS_DEFAULT = 110  # for a node that reports no pod capacity (kubelet's default)

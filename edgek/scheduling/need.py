@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from attrs import field, frozen
-
 from edgek.api.core import Node
 from edgek.api.grant import host_command
+from edgek.classes import field, frozen
 
 
 @frozen

@@ -13,9 +13,8 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Sequence
 from functools import partial
 
-from attrs import frozen
-
 from edgek.api.pod import Pod
+from edgek.classes import frozen
 from edgek.scheduling.demand import NodeUsage, demand
 from edgek.scheduling.filters import refusals
 from edgek.scheduling.topology import Namespaces, Topology

@@ -14,9 +14,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
-from attrs import frozen
-
 from edgek.api.pod import Pod
+from edgek.classes import frozen
 from edgek.scheduling.demand import NodeUsage, demand
 from edgek.scheduling.filters import condition_taints, tolerated
 from edgek.scheduling.images import locality

@@ -19,8 +19,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from attrs import field, frozen
-
+from edgek.classes import field, frozen
 from edgek.errors import Invalid
 from edgek.util.files import read_private, write_private
 

@@ -14,8 +14,7 @@ import datetime as dt
 import re
 from typing import Any
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.errors import Invalid, PeerRefused
 from edgek.security import authority, nodekey
 from edgek.security.authority import Authority

@@ -23,8 +23,8 @@ from collections.abc import Mapping
 from typing import Any
 
 import orjson
-from attrs import field, frozen
 
+from edgek.classes import field, frozen
 from edgek.config import Config
 from edgek.errors import BadRequest, EdgekError, Forbidden, PeerRefused, TokenRefused, Unavailable
 from edgek.node.ranges import unusual

@@ -16,8 +16,7 @@ import os
 from pathlib import Path
 from typing import Any
 
-from attrs import field, frozen
-
+from edgek.classes import field, frozen
 from edgek.errors import BadRequest, Invalid
 from edgek.util import files
 

@@ -16,8 +16,7 @@ import binascii
 from hashlib import blake2b
 from pathlib import Path
 
-from attrs import field, frozen
-
+from edgek.classes import field, frozen
 from edgek.errors import Invalid
 from edgek.util.files import read_private, write_private
 

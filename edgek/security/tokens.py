@@ -24,8 +24,7 @@ from collections.abc import Callable
 from hashlib import sha256
 from typing import Any
 
-from attrs import evolve, field, frozen
-
+from edgek.classes import evolve, field, frozen
 from edgek.errors import BadRequest, EdgekError, Invalid, NotFound, TokenRefused, TooManyRequests
 
 VERSION = 1

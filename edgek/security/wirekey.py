@@ -18,9 +18,8 @@ import binascii
 from functools import lru_cache
 from pathlib import Path
 
-from attrs import field, frozen
-
 from edgek.api.cluster import Member, WireGuard
+from edgek.classes import field, frozen
 from edgek.errors import Invalid
 from edgek.security import nodekey
 from edgek.security.nodekey import NodeKey

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 import trio
-from attrs import frozen
 
 from edgek.admission.batch import Batch
 from edgek.api import codec
@@ -18,6 +17,7 @@ from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
 from edgek.cache.cache import Cache
 from edgek.cache.node_liveness import present_node, present_pod
+from edgek.classes import frozen
 from edgek.config import Config
 from edgek.errors import BadRequest, NotFound
 from edgek.printers import describe_storage

@@ -31,10 +31,9 @@ from __future__ import annotations
 from functools import lru_cache
 from urllib.parse import unquote
 
-from attrs import evolve, frozen
-
 from edgek.api.machinery import unsupported
 from edgek.api.registry import KINDS, Kind
+from edgek.classes import evolve, frozen
 from edgek.errors import EdgekError, NotFound
 
 NATIVE_GROUP = "edgek.dev"

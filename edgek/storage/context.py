@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable, Collection
 from typing import Protocol
 
 import trio
-from attrs import field, frozen
 
 from edgek.api.grant import Grant
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -15,6 +14,7 @@ from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.cache import Cache
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import field, frozen
 from edgek.config import Config
 from edgek.mounts.rootwork import RootWork
 from edgek.node.grants import Grants

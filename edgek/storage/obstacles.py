@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from attrs import frozen
-
 from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
@@ -13,6 +11,7 @@ from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.volume import Volume
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 
 
 @frozen(kw_only=True)

@@ -16,9 +16,8 @@ from collections.abc import Awaitable, Mapping, Sequence
 from enum import Enum
 from typing import Any, NamedTuple, NewType, Protocol
 
-from attrs import field, frozen
-
 from edgek.api.meta import ObjectKey
+from edgek.classes import field, frozen
 from edgek.document import Document as Document
 from edgek.replication.foreign import Flag, ForeignWrite
 from edgek.replication.registers import WriteStamp

@@ -15,9 +15,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from hashlib import sha1
 from typing import Any, NamedTuple, Protocol
 
-from attrs import define, evolve, field, frozen
-
 from edgek.api.meta import ObjectKey
+from edgek.classes import define, evolve, field, frozen
 from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.replication.creations import CREATED, created, witnessed
 from edgek.replication.hlc import ZERO, Hlc, Stamp

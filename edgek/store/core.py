@@ -27,10 +27,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from attrs import frozen
-
 from edgek.api import levels
 from edgek.api.meta import ObjectKey
+from edgek.classes import frozen
 from edgek.config import Config
 from edgek.errors import EdgekError
 from edgek.replication import log as replication_log

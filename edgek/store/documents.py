@@ -19,10 +19,9 @@ from datetime import UTC, datetime
 from functools import cache, lru_cache
 from typing import Any, NamedTuple, cast
 
-from attrs import field, frozen
-
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.classes import field, frozen
 from edgek.replication.registers import Record
 from edgek.store.api import MANAGERS, Document
 

@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from attrs import define, field, frozen
-
 from edgek.api.meta import ObjectKey
+from edgek.classes import define, field, frozen
 from edgek.errors import EdgekError
 from edgek.replication.log import Position
 from edgek.replication.registers import Record

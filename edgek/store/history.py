@@ -11,10 +11,9 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 from uuid import NAMESPACE_URL, uuid5
 
-from attrs import frozen
-
 from edgek.api.levels import LEVEL
 from edgek.api.meta import ObjectKey
+from edgek.classes import frozen
 from edgek.errors import Compacted, StoreUnavailable
 from edgek.replication import log as replication_log
 from edgek.replication.hlc import ZERO, Stamp

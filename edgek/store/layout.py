@@ -29,9 +29,9 @@ from hashlib import blake2b
 from typing import Any, Protocol
 
 import orjson
-from attrs import frozen
 
 from edgek.api.meta import ObjectKey
+from edgek.classes import frozen
 from edgek.errors import BadRequest, StoreUnavailable
 from edgek.replication.log import Position
 from edgek.store.api import EventType, Revision

@@ -18,9 +18,9 @@ from urllib.parse import urlsplit
 
 import h11
 import trio
-from attrs import frozen
 
 from edgek import __version__
+from edgek.classes import frozen
 from edgek.errors import Unavailable
 
 BODY_BYTES_MAX = 1 << 20

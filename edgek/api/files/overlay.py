@@ -24,7 +24,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, get_args, get_origin
 
 import attrs
-from attrs import frozen
 
 from edgek.api import codec
 from edgek.api.files.documents import Written, read_one
@@ -32,6 +31,7 @@ from edgek.api.files.places import Place, Spot, in_file
 from edgek.api.machinery import booleans, fields
 from edgek.api.registry import KINDS, Kind
 from edgek.api.schema.facts import held
+from edgek.classes import frozen
 from edgek.errors import FieldError, Invalid
 
 FILE = "overlay.yaml"

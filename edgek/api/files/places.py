@@ -6,8 +6,7 @@ until there is an error to show. Lines and columns start at 1.
 
 from __future__ import annotations
 
-from attrs import field, frozen
-
+from edgek.classes import field, frozen
 from edgek.errors import FieldError
 
 DEPTH_MAX = 64  # a pod template's deepest field is at 14; each level costs a frame later on

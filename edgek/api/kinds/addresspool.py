@@ -9,11 +9,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address, ip_network
 from typing import Any
 
-from attrs import evolve, field, frozen
-
 from edgek.api.machinery import rules
 from edgek.api.machinery.kind import Kind, fill
 from edgek.api.meta import LabelSelector, Object, wire
+from edgek.classes import evolve, field, frozen
 from edgek.errors import Invalid
 
 RANGES_MAX = 256  # in one pool

@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any
 
-from attrs import field, frozen
-
 from edgek.api.duration import Duration
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, subdomain_problem
@@ -15,6 +13,7 @@ from edgek.api.meta import Condition, Object, ObjectKey, always
 from edgek.api.podspec.replicated import REPLICAS_MAX
 from edgek.api.sensors import Sensor
 from edgek.api.workload import scalable
+from edgek.classes import field, frozen
 from edgek.document import Document
 
 SENSORS_MAX = 16

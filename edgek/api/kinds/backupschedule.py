@@ -6,8 +6,6 @@ import re
 from contextlib import suppress
 from datetime import datetime
 
-from attrs import evolve, field, frozen
-
 from edgek.api import schedule as cron
 from edgek.api.advice import command
 from edgek.api.duration import Duration
@@ -18,6 +16,7 @@ from edgek.api.machinery.kind import Kind, fill
 from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.api.quantity import Quantity
+from edgek.classes import evolve, field, frozen
 
 RUN = "edgek.dev/run"  # A new value starts a run.
 FOLDERS = "edgek.dev/folders"  # If "true", it saves folders and static volumes like other claims.

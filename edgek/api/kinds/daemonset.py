@@ -5,8 +5,6 @@ Source: k8s.io/kubernetes/pkg/apis/apps.
 
 from __future__ import annotations
 
-from attrs import evolve, field, frozen
-
 from edgek.api.kinds.controllerrevision import REVISION_HASH
 from edgek.api.machinery.indexes import selector_pair
 from edgek.api.machinery.kind import Kind, fill
@@ -16,6 +14,7 @@ from edgek.api.podspec import defaults, replicated
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.podspec.validation import pod_template
 from edgek.api.workload import OnNodeLost, Workload
+from edgek.classes import evolve, field, frozen
 
 ROLLING_UPDATE = "RollingUpdate"
 

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from attrs import evolve, field, frozen
-
 from edgek.api.machinery.indexes import selector_pair
 from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings
@@ -16,6 +14,7 @@ from edgek.api.meta import Condition, IntOrString, LabelSelector, always
 from edgek.api.podspec import defaults, replicated
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import OnNodeLost, Workload
+from edgek.classes import evolve, field, frozen
 from edgek.document import Document
 
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterator
 
-from attrs import evolve, field, frozen
-
 from edgek.api.kinds.service import Service
 from edgek.api.machinery.dualstack import IPV4, IPV6
 from edgek.api.machinery.indexes import label_pair
@@ -14,6 +12,7 @@ from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import IMMUTABLE, Findings, label_problem, show
 from edgek.api.meta import Object, ObjectReference, always
 from edgek.api.podspec.validation import PROTOCOLS_REFUSED
+from edgek.classes import evolve, field, frozen
 
 SERVICE_NAME_LABEL = "kubernetes.io/service-name"
 ENDPOINTS_MAX = 1000  # of one EndpointSlice, as Kubernetes

@@ -11,13 +11,12 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from attrs import field, frozen
-
 from edgek.api.kinds.ingress import DEFAULT_CERTIFICATE, host_problem
 from edgek.api.machinery import rules
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import IMMUTABLE, Findings, label_problem, subdomain_problem
 from edgek.api.meta import Condition, LabelSelector, Object, ObjectKey, always, wire
+from edgek.classes import field, frozen
 from edgek.document import Document
 
 GROUP = "gateway.networking.k8s.io"

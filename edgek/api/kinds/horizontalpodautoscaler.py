@@ -8,8 +8,6 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
-from attrs import evolve, field, frozen
-
 from edgek.api.kinds.autoscaler import (
     SENSORS_MAX,
     scaled_target,
@@ -21,6 +19,7 @@ from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, Object, ObjectKey, always
 from edgek.api.quantity import Quantity
+from edgek.classes import evolve, field, frozen
 
 V1, V1_TARGET = "autoscaling/v1", "targetCPUUtilizationPercentage"
 _USE_AUTOSCALER = "use an Autoscaler (edgek.dev/v1), which reads queues, requests and pods' metrics"

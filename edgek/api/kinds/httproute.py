@@ -8,14 +8,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from attrs import field, frozen
-
 from edgek.api.container import HTTPHeader
 from edgek.api.duration import Duration
 from edgek.api.kinds.gateway import GROUP, Listener, check_list, check_reference, gateway_kind
 from edgek.api.kinds.ingress import ANY_HOST, host_problem, path_problem
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Condition, Object, ObjectKey, always, wire
+from edgek.classes import field, frozen
 
 _METHODS = ("GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH")
 _TOKEN = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}")

@@ -11,8 +11,6 @@ import ipaddress
 import re
 from collections.abc import Iterator
 
-from attrs import field, frozen
-
 from edgek.api.kinds import ingress_annotations
 from edgek.api.kinds.ingress_annotations import RESTRICTING
 from edgek.api.machinery.kind import Kind
@@ -23,6 +21,7 @@ from edgek.api.machinery.rules import (
     subdomain_problem,
 )
 from edgek.api.meta import Object
+from edgek.classes import field, frozen
 
 PATH_TYPES = ("Exact", "Prefix", "ImplementationSpecific")
 # What stands for the host name of a rule, and of a certificate, that has none.

@@ -17,10 +17,9 @@ from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import Any
 
-from attrs import evolve, field, frozen
-
 from edgek.api.kinds.certificate import ROUTE_ANNOTATIONS
 from edgek.api.machinery.rules import show
+from edgek.classes import evolve, field, frozen
 
 Networks = tuple[IPv4Network | IPv6Network, ...]
 

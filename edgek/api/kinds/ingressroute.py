@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from attrs import field, frozen
-
 from edgek.api.kinds.certificate import implied_secret
 from edgek.api.kinds.ingress import ANY_HOST
 from edgek.api.kinds.ingress_annotations import CLASS_ANNOTATION, PRIVATE_REMEDY, public_ports
@@ -17,6 +15,7 @@ from edgek.api.kinds.middleware import MiddlewareRef, from_older_group
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, label_problem, subdomain_problem
 from edgek.api.meta import IntOrString, Object, ObjectKey
+from edgek.classes import field, frozen
 
 if TYPE_CHECKING:
     from edgek.api.kinds.traefik_rules import Match

@@ -5,12 +5,11 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from attrs import field, frozen
-
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Condition, Object, StrMap, wire
 from edgek.api.podspec.spec import LocalObjectReference
+from edgek.classes import field, frozen
 
 GROUP = "cert-manager.io"
 CLUSTER_NAMESPACE = "cert-manager"  # holds the Secrets of every ClusterIssuer
@@ -55,7 +54,7 @@ class HTTP01Solver:
     """Proves a name by an answer on port 80."""
 
     ingress: HTTP01Ingress | None = None
-    gateway_http_route: HTTP01Gateway | None = wire("gatewayHTTPRoute")  # noqa: RUF009
+    gateway_http_route: HTTP01Gateway | None = wire("gatewayHTTPRoute")
 
 
 @frozen(kw_only=True)

@@ -10,8 +10,6 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from attrs import evolve, field, frozen
-
 from edgek.api import indexset
 from edgek.api.machinery import fields
 from edgek.api.machinery.indexes import selector_pair
@@ -30,6 +28,7 @@ from edgek.api.podspec.replicated import REPLICAS_MAX, template_selector
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.podspec.validation import pod_template
 from edgek.api.workload import OnNodeLost, Workload
+from edgek.classes import evolve, field, frozen
 
 NAME_LABELS = ("batch.kubernetes.io/job-name", "job-name")
 UID_LABELS = ("batch.kubernetes.io/controller-uid", "controller-uid")

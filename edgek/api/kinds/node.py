@@ -7,14 +7,13 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, ClassVar
 
-from attrs import field, frozen
-
 from edgek.api.grant import Grant
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, qualified_problem
 from edgek.api.meta import PRIMITIVE, Condition, Object, merged, wire
 from edgek.api.podspec.validation import EFFECTS
 from edgek.api.quantity import Resources
+from edgek.classes import field, frozen
 
 ANNOUNCING = "Announcing"  # only while the host carries LoadBalancer addresses, which it lists
 BACKED_UP = "BackedUp"  # A Node has this condition, as False, after a scheduled backup has failed.

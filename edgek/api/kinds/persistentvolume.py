@@ -6,8 +6,6 @@ import posixpath
 from collections.abc import Iterator
 from datetime import datetime
 
-from attrs import evolve, field, frozen
-
 from edgek.api.affinity import NodeSelector
 from edgek.api.kinds.storageclass import StorageClass, directory, reclaim_policy
 from edgek.api.machinery.kind import Kind, fill
@@ -17,6 +15,7 @@ from edgek.api.podspec import validation_volumes as rules
 from edgek.api.podspec.validation_affinity import node_selector
 from edgek.api.quantity import Resources
 from edgek.api.volume import NO_DRIVERS, HostPathVolumeSource, NFSVolumeSource
+from edgek.classes import evolve, field, frozen
 from edgek.document import Document
 
 PROTECTION = "kubernetes.io/pv-protection"  # the finalizer that keeps a volume while it is bound

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import posixpath
 
-from attrs import evolve, field, frozen
-
 from edgek.api.claimspec import PersistentVolumeClaimSpec
 from edgek.api.kinds.persistentvolume import ONLY, file_name
 from edgek.api.kinds.storageclass import directory
@@ -14,6 +12,7 @@ from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, Object, ObjectReference
 from edgek.api.podspec.validation_volumes import claim_spec
 from edgek.api.quantity import Resources
+from edgek.classes import evolve, field, frozen
 
 PROTECTION = "kubernetes.io/pvc-protection"  # the finalizer that keeps a claim while pods use it
 

@@ -6,8 +6,6 @@ import re
 from collections.abc import Iterator
 from datetime import datetime
 
-from attrs import evolve, field, frozen
-
 from edgek.api.container import Container, ResourceRequirements
 from edgek.api.machinery import fields
 from edgek.api.machinery.indexes import all_labels
@@ -18,6 +16,7 @@ from edgek.api.podspec import defaults, options
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.podspec.validation import pod_spec
 from edgek.api.volume import Volume
+from edgek.classes import evolve, field, frozen
 
 CONFIG_CURRENT = "edgek.dev/ConfigCurrent"  # Only False: a container runs on older values.
 DEVICES_ACCESSIBLE = "edgek.dev/DevicesAccessible"  # A pod has it only while it is False.

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from attrs import evolve, field, frozen
-
 from edgek.api.kinds.replicaset import ReplicaSetStatus
 from edgek.api.machinery.indexes import hard_spread, selector_pair
 from edgek.api.machinery.kind import Kind
@@ -13,6 +11,7 @@ from edgek.api.meta import LabelSelector, StrMap
 from edgek.api.podspec import replicated
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import OnNodeLost, Workload
+from edgek.classes import evolve, field, frozen
 from edgek.document import Document
 
 

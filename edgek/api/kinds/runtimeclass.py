@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from attrs import frozen
-
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, label_problem
 from edgek.api.meta import Object
+from edgek.classes import frozen
 
 NVIDIA = "nvidia"  # a handler that CDI specs serve, and a class that needs no object, as on k3s
 NVIDIA_GPU = "nvidia.com/gpu"

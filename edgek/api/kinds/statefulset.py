@@ -5,8 +5,6 @@ Source: k8s.io/kubernetes/pkg/apis/apps.
 
 from __future__ import annotations
 
-from attrs import evolve, field, frozen
-
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim, PersistentVolumeClaimStatus
 from edgek.api.machinery import fields, rules
 from edgek.api.machinery.indexes import selector_pair
@@ -18,6 +16,7 @@ from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.podspec.validation_volumes import claim_spec
 from edgek.api.volume import PersistentVolumeClaimVolumeSource, Volume
 from edgek.api.workload import OnNodeLost, Workload
+from edgek.classes import evolve, field, frozen
 
 POD_NAME = "statefulset.kubernetes.io/pod-name"
 POD_INDEX = "apps.kubernetes.io/pod-index"

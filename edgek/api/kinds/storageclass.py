@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from attrs import field, frozen
-
 from edgek.api.machinery.fields import did_you_mean
 from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings, absolute_path_problem, qualified_problem, show
 from edgek.api.meta import Object, ObjectMeta, StrMap
+from edgek.classes import field, frozen
 from edgek.document import Document
 
 PROVISIONER = "edgek.dev/local"

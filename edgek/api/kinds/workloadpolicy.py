@@ -9,8 +9,6 @@ from __future__ import annotations
 from hashlib import blake2b
 from ipaddress import IPv4Address, IPv4Interface
 
-from attrs import field, frozen
-
 from edgek.api.duration import Duration
 from edgek.api.kinds.cronjob import validate_schedule
 from edgek.api.machinery.kind import Kind
@@ -18,6 +16,7 @@ from edgek.api.machinery.rules import Findings, selector, show, subdomain_proble
 from edgek.api.meta import LabelSelector, Object, StrMap
 from edgek.api.selectors import matches
 from edgek.api.workload import WORKLOADS, OnNodeLost
+from edgek.classes import field, frozen
 
 ON_PARTITION = ("run", "stop", "witness")
 NEWEST_FIRST = "NewestFirst"

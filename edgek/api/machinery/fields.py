@@ -12,9 +12,9 @@ from functools import cache
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
 import attrs
-from attrs import frozen
 
 from edgek.api.meta import Condition, Object
+from edgek.classes import frozen
 
 _CONDITIONS = tuple[Condition, ...]
 

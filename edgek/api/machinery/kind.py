@@ -10,12 +10,11 @@ from collections.abc import Callable, Iterable, Mapping
 from operator import attrgetter
 from typing import Any, TypeVar, cast
 
-from attrs import evolve, field, frozen
-
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import Workload
+from edgek.classes import evolve, field, frozen
 from edgek.document import Document
 
 T = TypeVar("T")

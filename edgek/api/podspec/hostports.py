@@ -10,9 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from ipaddress import IPv6Address
 
-from attrs import evolve, frozen
-
 from edgek.api.kinds.pod import Pod
+from edgek.classes import evolve, frozen
 
 # Marks a Node that allows hostNetwork pods (the grant host-network).
 ALLOWED = "edgek.dev/host-network"

@@ -14,7 +14,6 @@ from functools import cache
 from typing import Any, get_args, get_origin
 
 import attrs
-from attrs import evolve, frozen
 
 from edgek.api.duration import Duration
 from edgek.api.machinery import fields
@@ -25,6 +24,7 @@ from edgek.api.machinery.validation import validate
 from edgek.api.meta import Object
 from edgek.api.quantity import Quantity
 from edgek.api.registry import KINDS
+from edgek.classes import evolve, frozen
 
 Steps = tuple[WireField, ...]  # from a kind down to a field
 _PLAIN: Mapping[Any, Any] = {

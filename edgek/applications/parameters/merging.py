@@ -9,12 +9,11 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
-from attrs import Factory, define, frozen
-
 from edgek.api.files.places import BOOLEAN_WORDS, Place, WordPlace
 from edgek.api.machinery import fields
 from edgek.applications.parameters import scalars
 from edgek.applications.parameters.shapes import Entries, Group, Items, Shape, Single, expected
+from edgek.classes import Factory, define, frozen
 from edgek.errors import FieldError
 
 UNSET: Any = object()

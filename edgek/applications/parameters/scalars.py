@@ -8,12 +8,11 @@ from collections.abc import Callable, Mapping
 from enum import Enum
 from typing import Any
 
-from attrs import frozen
-
 from edgek.api import quantity
 from edgek.api.duration import Duration
 from edgek.api.files.places import BOOLEAN_WORDS
 from edgek.api.quantity import Quantity
+from edgek.classes import frozen
 
 
 @frozen

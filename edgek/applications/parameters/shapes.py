@@ -13,10 +13,10 @@ from enum import Enum
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 import attrs
-from attrs import frozen
 
 from edgek.applications.parameters import scalars, source
 from edgek.applications.parameters.scalars import Scalar
+from edgek.classes import frozen
 from edgek.errors import FieldError
 
 SUPPORTED = (

@@ -6,7 +6,7 @@ import math
 from collections import defaultdict, deque
 from collections.abc import Callable, Hashable, Mapping
 
-from attrs import frozen
+from edgek.classes import frozen
 
 WINDOW_S = 10.0
 

@@ -23,11 +23,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Protocol
 
-from attrs import frozen
-
 from edgek.api.container import SecretKeySelector
 from edgek.api.pod import Pod
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.config import Config
 from edgek.errors import Unavailable
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 import trio
-from attrs import frozen
 
 from edgek.api.kinds.autoscaler import Autoscaler
 from edgek.api.kinds.horizontalpodautoscaler import HorizontalPodAutoscaler
@@ -22,6 +21,7 @@ from edgek.api.podspec.state import is_ready, ready_condition
 from edgek.api.workload import Workload
 from edgek.autoscaling.sensors.interface import Agent, Environment, Reader, Reading
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.node.usage import Sample, between, read_container
 from edgek.pods.usage import Processes
 

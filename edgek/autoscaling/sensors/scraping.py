@@ -9,12 +9,12 @@ from collections.abc import Callable, Hashable
 from itertools import islice
 
 import trio
-from attrs import frozen
 
 from edgek.api.sensors import PodMetric
 from edgek.autoscaling.sensors.broker import TIMEOUT_S
 from edgek.autoscaling.sensors.counters import Labels, Rates, Scrape, Series, Window
 from edgek.autoscaling.sensors.interface import Environment, Reading, SensorError
+from edgek.classes import frozen
 from edgek.util.http_client import Client, HTTPError
 from edgek.util.lazy_import import defer
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from attrs import field, frozen
-
+from edgek.classes import field, frozen
 from edgek.errors import EdgekError
 
 CLEANUP_S = 30  # what the child gets after its deadline, to remove its DNS records

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any
 
 import josepy as jose
-from attrs import frozen
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from requests.utils import parse_header_links
@@ -20,6 +19,7 @@ from requests.utils import parse_header_links
 from edgek.certificates.acme.failures import step
 from edgek.certificates.acme.model import AcmeFailed, Dns01, Http01, Issued, Order, Renewal
 from edgek.certificates.acme.server import Server, refusal, retry_after_s
+from edgek.classes import frozen
 
 PROXIES_S = 20
 _HTTP_HINT = "the name must lead from the CA to port 80 of a host; otherwise use a dns01 solver"

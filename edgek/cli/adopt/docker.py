@@ -12,8 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from graphlib import TopologicalSorter
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.cli.failure import Failure
 from edgek.document import Doc
 

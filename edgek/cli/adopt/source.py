@@ -9,8 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.cli.adopt import compare
 from edgek.cli.adopt.docker import Container
 from edgek.cli.failure import Failure

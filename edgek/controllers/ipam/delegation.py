@@ -29,14 +29,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 
-from attrs import define, evolve, field, frozen
-
 from edgek.api.cluster import AddressBlocks, Member, MemberSpec
 from edgek.api.codec import unstructure
 from edgek.api.core import Node, Service
 from edgek.api.machinery.dualstack import ipv4_of
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import define, evolve, field, frozen
 from edgek.config import Config
 from edgek.controllers.runtime.writes import create, edit, revision
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable

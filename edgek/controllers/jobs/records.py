@@ -10,7 +10,6 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 import orjson
-from attrs import asdict, evolve, field, frozen
 
 from edgek.api import indexset
 from edgek.api.kinds.cronjob import CronJob
@@ -18,6 +17,7 @@ from edgek.api.kinds.job import Job
 from edgek.api.machinery import times
 from edgek.api.meta import Object
 from edgek.api.records import PREFIX, records_in
+from edgek.classes import asdict, evolve, field, frozen
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.store.api import Write

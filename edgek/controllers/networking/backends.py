@@ -10,8 +10,6 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence, Set
 from functools import lru_cache
 
-from attrs import frozen
-
 from edgek.api.core import Node, Service, ServicePort
 from edgek.api.kinds.pod import PORTS_OPEN
 from edgek.api.meta import Condition, StrMap, get_condition
@@ -20,6 +18,7 @@ from edgek.api.pod import Pod
 from edgek.api.selectors import matches
 from edgek.api.workload import WORKLOADS, OnNodeLost, Workload
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.controllers.networking.endpoints import target_port
 from edgek.network.ipam import gateway
 from edgek.network.listeners import TCP

@@ -29,8 +29,6 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address
 from typing import cast
 
-from attrs import evolve, field, frozen
-
 from edgek.admission.service_addresses import HEADLESS, NODE_PORT_TYPES, service_range
 from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import Service, ServicePort
@@ -39,6 +37,7 @@ from edgek.api.kinds.service import MOVE_ADDRESS, held_addresses, ip_families, r
 from edgek.api.machinery.dualstack import DUAL, FAMILIES, IPV4, family, ipv4_of, ipv6_of, origin
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, field, frozen
 from edgek.config import Config
 from edgek.controllers.ipam.delegation import (
     RECOVERY_RETRY_S,

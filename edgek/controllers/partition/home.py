@@ -24,8 +24,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from attrs import frozen
-
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.home import HOME, HOME_PINNED, HOME_REPLACES, oldest
@@ -34,6 +32,7 @@ from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
 from edgek.cache.claims import pinned_node
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.controllers.nodes.disk_pressure import unable
 from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations

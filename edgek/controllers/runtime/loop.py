@@ -22,12 +22,11 @@ from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Any
 
-from attrs import evolve, frozen
-
 from edgek.admission import chain
 from edgek.admission.request import OverLimit
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, frozen
 from edgek.controllers.runtime.events import TokenBucket
 from edgek.controllers.runtime.sharding import Ownership
 from edgek.controllers.runtime.types import Controller, Notice, Result

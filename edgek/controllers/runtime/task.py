@@ -18,13 +18,13 @@ import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 
 import trio
-from attrs import frozen
 
 from edgek.admission import gate
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.cache import Cache
+from edgek.classes import frozen
 from edgek.controllers.nodes.disk_pressure import unable
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.loop import Loop, LoopStatistics

@@ -10,10 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from attrs import frozen
-
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.store.api import Write
 
 

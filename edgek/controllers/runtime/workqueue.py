@@ -21,8 +21,7 @@ from collections import deque
 from collections.abc import Hashable
 from typing import Generic, TypeVar
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.util.backoff import backoff_s
 
 K = TypeVar("K", bound=Hashable)

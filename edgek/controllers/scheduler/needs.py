@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from attrs import evolve, frozen
-
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
@@ -17,6 +15,7 @@ from edgek.api.podspec.devices import classes, host_paths
 from edgek.api.podspec.hostports import ALLOWED
 from edgek.cache.claims import pinned_node
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, frozen
 from edgek.controllers.partition.policy import lan_policy
 from edgek.scheduling.affinity import admits
 from edgek.scheduling.filters import tolerated

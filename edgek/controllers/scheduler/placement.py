@@ -12,7 +12,6 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 import attrs
-from attrs import frozen
 
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Namespace, Node
@@ -21,6 +20,7 @@ from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.policies import PodDisruptionBudget
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.controllers.runtime.writes import revision
 from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.scheduler.needs import needs, refusal

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from attrs import frozen
-
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -19,6 +17,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.controllers.storage import replicas
 from edgek.controllers.storage.space import report_on
 

@@ -11,13 +11,12 @@ import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 
-from attrs import asdict, frozen
-
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import asdict, frozen
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage.known_copies import problem_of, recover_command
 from edgek.store.api import Write

@@ -18,12 +18,11 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from attrs import asdict, evolve, frozen
-
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import asdict, evolve, frozen
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folders, switch
 from edgek.controllers.storage.known_copies import advice

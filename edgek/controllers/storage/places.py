@@ -12,8 +12,6 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 
-from attrs import evolve, frozen
-
 from edgek.api import levels, selectors
 from edgek.api.advice import command
 from edgek.api.cluster import Member
@@ -35,6 +33,7 @@ from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache import claims
 from edgek.cache.index import Index
 from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.classes import evolve, frozen
 from edgek.controllers.storage import known_copies
 from edgek.controllers.storage.folders import is_abandoned
 from edgek.controllers.storage.space import report_on

@@ -10,8 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from attrs import evolve, field, frozen
-
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeSpec
@@ -30,6 +28,7 @@ from edgek.api.volume import HostPathVolumeSource
 from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, field, frozen
 from edgek.controllers.partition.policy import ends_by_itself
 from edgek.controllers.runtime.types import Notice, Result
 from edgek.controllers.runtime.writes import create, delete, edit, with_annotations

@@ -11,12 +11,11 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping
 
-from attrs import asdict, field, frozen
-
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import asdict, field, frozen
 from edgek.controllers.partition.policy import lost_after_s
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import replicas

@@ -11,8 +11,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
-from attrs import evolve, frozen
-
 from edgek.api.affinity import (
     Affinity,
     NodeAffinity,
@@ -26,6 +24,7 @@ from edgek.api.meta import get_condition
 from edgek.api.pod import Pod, PodSpec, Toleration
 from edgek.api.podspec.pinning import pinned
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, frozen
 from edgek.scheduling.affinity import admits
 from edgek.scheduling.filters import condition_taints, tolerated
 

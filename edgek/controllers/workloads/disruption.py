@@ -21,7 +21,6 @@ from datetime import datetime
 from types import MappingProxyType
 
 import attrs
-from attrs import frozen
 
 from edgek.api.core import Node
 from edgek.api.machinery import times
@@ -34,6 +33,7 @@ from edgek.api.selectors import matches
 from edgek.api.workload import Workload
 from edgek.cache.node_liveness import away_since, concerns
 from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.classes import frozen
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import put_status
 

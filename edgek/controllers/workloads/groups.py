@@ -10,8 +10,6 @@ import re
 from collections.abc import Iterator, Sequence
 from shlex import quote
 
-from attrs import evolve, frozen
-
 from edgek.api import digests
 from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
@@ -48,6 +46,7 @@ from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.cache.update_marks import Marks, Taken
+from edgek.classes import evolve, frozen
 from edgek.controllers.partition.policy import policy_for, rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.storage import places

@@ -16,8 +16,6 @@ from collections.abc import Container, Iterable
 from functools import partial
 from itertools import count
 
-from attrs import evolve, frozen
-
 from edgek.api.kinds.controllerrevision import (
     REVISION_HASH,
     ControllerRevision,
@@ -31,6 +29,7 @@ from edgek.api.podspec import defaults
 from edgek.api.updates import CHANGE_CAUSE
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, frozen
 from edgek.controllers.runtime.adoption import claim, owner_keys
 from edgek.controllers.runtime.naming import NAME_CHARS_MAX, template_hash
 from edgek.controllers.runtime.types import MapToKeys

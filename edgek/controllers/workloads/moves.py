@@ -14,8 +14,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 
-from attrs import frozen
-
 from edgek.admission import chain
 from edgek.api.advice import namespace_flag
 from edgek.api.meta import ObjectMeta
@@ -24,6 +22,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.workload import OnNodeLost, Workload
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
 from edgek.controllers.scheduler.placement import place
 from edgek.controllers.workloads import disruption
 from edgek.controllers.workloads.surplus import (

@@ -13,8 +13,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from attrs import frozen
-
 from edgek.api.apps import ReplicaSet
 from edgek.api.core import Node
 from edgek.api.pod import Pod
@@ -22,6 +20,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.workload import OnNodeLost, Workload
 from edgek.cache.node_liveness import away_since
 from edgek.cache.snapshot import Snapshot, workload_of
+from edgek.classes import frozen
 from edgek.controllers.scheduler.placement import namespaces_of
 from edgek.controllers.workloads import moves
 from edgek.controllers.workloads.moves import Move

@@ -15,10 +15,9 @@ import math
 from collections.abc import Sequence
 from decimal import ROUND_HALF_UP, Decimal
 
-from attrs import frozen
-
 from edgek.api.apps import DeploymentStrategy
 from edgek.api.meta import IntOrString
+from edgek.classes import frozen
 
 PERCENT_DEFAULT = "25%"  # Kubernetes' default for both
 

@@ -19,8 +19,6 @@ import math
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from attrs import define, field, frozen
-
 from edgek.admission import chain
 from edgek.api.core import Namespace
 from edgek.api.kinds.controllerrevision import ControllerRevision
@@ -38,6 +36,7 @@ from edgek.api.updates import as_run, update_of
 from edgek.cache.claims import pinned_node
 from edgek.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import define, field, frozen
 from edgek.controllers.partition import home
 from edgek.controllers.partition.lease_slots import marked, unmark
 from edgek.controllers.partition.policy import policies_of

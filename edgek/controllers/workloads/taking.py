@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from attrs import field, frozen
-
 from edgek.api import digests, levels, offers
 from edgek.api.advice import command
 from edgek.api.apps import Deployment
@@ -22,6 +20,7 @@ from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.updates import update_of
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import field, frozen
 from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.types import Notice
 from edgek.controllers.runtime.writes import edit

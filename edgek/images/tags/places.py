@@ -11,8 +11,7 @@ import ssl
 import tomllib
 from pathlib import Path
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.errors import Forbidden
 from edgek.util.http_client import unverified_tls, verified_tls
 

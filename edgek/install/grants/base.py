@@ -8,9 +8,8 @@ import re
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
-from attrs import frozen
-
 from edgek.api.grant import Grant
+from edgek.classes import frozen
 from edgek.install.system import InstallError, has_systemd, run
 from edgek.util import atomic
 

@@ -21,9 +21,8 @@ from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 from typing import Any
 
-from attrs import evolve, frozen
-
 from edgek.api.machinery.dualstack import ipv6_block_of, ipv6_of
+from edgek.classes import evolve, frozen
 from edgek.errors import NetworkUnavailable
 from edgek.network.ipam import gateway
 from edgek.network.lan import Lan, Overlap, covers

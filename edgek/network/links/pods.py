@@ -16,9 +16,8 @@ import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
-from attrs import frozen
-
 from edgek.api.machinery.dualstack import pair
+from edgek.classes import frozen
 from edgek.errors import EdgekError, NetworkUnavailable
 from edgek.network.links.host import POD_GATEWAYS, HostEnd, Links, bits, host_end, mac
 from edgek.network.links.ipv6 import MTU_MIN

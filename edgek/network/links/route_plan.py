@@ -24,11 +24,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from ipaddress import AddressValueError, IPv4Address, IPv4Interface, IPv4Network
 
-from attrs import define, field, frozen
-
 from edgek.api.cluster import AddressBlocks, Member
 from edgek.api.core import Node
 from edgek.api.machinery import dualstack
+from edgek.classes import define, field, frozen
 from edgek.config import Encryption
 from edgek.errors import Invalid
 from edgek.membership import View

@@ -11,10 +11,9 @@ import errno
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from attrs import frozen
-
 from edgek.api.cluster import WireGuard
 from edgek.api.machinery.dualstack import ipv6_block_of, ipv6_of
+from edgek.classes import frozen
 from edgek.errors import NetworkUnavailable
 from edgek.network.links.host import IFF_UP, Links, cause
 from edgek.network.links.ipv6 import MTU_MIN

@@ -11,8 +11,7 @@ import socket
 from collections.abc import Iterable, Mapping
 from typing import Any, Protocol
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.network.links.host import refused
 
 GET_DEVICE, SET_DEVICE = 0, 1

@@ -10,8 +10,7 @@ from __future__ import annotations
 from hashlib import blake2b
 from ipaddress import IPv4Network, IPv6Network
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.network.nftables.expressions import (
     IPV4,
     IPV6,

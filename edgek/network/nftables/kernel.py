@@ -11,8 +11,7 @@ import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.errors import NetworkUnavailable
 from edgek.network.nftables import encoder
 from edgek.network.nftables.balancing import chain_id, count_chain

@@ -16,14 +16,13 @@ import struct
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, collapse_addresses, ip_network
 
-from attrs import evolve, field, frozen
-
 from edgek.api.apps import Endpoint, EndpointSlice
 from edgek.api.core import Service, ServicePort, ServiceSpec
 from edgek.api.kinds.service import AFFINITY_S, ip_families, source_ranges, source_ranges_problem
 from edgek.api.machinery.dualstack import IPV6, origin
 from edgek.api.pod import Pod
 from edgek.api.podspec.hostports import HostPort
+from edgek.classes import evolve, field, frozen
 from edgek.network.nftables.balancing import Hold, chain_id, chain_of, hold_chain_id
 from edgek.network.nftables.expressions import (
     AFFINE,
@@ -112,7 +111,7 @@ def ports_of(
     service: Service,
     slices: Iterable[EndpointSlice],
     live: Live | None = None,
-    here: Place = Place(),
+    here: Place = Place(),  # noqa: B008
     hold: Hold = Hold.NONE,
 ) -> tuple[Port, ...]:
     """The Service's ports, VIPs first. Empty for a headless Service and before its allocation.

@@ -15,14 +15,13 @@ from collections.abc import Iterable, Iterator, Mapping, Set
 from contextlib import suppress
 from hashlib import blake2b
 
-from attrs import define, field, frozen
-
 from edgek.api.core import Namespace
 from edgek.api.meta import LabelSelector, ObjectKey, StrMap
 from edgek.api.networkpolicy import IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort
 from edgek.api.pod import Pod
 from edgek.api.podspec.state import is_terminal
 from edgek.api.selectors import matches, selector_text
+from edgek.classes import define, field, frozen
 from edgek.errors import Invalid
 from edgek.network.ipam import contains, relay
 from edgek.network.nftables.desired_state import DesiredState

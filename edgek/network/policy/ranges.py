@@ -11,10 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address, ip_network
 from itertools import pairwise
 
-from attrs import frozen
-
 from edgek.api.networkpolicy import IPBlock, NetworkPolicyPort
 from edgek.api.pod import Pod
+from edgek.classes import frozen
 from edgek.network.nftables.expressions import TCP, UDP
 from edgek.network.nftables.render import DNS_PORT
 

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Protocol
 
 import trio
-from attrs import frozen
 
+from edgek.classes import frozen
 from edgek.errors import NotFound, TooManyRequests
 from edgek.pods.logs.lines import Assembler, TailCounter
 from edgek.pods.logs.rotation import numbered

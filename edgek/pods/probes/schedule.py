@@ -21,9 +21,8 @@ from enum import Enum
 from math import inf
 from random import Random
 
-from attrs import define, frozen
-
 from edgek.api.container import Container, Probe
+from edgek.classes import define, frozen
 
 PERIOD_S, TIMEOUT_S, SUCCESSES, FAILURES = 10, 1, 1, 3  # Kubernetes' defaults
 EARLY_FIRST_S = 0.1

@@ -27,9 +27,9 @@ from pathlib import Path
 from typing import Any
 
 import trio
-from attrs import frozen
 from trio.lowlevel import FdStream
 
+from edgek.classes import frozen
 from edgek.errors import BadRequest, RuntimeFailed, TooManyRequests
 from edgek.runtime.exec import oci
 from edgek.runtime.exec.zygote_link import Child, Link, in_memory

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any
 
 import orjson
-from attrs import frozen
 
+from edgek.classes import frozen
 from edgek.errors import BadRequest, NotFound, RuntimeFailed, TooLarge
 
 ARGUMENT_BYTES_MAX = 2 << 20  # The kernel's limit for arguments and environment together.

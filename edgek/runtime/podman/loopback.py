@@ -13,8 +13,8 @@ from contextlib import asynccontextmanager, suppress
 
 import h11
 import trio
-from attrs import frozen
 
+from edgek.classes import frozen
 from edgek.errors import Unavailable
 from edgek.runtime.credentials import Credentials
 from edgek.util.http_client import Connection, HTTPError

@@ -14,10 +14,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from attrs import field, frozen
-
 from edgek.api.container import Container
 from edgek.api.pod import Pod
+from edgek.classes import field, frozen
 from edgek.mounts.etc_files import kernel_name
 from edgek.mounts.expansion import expand
 from edgek.mounts.model import Mount

@@ -14,8 +14,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.errors import RuntimeUnavailable
 from edgek.runtime import image_names
 from edgek.runtime.interface import Contents, Info, Listed

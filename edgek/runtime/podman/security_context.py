@@ -13,14 +13,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, TypeVar
 
-from attrs import frozen
-
 from edgek.api.container import Container, PodSecurityContext, SeccompProfile, SecurityContext
 from edgek.api.grant import PRIVILEGED, host_command
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DOCKER_DEFAULTS, entries
 from edgek.api.podspec.sysctls import FIRST_OPEN_PORT, PING_GROUPS, dotted
 from edgek.api.podspec.validation_security import DOCKER_CAPABILITIES, ID_MAX, capability
+from edgek.classes import frozen
 from edgek.errors import ConfigError
 from edgek.runtime.ids import Ids
 from edgek.runtime.model import Image

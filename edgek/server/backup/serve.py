@@ -23,12 +23,12 @@ from typing import Any
 
 import orjson
 import trio
-from attrs import evolve, frozen
 
 from edgek.api.kinds.backupschedule import REPOSITORY, BackupSchedule
 from edgek.backup import images, offsite, repository, restore, volumes
 from edgek.backup.contents import contents
 from edgek.backup.context import Job, cluster_of
+from edgek.classes import evolve, frozen
 from edgek.errors import BadRequest, EdgekError, NotFound, Unavailable
 from edgek.security.authority import Authority
 from edgek.server.context import Context, dry_run

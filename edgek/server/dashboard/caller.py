@@ -10,10 +10,10 @@ from urllib.parse import quote
 
 import orjson
 import trio
-from attrs import frozen
 
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.classes import frozen
 from edgek.document import Doc
 from edgek.errors import EdgekError
 from edgek.server.context import Context

@@ -7,9 +7,9 @@ from typing import Any, NamedTuple, Protocol
 from urllib.parse import parse_qsl
 
 import orjson
-from attrs import field, frozen
 
 from edgek.access.principal import ADMINISTRATOR, Principal
+from edgek.classes import field, frozen
 from edgek.errors import BadRequest
 
 JSON = "application/json"

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from attrs import frozen
-
+from edgek.classes import frozen
 from edgek.server.http.messages import Request
 
 APPLY = "application/apply-patch+yaml"  # the content type of server-side apply

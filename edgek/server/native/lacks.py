@@ -8,8 +8,6 @@ from collections.abc import Iterator, Sequence
 from math import inf
 from typing import Any, cast
 
-from attrs import evolve, frozen
-
 from edgek.admission.certificates import hosts_by_secret
 from edgek.admission.reserved import ENSURED
 from edgek.api.advice import command
@@ -34,6 +32,7 @@ from edgek.behaviours.registry import behaviour_of
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.certificates import for_routes
+from edgek.classes import evolve, frozen
 from edgek.controllers.scheduler import shares
 from edgek.controllers.scheduler.needs import lacking
 from edgek.controllers.storage import ephemeral, matching

@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any
 
 import trio
-from attrs import evolve, frozen
 
 from edgek.access.authorizer import Access
 from edgek.api.core import Node
@@ -27,6 +26,7 @@ from edgek.api.podspec.state import container_statuses
 from edgek.behaviours.registry import summary
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve, frozen
 from edgek.errors import NotFound, PeerUnavailable
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, WARNING, Summary
 from edgek.node.counters import Reading

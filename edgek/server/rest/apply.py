@@ -10,8 +10,6 @@ from base64 import b64encode
 from functools import partial
 from typing import Any
 
-from attrs import frozen
-
 from edgek.admission import gate
 from edgek.admission.autoscaled import why_ignored
 from edgek.api.home import HOME_KEYS
@@ -22,6 +20,7 @@ from edgek.api.patch.fieldsets import Path
 from edgek.api.patch.managers import APPLY, Manager, Owners
 from edgek.api.records import records_in
 from edgek.api.registry import KINDS
+from edgek.classes import frozen
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Invalid, NotFound
 from edgek.server import statuses
 from edgek.server.context import (

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import orjson
-from attrs import evolve, frozen
 
 from edgek.api.core import Event as EventObject
 from edgek.api.meta import ObjectKey
@@ -18,6 +17,7 @@ from edgek.api.selectors import (
     parse_field_selector,
     parse_label_selector,
 )
+from edgek.classes import evolve, frozen
 from edgek.errors import BadRequest
 from edgek.server.context import kind_of, parse_revision
 from edgek.server.http.messages import Query

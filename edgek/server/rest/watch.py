@@ -15,7 +15,6 @@ from contextlib import ExitStack
 
 import orjson
 import trio
-from attrs import frozen
 
 from edgek.api.core import Node
 from edgek.api.meta import ObjectKey
@@ -23,6 +22,7 @@ from edgek.api.pod import Pod
 from edgek.api.presentation import present
 from edgek.api.registry import Kind
 from edgek.behaviours.registry import behaviour_of
+from edgek.classes import frozen
 from edgek.errors import Compacted
 from edgek.printers import tables
 from edgek.printers.texttable import Style, TextTable

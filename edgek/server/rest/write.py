@@ -8,13 +8,12 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
-from attrs import frozen
-
 from edgek.admission import gate
 from edgek.admission.reserved import is_ensured
 from edgek.api.machinery import times, unknown_fields
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import Kind
+from edgek.classes import frozen
 from edgek.controllers.lifecycle.gc import FOREGROUND, ORPHAN
 from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZER
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Forbidden, NotFound

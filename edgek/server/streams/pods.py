@@ -19,11 +19,11 @@ from typing import Any
 
 import orjson
 import trio
-from attrs import evolve, frozen
 
 from edgek.api import codec
 from edgek.api.advice import command
 from edgek.api.pod import Pod
+from edgek.classes import evolve, frozen
 from edgek.errors import BadRequest, EdgekError
 from edgek.printers.ages import seconds_of
 from edgek.server import statuses

@@ -14,12 +14,12 @@ from urllib.parse import unquote, urljoin, urlsplit
 
 import h11
 import trio
-from attrs import evolve, frozen
 
 from edgek.api.advice import command
 from edgek.api.kinds.endpoints import address_problem
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL, EndpointSlice
 from edgek.api.meta import LabelSelector, ObjectKey
+from edgek.classes import evolve, frozen
 from edgek.errors import BadRequest, EdgekError, Forbidden, NotFound, Unsupported
 from edgek.server.context import Context, fetch, kind_of, shown
 from edgek.server.http.messages import Answer, Headers, Reply, Request, Send, Stream

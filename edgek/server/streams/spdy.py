@@ -12,8 +12,7 @@ import struct
 import zlib
 from collections.abc import Iterator
 
-from attrs import field, frozen
-
+from edgek.classes import field, frozen
 from edgek.errors import BadRequest
 
 VERSION_HEADER = "x-stream-protocol-version"

@@ -7,10 +7,10 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any, cast
 
 import trio
-from attrs import frozen
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.pod import Pod
+from edgek.classes import frozen
 from edgek.errors import BadRequest, Conflict, EdgekError
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Request, Send, Socket, Upgrade

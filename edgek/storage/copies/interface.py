@@ -12,9 +12,8 @@ from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, Protocol
 
-from attrs import frozen
-
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.classes import frozen
 
 SNAPSHOT_PREFIX = "snapshot-"  # of a copy's name
 

@@ -9,9 +9,8 @@ from collections.abc import Mapping, Sequence
 from shlex import quote
 from typing import Any
 
-from attrs import field, frozen
-
 from edgek.api import share
+from edgek.classes import field, frozen
 from edgek.controllers.storage.folders import MISSING
 from edgek.mounts.prepare import HOST_PATH_TYPES
 from edgek.storage.layout.mounts import (

@@ -9,11 +9,10 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 
-from attrs import frozen
-
 from edgek.api import share
 from edgek.api.grant import Grant
 from edgek.api.volume import NFSVolumeSource
+from edgek.classes import frozen
 
 _NFS = ("nfs", "nfs4")
 _REMOTE = (*_NFS, "autofs", "cifs", "smb3", "ceph", "9p", "fuse")

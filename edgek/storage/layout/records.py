@@ -6,14 +6,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from attrs import evolve, frozen
-
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds.persistentvolume import CREATED, EPOCH, NODE, PROVISIONED_BY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import PROVISIONER
 from edgek.api.meta import ObjectMeta
 from edgek.api.volume import HostPathVolumeSource
+from edgek.classes import evolve, frozen
 from edgek.errors import EdgekError
 
 T = TypeVar("T", PersistentVolume, PersistentVolumeClaim)

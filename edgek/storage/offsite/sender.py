@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any
 
 import trio
-from attrs import asdict, field, frozen
 
 import edgek
 from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import asdict, field, frozen
 from edgek.errors import Unavailable
 from edgek.storage import programs
 from edgek.storage.offsite import layout

@@ -7,13 +7,13 @@ import math
 from contextlib import suppress
 
 import trio
-from attrs import evolve, frozen
 
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import RESTORED_AT
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.cache import claims
+from edgek.classes import evolve, frozen
 from edgek.controllers.storage import known_copies, replicas
 from edgek.controllers.storage.known_copies import BACKUP, BOUND, KnownCopy
 from edgek.errors import EdgekError

@@ -8,8 +8,6 @@ import os
 from functools import partial
 from pathlib import Path
 
-from attrs import frozen
-
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE
@@ -17,6 +15,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.podspec import state as podstate
 from edgek.api.quantity import Quantity
 from edgek.cache import claims
+from edgek.classes import frozen
 from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.storage import programs
 from edgek.storage.layout.on_disk import FREE_SPACE

@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from attrs import frozen
-
 from edgek.access import powers
 from edgek.access.authorizer import Access
 from edgek.api.codec import structure_lenient
@@ -18,6 +16,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
+from edgek.classes import frozen
 from edgek.errors import BadRequest, Conflict
 from edgek.storage.layout.records import Entry
 from edgek.storage.operations import lookup, trash

@@ -14,7 +14,6 @@ from contextlib import suppress
 from functools import partial
 
 import trio
-from attrs import evolve, frozen
 
 from edgek.admission import gate
 from edgek.api.codec import unstructure
@@ -25,6 +24,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
 from edgek.cache import claims
+from edgek.classes import evolve, frozen
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import (
     folders,

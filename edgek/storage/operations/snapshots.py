@@ -7,14 +7,13 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import TypeVar
 
-from attrs import field, frozen
-
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
+from edgek.classes import field, frozen
 from edgek.controllers.storage.folders import entry_name
 from edgek.controllers.storage.known_copies import TRASH, KnownCopy
 from edgek.controllers.storage.recovery import short_name

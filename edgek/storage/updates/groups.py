@@ -12,7 +12,6 @@ from contextlib import suppress
 from itertools import count
 
 import trio
-from attrs import evolve, field, frozen
 
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import Node
@@ -28,6 +27,7 @@ from edgek.api.pod import Pod
 from edgek.api.updates import group_of
 from edgek.cache.snapshot import Snapshot
 from edgek.cache.update_marks import Marks, Taken
+from edgek.classes import evolve, field, frozen
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import switch
 from edgek.controllers.storage.losses import Gap

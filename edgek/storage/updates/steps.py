@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import Enum
 
-from attrs import evolve, frozen
-
 from edgek.api import restarts
 from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
@@ -36,6 +34,7 @@ from edgek.cache.update_marks import (
     why_not_restorable,
     written_by,
 )
+from edgek.classes import evolve, frozen
 from edgek.controllers.partition.policy import lan_policy
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.writes import delete, edit, with_annotations

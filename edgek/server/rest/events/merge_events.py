@@ -10,8 +10,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 import orjson
-from attrs import frozen
 
+from edgek.classes import frozen
 from edgek.errors import PeerUnavailable
 from edgek.server.http.messages import Headers
 from edgek.store.api import Document

@@ -1,0 +1,55 @@
+"""attrs' `frozen`, with `__eq__`, `__hash__` and `__repr__` generated at their first call.
+
+An agent defines a thousand classes, and compares, hashes or prints few of them. Compiling all
+three methods for each took a quarter of its imports' time, and 8 MB. attrs still writes them, for
+a class with the same fields, so they behave as usual and are as fast.
+
+The other names are attrs' own, so that a module needs one import.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import attrs
+from attrs import Factory, asdict, astuple, define, evolve, field, fields_dict
+
+__all__ = ["Factory", "asdict", "astuple", "define", "evolve", "field", "fields_dict", "frozen"]
+
+_OPTIONS = {
+    "__eq__": {"eq": True, "repr": False},
+    "__hash__": {"eq": False, "repr": False, "unsafe_hash": True},
+    "__repr__": {"eq": False, "repr": True},
+}
+
+
+def _at_first_call(cls: type, name: str) -> Callable[..., Any]:
+    def method(*arguments: Any) -> Any:
+        if vars(cls)[name] is method:
+            fields = {
+                f.name: field(eq=f.eq_key or f.eq, hash=f.hash, repr=f.repr, init=False)
+                for f in attrs.fields(cls)
+            }
+            options: dict[str, Any] = {"order": False, **_OPTIONS[name]}
+            setattr(cls, name, vars(attrs.make_class(cls.__name__, fields, **options))[name])
+        return vars(cls)[name](*arguments)
+
+    return method
+
+
+if TYPE_CHECKING:
+    from attrs import frozen
+else:
+
+    def frozen(cls: type | None = None, **options: bool) -> Any:
+        if cls is None:
+            return partial(frozen, **options)
+        has_own = vars(cls).keys() & _OPTIONS.keys() or issubclass(cls, BaseException)
+        if has_own or options.keys() - {"kw_only", "slots"}:
+            return attrs.frozen(cls, **options)
+        cls = attrs.frozen(cls, eq=False, repr=False, **options)
+        for name in _OPTIONS:
+            setattr(cls, name, _at_first_call(cls, name))
+        return cls
