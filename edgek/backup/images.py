@@ -79,6 +79,14 @@ async def wanted(
     return paths, kept
 
 
+async def imported(context: Context, saved: Sequence[Document]) -> list[str]:
+    """Return the paths of the backup's images that an earlier attempt has imported here."""
+    shared = {(*_key(spec), spec["id"]) for spec in _shared(context)}
+    found = [item for item in saved if (*_key(item), item["id"]) in shared]
+    here = {each["id"].removeprefix("sha256:") for each in await local(context)} if found else ()
+    return [item["path"] for item in found if item["id"] in here]
+
+
 def _key(image: Document) -> tuple[str, str]:
     return image["name"], image.get("architecture", architectures.OWN)
 

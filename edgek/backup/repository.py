@@ -5,7 +5,6 @@ from __future__ import annotations
 from urllib.parse import unquote
 
 from edgek.api.machinery import times
-from edgek.backup import volumes
 from edgek.backup.context import Context, cluster_of
 from edgek.storage.offsite import layout, reader, sender
 from edgek.storage.offsite.sender import Access
@@ -31,12 +30,7 @@ async def fetch(
 ) -> str:
     """Stage the files of a volume's snapshot, as `volumes.unpack` does those of an archive."""
     start, local = context.pod_io.start_as_root, await node_volumes(context)
-
-    async def fill(target: str) -> None:
-        async with reader.fetched(start, access, local, snapshot, directory) as at:
-            await volumes.run(context, ["mv", "-T", "--", str(at), target])
-
-    return await volumes.stage(context, volume, directory, fill)
+    return await reader.fetch(start, access, local, snapshot, volume, directory)
 
 
 def _described(cluster: str, schedule: str | None, point: layout.Point) -> Document:

@@ -9,6 +9,8 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from os.path import dirname, join
 
+import trio
+
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
@@ -53,10 +55,11 @@ def reading() -> Iterator[None]:
 async def objects(
     context: Context, docs: list[Document], *, namespace: str, staged: Mapping[str, str],
     saved_images: Sequence[Document], certificate: bytes, moves: Mapping[str, str],
-    dry_run: bool = False,
+    backups: Mapping[str, str] | None = None, dry_run: bool = False,
 ) -> Document:  # fmt: skip
     """Restore a namespace, or with "" everything. `staged` has the names of the unpacked copies of
-    the volumes that have data, and `certificate` is that of the backup's CA."""
+    the volumes that have data, and `certificate` is that of the backup's CA. With `backups`, which
+    names each volume's source, the answer says what an earlier attempt has `begun`."""
     local = await node_volumes(context)
     with reading():
         if not namespace:
@@ -75,11 +78,12 @@ async def objects(
     if not dry_run:
         if not namespace and certificate != cluster_of(context).authority().certificate:
             raise Conflict("restore: this host does not have the backup's CA", hint="try again")
-        for name, doc in plan.filled.items():
-            await volumes.activate(local, staged[name], doc)
-        if writes := [*edits, *plan.edits, *plan.writes]:
-            await context.store.commit(writes)
+        with trio.CancelScope(shield=True):  # A client that leaves must not make orphans.
+            await volumes.activate(local, {staged[name]: doc for name, doc in plan.filled.items()})
+            if writes := [*edits, *plan.edits, *plan.writes]:
+                await context.store.commit(writes)
         log.info("backup.restored namespace=%s objects=%d", namespace, len(plan.writes))
+    directories = {n: dirname(doc["spec"]["hostPath"]["path"]) for n, doc in plan.filled.items()}
     return {
         "node": context.config.node_name,
         "created": len(plan.writes),
@@ -87,8 +91,10 @@ async def objects(
         "warnings": plan.warnings,
         "notes": plan.notes,
         **_access(context, plan, namespace),
-        "volumes": {n: dirname(doc["spec"]["hostPath"]["path"]) for n, doc in plan.filled.items()},
+        "volumes": directories,
+        "begun": await volumes.staged(local, directories, backups or {}),
         "images": wanted,
+        "imported": await images.imported(context, saved_images) if dry_run else [],
         "moves": moves,
     }
 

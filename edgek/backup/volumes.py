@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
-import re
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AsyncExitStack
 from functools import partial
 
 import orjson
@@ -24,20 +22,18 @@ from edgek.backup.context import Context
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import known_copies, places, replicas
-from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable, first_of
+from edgek.errors import Conflict, NotFound, Unavailable, first_of
 from edgek.storage import programs
-from edgek.storage.layout import records
-from edgek.storage.layout.on_disk import MARKER
+from edgek.storage.copies import restoring
 from edgek.storage.operations.context import node_volumes
 from edgek.storage.operations.snapshots import ARCHIVE
 from edgek.storage.programs import Send, Source
+from edgek.storage.volumes.directories import directory_of
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Document
 
 REPORT_S = 3.0  # for the volume's node to report what the backup has just run into
 FREEZE_S = 60.0  # the longest that a pod is frozen for the last pass of a copy
-CLEANUP_S = 600.0
-_UNPACKED = re.compile(r"\.restoring-[0-9a-f]{16}-[0-9a-f]{16}")
 
 _saving = set[str]()  # the names of the copies that are in use
 
@@ -88,49 +84,42 @@ async def pack(context: Context, volume: PersistentVolume, send: Send) -> None:
         _saving.remove(name)
 
 
-async def unpack(context: Context, volume: str, directory: str, archive: Source) -> str:
-    """`stage` the files of a tar archive."""
-    return await stage(
-        context, volume, directory, lambda at: run(context, [*ARCHIVE, "unpack", at], archive)
-    )
-
-
-async def stage(
-    context: Context, volume: str, directory: str, fill: Callable[[str], Awaitable[None]]
+async def unpack(
+    context: Context, volume: str, backup: str, directory: str, archive: Source
 ) -> str:
-    """Have `fill` create a hidden folder in a class directory, and return its name. What an
-    interrupted restore has left of the same volume is removed first."""
+    """Stage the files of a tar archive, and return their name. `backup` tells it from others."""
     local = await node_volumes(context)
-    if not os.path.isabs(directory):
-        raise BadRequest("restore volume: the query needs an absolute directory")
-    await local.copies.prepare(directory, shared=False)
-    stem = f".restoring-{hashlib.sha256(volume.encode()).hexdigest()[:16]}"
-    name, folder = f"{stem}-{os.urandom(8).hex()}", f"{directory}/{MARKER}"
-    rm = ["rm", "-rf", "--one-file-system", "--"]
-    find = ["find", folder, "-maxdepth", "1", "-name", f"{stem}-*"]
-    # It is renamed first, because the restore that made it may still run and must not get half.
-    remove = f'for at; do mv -T -- "$at" "$at.old" && {" ".join(rm)} "$at.old" || exit; done'
-    await run(context, [*find, "-exec", "sh", "-c", remove, "sh", "{}", "+"])
-    try:
-        await fill(f"{folder}/{name}")
-    except BaseException:
-        with trio.move_on_after(CLEANUP_S, shield=True), suppress(EdgekError):
-            await run(context, [*rm, f"{folder}/{name}"])
-        raise
+    name = restoring.name_of(volume, backup or os.urandom(8).hex())
+    await restoring.stage(
+        local, directory, name, lambda at: run(context, [*ARCHIVE, "resume", str(at)], archive)
+    )
     return name
 
 
-async def activate(local: NodeVolumes, unpacked: str, doc: Document) -> None:
-    """Make what `stage` has made the directory of a volume that is not stored yet."""
-    volume = structure_lenient(doc)
-    assert isinstance(volume, PersistentVolume)
-    if not _UNPACKED.fullmatch(unpacked):
-        raise BadRequest(f"restore volume: {unpacked!r:.80} is not an unpacked volume")
-    directory, name = os.path.split(doc["spec"]["hostPath"]["path"])
-    await local.disks.change(
-        "restore", directory, entry=f"{MARKER}/{unpacked}", trashed=False, name=name,
-        record=records.record(volume, None),
-    )  # fmt: skip
+async def staged(
+    local: NodeVolumes, directories: Mapping[str, str], backups: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the volumes that a restore from the same backups has begun. A complete one has the
+    name of its files."""
+    found = {}
+    for volume in directories.keys() & backups.keys():
+        at = local, directories[volume], restoring.name_of(volume, backups[volume])
+        if await restoring.is_begun(*at):
+            found[volume] = at[2] if await restoring.is_complete(*at) else ""
+    return found
+
+
+async def activate(local: NodeVolumes, filled: Mapping[str, Document]) -> None:
+    """Make each of the named files the directory of its volume, which is not stored yet."""
+    async with AsyncExitStack() as stack:
+        moves = []
+        for name, doc in filled.items():  # None is moved unless all are there.
+            volume = structure_lenient(doc)
+            assert isinstance(volume, PersistentVolume)
+            files = restoring.taken(local, directory_of(volume), name)
+            moves.append((await stack.enter_async_context(files), volume))
+        for data, volume in moves:
+            await local.snapshots.place(data, volume)
 
 
 async def run(

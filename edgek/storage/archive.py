@@ -2,6 +2,7 @@
 
     python -I -S archive.py pack DIRECTORY [OFFSET] > ARCHIVE
     python -I -S archive.py unpack DIRECTORY [UID GID] < ARCHIVE
+    python -I -S archive.py resume DIRECTORY < ARCHIVE
     python -I -S archive.py check < ARCHIVE
 
 It runs as root in Podman's user namespace, so owners are those that containers see, and it may use
@@ -24,6 +25,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from decimal import Decimal
+from pathlib import Path
 from typing import IO, Any
 
 CHUNK_BYTES = 256 << 10
@@ -151,13 +153,16 @@ def unpack(
     root: str | None,
     owner: tuple[int, int] | None = None,
     bytes_max: int | None = None,
+    *,
+    resume: bool = False,
 ) -> int:
     """Unpack a plain or compressed archive into a new directory, and return its bytes of data.
 
     With `root` None, the archive is only checked. Raises Refused or OSError, and the caller then
-    removes the directory. The caller also syncs it.
+    removes the directory. The caller also syncs it. With `resume`, the directory may hold what was
+    unpacked of the same archive before, even before a power cut. Only what differs is written.
     """
-    tree = _Tree(root, owner, bytes_max)
+    tree = _Tree(root, owner, bytes_max, resume)
     try:
         with tarfile.open(
             fileobj=_decompressed(source), mode="r|", tarinfo=_StrictInfo, encoding="utf-8"
@@ -225,15 +230,17 @@ class _Tree:
     """Symbolic links are created last, so that no file can be written through one."""
 
     def __init__(
-        self, root: str | None, owner: tuple[int, int] | None, bytes_max: int | None
+        self, root: str | None, owner: tuple[int, int] | None, bytes_max: int | None, resume: bool
     ) -> None:
         self._root, self._owner, self._bytes_max = root, owner, bytes_max
+        self._resumes = resume and root is not None and os.path.exists(root)
         self._directories: dict[str, tarfile.TarInfo | None] = {"": None}
         self._links: dict[str, tarfile.TarInfo] = {}
         self._files = set[str]()
         self.data_bytes = 0
         if root is not None:
-            os.mkdir(root, 0o700)
+            Path(root).mkdir(0o700, parents=resume, exist_ok=resume)
+            _remove_special_files(root)
 
     def add(self, tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
         if member.type == b"V":  # a label
@@ -268,6 +275,8 @@ class _Tree:
         if member.isreg():
             self._write(tar, member, path)
         elif path is not None and member.islnk():
+            with suppress(FileNotFoundError):
+                os.unlink(path)
             os.link(f"{self._root}/{target}", path)
         elif path is not None:
             os.mknod(path, 0o600 | (stat.S_IFCHR if member.ischr() else stat.S_IFIFO))
@@ -297,7 +306,7 @@ class _Tree:
             raise Refused(f"the path {inside!r} in the archive leads through the {kind} {name!r}")
         self._directories[name] = None
         if self._root is not None:
-            os.mkdir(f"{self._root}/{name}", 0o700)
+            os.makedirs(f"{self._root}/{name}", 0o700, exist_ok=self._resumes)
 
     def _write(self, tar: Any, member: tarfile.TarInfo, path: str | None) -> None:
         sparse: Any = member.sparse
@@ -311,10 +320,15 @@ class _Tree:
         # `tarfile` miscalculates this for a sparse file with more than 8 GiB of data.
         tar.offset = member.offset_data + stored + -stored % BLOCK
         tar.fileobj.seek(member.offset_data)
-        with open(path or os.devnull, "xb" if path else "wb") as file:
+        is_begun = self._resumes and os.path.exists(path or "")
+        with open(path or os.devnull, "r+b" if is_begun else "xb" if path else "wb") as file:
             for offset, length in extents:
                 file.seek(offset)
-                file.writelines(_read(tar.fileobj, length, _TRUNCATED))
+                for data in _read(tar.fileobj, length, _TRUNCATED):
+                    if is_begun and os.pread(file.fileno(), len(data), file.tell()) == data:
+                        file.seek(len(data), os.SEEK_CUR)
+                    else:
+                        file.write(data)
             if path:
                 file.truncate(size)
         self.data_bytes += stored
@@ -338,6 +352,15 @@ class _Tree:
                     _set_xattr(path, unescaped, value.encode(errors="surrogateescape"))
         time_ns = int(Decimal(member.pax_headers.get("mtime", member.mtime)).scaleb(9))
         os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
+
+
+def _remove_special_files(directory: str) -> None:
+    """Leave only directories and regular files, so that nothing is written through a link."""
+    for entry in list(os.scandir(directory)):
+        if entry.is_dir(follow_symlinks=False):
+            _remove_special_files(entry.path)
+        elif not entry.is_file(follow_symlinks=False):
+            os.unlink(entry.path)
 
 
 def _set_xattr(path: str, key: str, value: bytes) -> None:
@@ -371,7 +394,7 @@ def main(verb: str, root: str | None = None, *numbers: str) -> None:
         else:
             bytes_max = int(numbers[0]) if numbers else None
             owner = (int(numbers[1]), int(numbers[2])) if numbers[1:] else None
-            data_bytes = unpack(sys.stdin.buffer, root, owner, bytes_max)
+            data_bytes = unpack(sys.stdin.buffer, root, owner, bytes_max, resume=verb == "resume")
             if root is not None and os.spawnlp(os.P_WAIT, "sync", "sync", "-f", root):
                 sys.exit("the files could not be written to the disk")
             print(data_bytes)

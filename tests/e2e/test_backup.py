@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import re
+import subprocess
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -130,3 +133,38 @@ def test_backup_and_restore(apart) -> None:
     until(lambda: bare.json("get", "pod,pvc")["items"], [])
     assert gap in bare.run("edgek", "restore", *file, "-n", "default").stderr
     until(lambda: inside(bare, "db", "head -1 /data/rows; stat -c %u /data"), "row\n999\n")
+
+
+@pytest.mark.long
+def test_a_restore_continues_after_a_power_cut() -> None:
+    fill = "[ -e /data/sum ] || { head -c 9000000 /dev/urandom | tee /data/a | md5sum >/data/sum; }"
+    check = '[ "$(md5sum </data/a)" = "$(cat /data/sum)" ] && cat /data/sum'
+    with hosts(2, f"{NAME}r", "--apart") as (old, new):
+        (image := old.state_dir / "own.tar").write_bytes(
+            archives.docker(OWN_IMAGE, layer=root_tar())
+        )
+        old.edgek("image", "import", str(image))
+        for pod in "ab":
+            old.apply(manifest(pod, f"{fill}; exec sleep 1000", image=OWN_IMAGE))
+        until(lambda: all(inside(old, pod, check) for pod in "ab"), True)
+        (passphrase := old.manifests_dir / "pass").write_text("correct horse\n")
+        file = (str(old.manifests_dir / "all.age"), "--passphrase-file", str(passphrase))
+        old.edgek("backup", *file, "--volumes")
+
+        def begun() -> int:
+            return len([*new.state_dir.glob("volumes/.edgek/.restoring-*/data/a")])
+
+        with subprocess.Popen([*new.prefix, "edgek", "restore", *file, "--bandwidth=2M"]) as first:
+            until(begun, 2)
+            cluster("kill", new.name, name=f"{NAME}r")
+        assert first.returncode
+        cluster("restart", new.name, name=f"{NAME}r")
+        restored = new.run("edgek", "restore", *file)
+        assert re.fullmatch(
+            "volume default/. is complete from an earlier attempt\ncontinuing volume default/.\n",
+            restored.stderr,
+        )
+        assert "1 image and 2 volumes" in restored.stdout
+        for pod in "ab":
+            until(partial(inside, new, pod, check), inside(old, pod, check))
+        assert not [*new.state_dir.glob("volumes/.edgek/.restoring-*")]

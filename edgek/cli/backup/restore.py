@@ -1,11 +1,12 @@
 """`edgek restore`: checks a backup, sends its keys, images and volumes, and then its objects.
 
 The objects are created last and in one transaction. Until then the host stays empty, so a restore
-that was interrupted can be run again.
+that was interrupted can be run again. It continues with what the agent has kept.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import sys
@@ -94,6 +95,9 @@ def restore(
             passphrase = common.passphrase(passphrase_file)
             file = stack.enter_context(common.opened(path))
             found = common.verified(file, passphrase, path)
+            # The header of an age file is random, so it tells the file from all others.
+            header = hashlib.sha256(os.pread(file.fileno(), 256, 0)).hexdigest()
+            found = replace(found, volumes=[item | {"snapshot": header} for item in found.volumes])
         found = _only_claim(found, claim) if claim else found
         plan = _send_objects(found, namespace, {}, moves, dry_run=True)
         if moves and "moves" not in plan:
@@ -104,12 +108,13 @@ def restore(
         if not dry_run:
             if namespace is None:
                 _send_authority(found)
+            staged, imported = _continue(found, plan, is_off_site)
             if path is None:
-                staged = _fetch_data(found, plan, off_site, unread if partial else None)
+                staged |= _fetch_data(found, plan, off_site, unread if partial else None)
             else:
                 with age.decrypting(file, passphrase, path) as plain:
-                    staged = _send_data(found, plan, plain, bytes_per_s)
-            images = {"images": plan["images"]}
+                    staged |= _send_data(found, plan, plain, bytes_per_s)
+            images = {"images": imported + plan["images"]}
             plan = _send_objects(found, namespace, staged, moves, dry_run=False) | images
     _report(found, plan, namespace, unread, dry_run=dry_run)
     if unread:
@@ -178,6 +183,7 @@ def _send_objects(
     request = {
         "namespace": namespace or "",
         "volumes": dict.fromkeys((v["name"] for v in found.volumes), "") if dry_run else staged,
+        "backups": {item["name"]: item["snapshot"] for item in found.volumes if dry_run},
         "images": found.images,
         "moves": moves,
         "authority": found.authority["certificate"],
@@ -207,6 +213,23 @@ def _send_authority(found: Backup) -> None:
     )
 
 
+def _continue(found: Backup, plan: Doc, is_off_site: bool) -> tuple[dict[str, str], list[str]]:
+    """Take the volumes and images that an earlier attempt has finished out of the plan, and return
+    them."""
+    begun, staged = plan.get("begun", {}), {}
+    for item in (item for item in found.volumes if item["name"] in begun):
+        what = f"volume {common.volume_name(item)}"
+        if copy := begun[item["name"]]:
+            staged[item["name"]], text = copy, f"{what} is complete from an earlier attempt"
+            del plan["volumes"][item["name"]]
+        else:
+            text = f"continuing {what}" + " (restic before 0.17 begins it again)" * is_off_site
+        sys.stderr.write(printable(f"{text}\n"))
+    imported = [path for path in plan["images"] if path in plan.get("imported", ())]
+    plan["images"] = [path for path in plan["images"] if path not in imported]
+    return staged, imported
+
+
 def _send_data(found: Backup, plan: Doc, plain: IO[bytes], bytes_per_s: int) -> dict[str, str]:
     """Return the name of the copy that the agent has made of each volume."""
     images = {item["path"]: item for item in found.images if item["path"] in plan["images"]}
@@ -219,9 +242,9 @@ def _send_data(found: Backup, plan: Doc, plain: IO[bytes], bytes_per_s: int) -> 
             _upload(f"images?{urlencode({'name': item['name']})}", data)
         elif item := volumes.get(path):
             what, name = f"volume {common.volume_name(item)}", item["name"]
-            query = urlencode({"volume": name, "directory": plan["volumes"][name]})
+            place = {"volume": name, "backup": item["snapshot"], "directory": plan["volumes"][name]}
             data = common.transfer(what, chunks, bytes_per_s, item["sizeBytes"])
-            staged[name] = _upload(f"backup/volumes?{query}", data)["copy"]
+            staged[name] = _upload(f"backup/volumes?{urlencode(place)}", data)["copy"]
     return staged
 
 

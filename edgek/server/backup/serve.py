@@ -6,7 +6,8 @@ GET  volumes?volume=              a tar archive of a consistent copy of that vol
 GET  replicas?volume=             if that is lost: a JSON line about its replica, and its archive
 POST offsite?schedule=...         sends one source of a BackupSchedule to its repository
 POST authority                    makes the CA of a backup that of this empty host
-POST volumes?volume=&directory=   unpacks a tar archive, which no pod sees yet
+POST volumes?volume=&directory=   unpacks a tar archive, which no pod sees yet. With &backup=,
+                                  it continues what was unpacked of the same one
 POST objects[?dryRun=All]         JSON lines: a request, and then every object of a backup
 POST repository                   the points in time of a restic repository, oldest first
 POST repository?snapshot=&file=   that file of a snapshot, as "data" records
@@ -179,8 +180,8 @@ async def _unpack(context: Context, request: Request) -> Answer:
         while request.upload is not None and (data := await request.upload()):
             await send(data)
 
-    volume, directory = request.query.get("volume"), request.query.get("directory")
-    return Reply.json({"copy": await volumes.unpack(context, volume, directory, archive)})
+    volume, backup, directory = map(request.query.get, ("volume", "backup", "directory"))
+    return Reply.json({"copy": await volumes.unpack(context, volume, backup, directory, archive)})
 
 
 async def _objects(context: Context, request: Request) -> Answer:
@@ -191,6 +192,7 @@ async def _objects(context: Context, request: Request) -> Answer:
             restore.objects, namespace=str(asked["namespace"]), staged=dict(asked["volumes"]),
             saved_images=asked["images"], certificate=asked["authority"].encode(),
             moves=dict(asked.get("moves", ())),
+            backups={name: str(each) for name, each in asked.get("backups", {}).items()},
         )  # fmt: skip
     return Reply.json(await run(context, docs, dry_run=dry_run(request)))
 

@@ -40,6 +40,8 @@ SNAPSHOT_REASON = "a snapshot is being taken before an update"
 TEMPORARY = "tmp."  # starts the name of the snapshot behind an export or a clone
 LINGER_S = 600.0  # for which an interrupted export or snapshot can be resumed
 UNCLAIMED_S = 24 * 3600.0  # of uptime, for a move or a claim that is absent without a tombstone
+RESTORE = "restore"  # is noted like the uid of an absent claim, for a folder of `restoring`
+COMPLETE = "complete"  # a file in such a folder
 COMMITS_MAX = 10
 
 Fill = Callable[[PersistentVolume], Awaitable[None]]
@@ -96,7 +98,7 @@ class Snapshots:
             try:
                 copy = await copies.send(volume, me, key, pause=pause, progress=progress)
             except EdgekError:
-                await self._discard(key)
+                await self.discard(key)
                 raise
             if not temporary:
                 await self.note(key, uid)
@@ -148,7 +150,7 @@ class Snapshots:
                     await self.commit(checked)
             except EdgekError:
                 for key in keys:
-                    await self._discard(key)
+                    await self.discard(key)
                 raise
 
     @asynccontextmanager
@@ -180,7 +182,7 @@ class Snapshots:
 
     async def drop_temporary(self, uid: str, name: str) -> None:
         if name.startswith(TEMPORARY) and _copy_name(uid, name) not in self._busy:
-            await self._discard(_copy_name(uid, name))
+            await self.discard(_copy_name(uid, name))
 
     # --- new data for a claim ------------------------------------------------------------------
 
@@ -195,13 +197,25 @@ class Snapshots:
         if not found.marked:
             volumes.state.directories[directory] = await volumes.disks.change("prepare", directory)
         volumes.state.directories.setdefault(directory, {})
-        prefix = f"{directory}/{MARKER}/import-"
-        left = [key for key in self._noted if key.startswith(prefix) and key not in self._busy]
-        with self._using(*left):
-            for key in left:  # A crash has left it, and the second attempt may need its room.
-                await self._discard(key)
+        await self.discard_unused(prefix := f"{directory}/{MARKER}/import-")
         async with self.temporary(path := prefix + os.urandom(8).hex()):
             yield Path(path)
+
+    async def discard_unused(self, prefix: str) -> None:
+        """Remove the paths that earlier attempts have left, as this one may need their room."""
+        left = [key for key in self._noted if key.startswith(prefix) and key not in self._busy]
+        with self._using(*left):
+            for key in left:
+                await self.discard(key)
+
+    @asynccontextmanager
+    async def resumable(self, path: str) -> AsyncIterator[None]:
+        """Have a path to oneself in the block. `sweep` removes it if it is not used again."""
+        if path in self._busy:
+            raise Conflict("another restore is fetching the volume", hint="wait until that ends")
+        with self._using(path):
+            await self.note(path, RESTORE)
+            yield
 
     @asynccontextmanager
     async def temporary(self, key: str) -> AsyncIterator[None]:
@@ -211,7 +225,7 @@ class Snapshots:
             try:
                 yield
             finally:
-                await self._discard(key)
+                await self.discard(key)
 
     async def place(self, staged: Path, volume: PersistentVolume) -> None:
         """Make a staged directory that of a volume which is not in the store yet."""
@@ -350,6 +364,7 @@ class Snapshots:
         live = {claim.metadata.uid for claim in snapshot.list(PersistentVolumeClaim)}
         every = snapshot.list(PersistentVolume)
         live |= {moving.id for moving in map(move.move_of, every) if moving}
+        live |= {RESTORE} & set(map(self._noted.get, self._busy))  # A restore may take days.
         arriving = {volume.metadata.annotations.get(FROM_COPY) for volume in every}
         for key in list(self._noted):
             uid = self._noted.get(key)
@@ -360,9 +375,9 @@ class Snapshots:
             is_deleted = bool(uid) and self._context.store.tombstoned(uid)
             if is_deleted or waited_s >= (UNCLAIMED_S if uid else LINGER_S):
                 with self._using(key):
-                    await self._discard(key, trash=bool(uid))
+                    await self.discard(key, trash=bool(uid))
 
-    async def _discard(self, key: str, *, trash: bool = False) -> None:
+    async def discard(self, key: str, *, trash: bool = False) -> None:
         """If this fails, `sweep` tries again."""
         with trio.CancelScope(shield=True):
             try:
@@ -373,6 +388,8 @@ class Snapshots:
     async def _remove(self, key: str, *, trash: bool = False) -> None:
         if key.startswith("/"):
             assert self._context.root is not None
+            if self._noted.get(key) == RESTORE:  # Nobody may take half of it for the whole.
+                await self._context.root.remove(Path(key, COMPLETE))
             await self._context.root.remove(Path(key))
         else:
             self._removing.add(key)

@@ -49,6 +49,7 @@ from edgek.controllers.storage.known_copies import (
 )
 from edgek.controllers.workloads.groups import LOSS
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
+from edgek.storage.copies import restoring
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
 from edgek.storage.offsite import reader
@@ -279,7 +280,8 @@ async def _replace(
         attempt = evolve(copy, name=os.urandom(8).hex())  # An earlier one may have left an orphan.
         new = recovery.successor(claim, attempt, found.directory, None, snapshot)
         start, place = context.pod_io.start_as_root, found.directory
-        async with reader.fetched(start, backup.access, volumes, backup.snapshot, place) as data:
+        name = await reader.fetch(start, backup.access, volumes, backup.snapshot, str(key), place)
+        async with restoring.taken(volumes, place, name) as data:
             await volumes.snapshots.place(data, new)
     elif copy.kind not in (BOUND, RELEASED):
         recorded = found.entry.volume if found.entry else None

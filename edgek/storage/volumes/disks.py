@@ -77,6 +77,9 @@ class Disks:
         counted = f"\t{path}\n".encode() in output
         return parse_du(output, {"": path})[""] if counted else None
 
+    async def remove(self, path: Path) -> None:
+        await self._helper().remove(path)
+
     async def remove_expired(self, directory: str) -> None:
         async with self._background:
             await self._helper().remove(Path(directory, on_disk.REMOVING))

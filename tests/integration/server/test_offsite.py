@@ -16,7 +16,7 @@ import trio
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.manifest import load
-from edgek.backup import offsite, volumes
+from edgek.backup import offsite
 from edgek.backup.context import Job
 from edgek.errors import Unavailable
 from edgek.runtime.exec.nsexec import open_zygote
@@ -235,28 +235,6 @@ async def test_a_shared_volume_is_saved_as_a_listed_path(node, repository, monke
     for path in (top, top / "shared/pvc-1"):
         listed = run(repository, "ls", await node.send(path=str(path))).decode().splitlines()
         assert {"photo", "record", "table"} & {*map(os.path.basename, listed)} == {"photo"}
-
-
-async def test_a_restore_never_sees_half_of_what_a_second_one_removes(node, monkeypatch):
-    directory, start = node.source.parent, node.context.pod_io.start_as_root
-    (tools := node.rig.config.state_dir / "tools").mkdir()
-    (tools / "rm").write_text('#!/bin/sh\nfor at; do :; done; /bin/rm "$at/a"; exit 1\n')
-    (tools / "rm").chmod(0o755)
-
-    async def fill(target):
-        await volumes.run(node.context, ["sh", "-c", 'mkdir "$0"; touch "$0/a" "$0/b"', target])
-
-    async def with_interrupted_rm(argv):
-        return await start(["env", f"PATH={tools}:/usr/bin:/bin", *argv])
-
-    first = await volumes.stage(node.context, "pvc-old", str(directory), fill)
-    with monkeypatch.context() as patch:
-        patch.setattr(node.context.pod_io, "start_as_root", with_interrupted_rm)
-        with pytest.raises(Unavailable):
-            await volumes.stage(node.context, "pvc-old", str(directory), fill)
-    assert not (directory / ".edgek" / first).exists()
-    last = await volumes.stage(node.context, "pvc-old", str(directory), fill)
-    assert [path.name for path in directory.glob(".edgek/.restoring-*")] == [last]
 
 
 async def test_a_point_is_saved_whole_and_no_directory_is_created(node, repository):

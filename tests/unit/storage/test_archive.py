@@ -8,6 +8,7 @@ import stat
 import subprocess
 import sys
 import tarfile
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -67,6 +68,35 @@ def test_a_tree_survives(tree, tmp_path):
     unpack(io.BytesIO(b"".join(pack(str(tree)))), str(tmp_path / "out"))
     assert described(tmp_path / "out") == described(tree)
     assert os.getxattr(tmp_path / "out/file", "user.key") == b"\xff\0\n"
+
+
+def test_unpacking_continues_wherever_it_was_cut_off(tree, tmp_path):
+    whole, out = b"".join(pack(str(tree))), tmp_path / "hidden/out"
+    for end in (*range(700, len(whole) - 1024, 700), None):
+        shutil.rmtree(out, ignore_errors=True)
+        with suppress(Refused):
+            unpack(io.BytesIO(whole[:end]), str(out), resume=True)
+        unpack(io.BytesIO(whole), str(out), resume=True)
+        assert described(out) == described(tree), end
+
+
+def test_continuing_writes_only_what_a_power_cut_has_lost(tree, tmp_path):
+    def written():
+        return int(Path("/proc/self/io").read_text().split()[3])
+
+    (tree / "large").write_bytes(os.urandom(16 * archive.CHUNK_BYTES))
+    whole, out = b"".join(pack(str(tree))), tmp_path / "out"
+    unpack(io.BytesIO(whole), str(out))
+    with open(out / "large", "r+b") as file:  # Its size and time do not tell.
+        os.pwrite(file.fileno(), bytes(4096), 3 * archive.CHUNK_BYTES)
+    shutil.copystat(tree / "large", out / "large")
+    (out / "file").unlink()
+    (out / "file").symlink_to(outside := tmp_path / "outside")
+    before = written()
+    unpack(io.BytesIO(whole), str(out), resume=True)
+    assert written() - before < 2 * archive.CHUNK_BYTES
+    assert described(out) == described(tree)
+    assert not outside.exists()
 
 
 @pytest.mark.parametrize("key", ["user.a=b", "user.%3D%25=%"])

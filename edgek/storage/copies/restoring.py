@@ -1,0 +1,76 @@
+"""Keeps what a restore has fetched of a volume, so that a later attempt continues with it.
+
+Each has a hidden folder in a class directory, named after the volume and the backup. A backup never
+changes, so neither does what belongs there. The files are in `data`, and `complete` exists only
+while all of them are on the disk. `Snapshots.sweep` removes a folder that is not used for a day.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from edgek.errors import BadRequest, Conflict, Unavailable
+from edgek.storage.copies.snapshots import COMPLETE
+from edgek.storage.layout.on_disk import FREE_SPACE, MARKER
+from edgek.storage.offsite.layout import DATA
+from edgek.storage.volumes.volumes import NodeVolumes
+
+_NAME = re.compile(r"\.restoring-[0-9a-f]{16}-[0-9a-f]{16}")
+
+
+def name_of(volume: str, backup: str) -> str:
+    digests = (hashlib.sha256(each.encode()).hexdigest()[:16] for each in (volume, backup))
+    return "-".join((".restoring", *digests))
+
+
+async def is_begun(local: NodeVolumes, directory: str, name: str) -> bool:
+    return (await local.disks.inspect(str(_folder(directory, name) / DATA))).mode is not None
+
+
+async def is_complete(local: NodeVolumes, directory: str, name: str) -> bool:
+    is_marked = (await local.disks.inspect(str(_folder(directory, name) / COMPLETE))).mode
+    return is_marked is not None and await is_begun(local, directory, name)
+
+
+async def stage(
+    local: NodeVolumes, directory: str, name: str, fill: Callable[[Path], Awaitable[None]]
+) -> None:
+    """Have `fill` create or complete `data`, and sync it, unless that is done. What was fetched of
+    the volume from another backup is removed first, and all is removed if the disk is full."""
+    folder, snapshots = _folder(directory, name), local.snapshots
+    await local.copies.prepare(directory, shared=local.directories().get(directory, False))
+    async with snapshots.resumable(str(folder)):
+        await snapshots.discard_unused(str(folder).rpartition("-")[0])
+        if await is_complete(local, directory, name):
+            return
+        await local.disks.remove(folder / COMPLETE)
+        try:
+            await fill(folder / DATA)
+        except Unavailable as error:
+            if "no space left" not in error.message.lower():
+                raise
+            await snapshots.discard(str(folder))
+            raise Unavailable(f"the disk of {directory} is full", hint=FREE_SPACE) from None
+        await local.disks.change("create_host_path", str(folder / COMPLETE), file=True)
+
+
+@asynccontextmanager
+async def taken(local: NodeVolumes, directory: str, name: str) -> AsyncIterator[Path]:
+    """Yield the files that `stage` has made, for the block to move away."""
+    async with local.snapshots.resumable(str(folder := _folder(directory, name))):
+        if not await is_complete(local, directory, name):
+            raise Conflict("restore volume: its files were removed meanwhile", hint="try again")
+        yield folder / DATA
+        await local.snapshots.discard(str(folder))
+
+
+def _folder(directory: str, name: str) -> Path:
+    if not directory.startswith("/"):
+        raise BadRequest("restore volume: the query needs an absolute directory")
+    if not _NAME.fullmatch(name):
+        raise BadRequest(f"restore volume: {name!r:.80} is not an unpacked volume")
+    return Path(directory, MARKER, name)

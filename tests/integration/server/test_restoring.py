@@ -1,0 +1,134 @@
+"""An interrupted restore continues, with the real programs and the restic that is installed."""
+
+import errno
+import os
+from functools import partial
+
+import pytest
+
+from edgek.backup import repository as repositories
+from edgek.backup import volumes
+from edgek.errors import Conflict, Unavailable
+from edgek.storage import archive
+from edgek.storage.copies import restoring, snapshots
+from edgek.storage.offsite.sender import Access
+from tests.integration.server import test_offsite
+from tests.integration.server.test_offsite import SECRET, empty, node, repository  # noqa: F401
+
+pytestmark = test_offsite.pytestmark
+# ruff: noqa: F811
+
+
+class Restore:
+    def __init__(self, node):
+        self.node, self.directory = node, str(node.source.parent)
+        self.name, self.fills = restoring.name_of("pvc-old", "monday"), 0
+        self.folder = node.source.parent / ".edgek" / self.name
+
+    async def fill(self, data):
+        self.fills += 1
+        await volumes.run(self.node.context, ["sh", "-c", 'mkdir -p "$0"; touch "$0/a"', str(data)])
+
+    async def stage(self, fill=None, name=None):
+        name = name or self.name
+        await restoring.stage(self.node.volumes, self.directory, name, fill or self.fill)
+
+    async def begun(self, backup="monday"):
+        asked = {"pvc-old": self.directory}, {"pvc-old": backup}
+        return await volumes.staged(self.node.volumes, *asked)
+
+
+async def test_a_cut_off_archive_is_kept_and_completed(node):
+    (node.source / "table").write_bytes(table := os.urandom(4 << 20))
+    whole, restore = b"".join(archive.pack(str(node.source))), Restore(node)
+    unpack = partial(volumes.unpack, node.context, "pvc-old", "monday", restore.directory)
+    with pytest.raises(Unavailable, match="truncated"):
+        await unpack(lambda send: send(whole[: 2 << 20]))
+    assert await restore.begun() == {"pvc-old": ""}
+    assert await restore.begun("tuesday") == {}
+    with pytest.raises(Conflict):
+        async with restoring.taken(node.volumes, restore.directory, restore.name):
+            pass
+    inode = (restore.folder / "data/table").stat().st_ino
+    assert await unpack(lambda send: send(whole)) == restore.name
+    assert await restore.begun() == {"pvc-old": restore.name}
+    async with restoring.taken(node.volumes, restore.directory, restore.name) as data:
+        assert ((data / "table").read_bytes(), (data / "table").stat().st_ino) == (table, inode)
+    assert not restore.folder.exists()
+    assert not node.volumes.state.snapshots
+
+
+async def test_restic_fetches_nothing_twice_that_it_can_keep(node, repository):
+    """The packs of the first file are gone when the restore continues."""
+    (node.source / "first").write_bytes(first := os.urandom(2 << 20))
+    os.link(node.source / "first", node.source / "hard")
+    (node.source / "link").symlink_to("first")
+    await node.send(volume=node.rig.volume().key.name)
+    pack = max(repository.glob("data/*/*"), key=lambda path: path.stat().st_size)
+    (node.source / "second").write_bytes(second := os.urandom(1 << 20))
+    snapshot, restore = await node.send(volume=node.rig.volume().key.name), Restore(node)
+    fetch = partial(
+        repositories.fetch, node.context, Access(str(repository), SECRET), snapshot, "pvc-old",
+        restore.directory,
+    )  # fmt: skip
+    folder = restore.folder.with_name(await fetch())
+    intact = pack.read_bytes()
+    pack.write_bytes(b"")
+    assert await fetch() == folder.name  # It is complete.
+    if b"--overwrite" not in test_offsite.run(repository, "restore", "--help"):
+        pack.write_bytes(intact)
+    (folder / "complete").unlink()
+    (folder / "data/second").write_bytes(bytes(len(second)))
+    await fetch()
+    found = {path.name: path.read_bytes() for path in (folder / "data").iterdir()}
+    assert found == {"first": first, "hard": first, "link": first, "second": second}
+    assert (folder / "data/first").stat().st_nlink == 2
+
+
+async def test_nobody_takes_half_of_what_was_being_removed(node, monkeypatch):
+    restore, root = Restore(node), node.volumes._context.root
+    remove = root.remove
+
+    async def interrupted(path):
+        if path == restore.folder:
+            (path / "data/a").unlink()
+            raise Unavailable("killed")
+        await remove(path)
+
+    await restore.stage()
+    with monkeypatch.context() as patch:
+        patch.setattr(type(root), "remove", staticmethod(interrupted))
+        await restore.stage(name=(other := restoring.name_of("pvc-old", "tuesday")))
+    assert await restore.begun() == {"pvc-old": ""}
+    await restore.stage()
+    assert (restore.folder / "data/a").exists()
+    assert not restore.folder.with_name(other).exists()
+
+
+async def test_a_full_disk_gets_its_room_back_and_two_restores_do_not_mix(node):
+    async def fill(data):
+        await restore.fill(data)
+        with pytest.raises(Conflict, match="another restore"):
+            await restore.stage()
+        raise Unavailable(os.strerror(errno.ENOSPC))
+
+    restore = Restore(node)
+    with pytest.raises(Unavailable, match="is full"):
+        await restore.stage(fill)
+    assert (restore.fills, restore.folder.exists()) == (1, False)
+
+
+async def test_what_is_given_up_expires_but_not_while_a_restore_goes_on(node, monkeypatch):
+    async def slowly(data):
+        await node.volumes.snapshots.sweep()
+        assert restore.folder.exists()
+        await restore.fill(data)
+
+    restore = Restore(node)
+    await restore.stage()
+    monkeypatch.setattr(snapshots, "LINGER_S", 0)
+    await node.volumes.snapshots.sweep()
+    monkeypatch.setattr(snapshots, "UNCLAIMED_S", 0)
+    await restore.stage(slowly, restoring.name_of("pvc-next", "monday"))
+    await node.volumes.snapshots.sweep()
+    assert not [*restore.folder.parent.glob(".restoring-*")]
