@@ -7,7 +7,10 @@ request gets a Status, and the connection lingers briefly so that a client that 
 read it. Pipelined requests are answered in order. While a stream or WebSocket runs, a second task
 detects that the client has left.
 
-Source: RFC 9112; h11's documentation, "Re-using a connection".
+h11 reads every request and frames every stream. A whole answer needs only its length, so h11 just
+checks its fields. h11 does not see that answer end, and so each request gets a new parser.
+
+Source: RFC 9112.
 """
 
 from __future__ import annotations
@@ -28,7 +31,6 @@ from edgek.server.http import heads
 from edgek.server.http.messages import (
     Answer,
     Handler,
-    Headers,
     Peer,
     Reply,
     Request,
@@ -41,7 +43,6 @@ log = logging.getLogger(__name__)
 READ_BYTES = 65_536
 WRITE_BYTES = 262_144  # one send_all, and so one stall deadline
 PIPELINE_BYTES_MAX = 65_536  # read ahead while a stream runs; then the client must wait
-_END = h11.EndOfMessage()
 
 
 @frozen(kw_only=True)
@@ -95,9 +96,15 @@ class Connection:
         self._counters = counters
         self._peer = peer
         self._on_idle = on_idle or (lambda _connection, _idle: None)
-        self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=limits.header_bytes_max)
-        self._method = ""
         self._torn = False
+        self._begin_request(b"")
+
+    def _begin_request(self, ahead: bytes) -> None:
+        """`ahead` is what the client has already sent of it."""
+        self._http = h11.Connection(h11.SERVER, self._limits.header_bytes_max)
+        self._method = ""
+        if ahead:
+            self._http.receive_data(ahead)
 
     def finish(self) -> None:
         """Closes the connection: now if it is idle or streaming, otherwise after the response."""
@@ -150,9 +157,9 @@ class Connection:
         else:
             await self._upgrade(request, answer)
             return False
-        if not (self._http.our_state is h11.DONE and self._http.their_state is h11.DONE):
+        if self._http.their_state is not h11.DONE:
             return False
-        self._http.start_next_cycle()
+        self._begin_request(self._http.trailing_data[0])
         return True
 
     # --- reading ---------------------------------------------------------------------------
@@ -164,12 +171,14 @@ class Connection:
             return None
         self._method = head.method.decode("ascii")
         upload = routes.is_upload(self._method, head.target.decode("ascii"))
+        fields = heads.fields(head)
+        length = int(fields.get("content-length", 0))
         try:
-            if self._screen is not None and heads.has_body(head):
-                self._screen(heads.request(head, b"", self._peer))
+            if self._screen is not None and (length or "transfer-encoding" in fields):
+                self._screen(heads.request(head, fields, b"", self._peer))
             if not upload:
-                await self._read_body(head, body, trio.current_time() + self._limits.body_timeout_s)
-            request = heads.request(head, bytes(body), self._peer)
+                await self._read_body(length, body)
+            request = heads.request(head, fields, bytes(body), self._peer)
         except EdgekError as error:
             raise _Refused(error.status, error.message) from error
         return evolve(request, upload=self._read_upload) if upload else request
@@ -219,9 +228,10 @@ class Connection:
             except OSError as error:
                 raise trio.BrokenResourceError(f"the client left: {error}") from error
 
-    async def _read_body(self, head: h11.Request, body: bytearray, deadline: float) -> None:
-        if heads.declared_length(head) > self._limits.body_bytes_max:
+    async def _read_body(self, declared_length: int, body: bytearray) -> None:
+        if declared_length > self._limits.body_bytes_max:
             raise self._too_large()
+        deadline = trio.current_time() + self._limits.body_timeout_s
         while True:
             event = await self._event(deadline)
             if isinstance(event, h11.EndOfMessage):
@@ -277,11 +287,10 @@ class Connection:
     async def _send_reply(self, reply: Reply) -> None:
         if reply.status >= 400:
             self._counters.failures += 1
-        length = ("content-length", str(len(reply.body)))
-        out = self._head(reply.status, reply.content_type, (length, *reply.headers))
-        if reply.body and not self._is_head():
-            out += self._encode(h11.Data(data=reply.body))
-        await self._send(out + self._encode(_END))
+        # Also after a refused upgrade, because the bytes that follow it may not be HTTP.
+        closing = self.draining or self._http.their_state is not h11.DONE
+        head = heads.of_reply(reply, closing=closing)
+        await self._send(head if self._is_head() else head + reply.body)
 
     async def _send_stream(self, stream: Stream) -> None:
         started = False
@@ -297,7 +306,7 @@ class Connection:
                 out = self._encode(h11.Response(status_code=status, headers=fields))
             elif not started:
                 started = True
-                out = self._head(200, stream.content_type, (("transfer-encoding", "chunked"),))
+                out = self._chunked_head(stream.content_type)
             if data and not self._is_head():
                 out += self._encode(h11.Data(data=data))
             await self._send(out, stall_s)
@@ -313,7 +322,7 @@ class Connection:
             return
         if not started:
             await send(b"")
-        await self._send(self._encode(_END), stall_s)
+        await self._send(self._encode(h11.EndOfMessage()), stall_s)
 
     async def _while_connected(self, stream: Stream, send: Any) -> None:
         """Runs the producer; raises BrokenResourceError as soon as the client is gone."""
@@ -394,16 +403,11 @@ class Connection:
 
     # --- bytes -----------------------------------------------------------------------------
 
-    def _head(self, status: int, content_type: str, headers: Headers) -> bytes:
-        fields: list[tuple[str, str]] = [
-            ("date", heads.date()),
-            ("content-type", content_type),
-            ("cache-control", "no-cache, private"),
-            *headers,
-        ]
+    def _chunked_head(self, content_type: str) -> bytes:
+        fields = [("date", heads.date()), ("transfer-encoding", "chunked")]
         if self.draining:
             fields.append(("connection", "close"))
-        return self._encode(heads.response(status, tuple(fields)))
+        return self._encode(heads.response(200, content_type, tuple(fields)))
 
     def _encode(self, event: Any) -> bytes:
         return self._http.send(event) or b""

@@ -9,39 +9,45 @@ from wsgiref.handlers import format_date_time
 
 import h11
 
-from edgek.server.http.messages import Headers, Peer, Query, Request
+from edgek.server.http.messages import Headers, Peer, Query, Reply, Request
 
 _PHRASES = {status.value: status.phrase for status in HTTPStatus}
 _date = lru_cache(1)(format_date_time)
 
 
-def request(head: h11.Request, body: bytes, peer: Peer) -> Request:
+def fields(head: h11.Request) -> dict[str, str]:
+    """By lower-case name. h11 has checked them, and has left at most one Content-Length."""
+    headers: dict[str, str] = {}
+    for name, value in head.headers.raw_items():
+        key, text = name.decode("ascii").lower(), value.decode("latin-1")
+        headers[key] = f"{headers[key]}, {text}" if key in headers else text
+    return headers
+
+
+def request(head: h11.Request, headers: dict[str, str], body: bytes, peer: Peer) -> Request:
     """Raises BadRequest for a query that cannot be read."""
     path, _, query = head.target.decode("ascii").partition("?")
-    headers: dict[str, str] = {}
-    for name, value in head.headers:
-        key, text = name.decode("ascii"), value.decode("latin-1")
-        headers[key] = f"{headers[key]}, {text}" if key in headers else text
-    method = head.method.decode("ascii")
-    return Request(method, path, Query.parse(query), headers, body, peer)
+    return Request(head.method.decode("ascii"), path, Query.parse(query), headers, body, peer)
+
+
+def response(status: int, content_type: str, headers: Headers) -> h11.Response:
+    """With the reason phrase, which client libraries show in their exceptions."""
+    own = [("content-type", content_type), ("cache-control", "no-cache, private"), *headers]
+    return h11.Response(status_code=status, headers=own, reason=_PHRASES.get(status, ""))
+
+
+def of_reply(reply: Reply, *, closing: bool) -> bytes:
+    """The encoded head of a whole answer. Raises h11.LocalProtocolError for an invalid field."""
+    start = _encoded(reply.status, reply.content_type, reply.headers)
+    close = "connection: close\r\n" if closing else ""
+    return start + f"date: {date()}\r\ncontent-length: {len(reply.body)}\r\n{close}\r\n".encode()
 
 
 @lru_cache(16)  # h11 is slow to check the fields, and a busy server repeats them.
-def response(status: int, fields: Headers) -> h11.Response:
-    """With the reason phrase, which client libraries show in their exceptions."""
-    return h11.Response(status_code=status, headers=list(fields), reason=_PHRASES.get(status, ""))
-
-
-def declared_length(head: h11.Request) -> int:
-    """Bytes of body the client says it sends; 0 when it does not say."""
-    for name, value in head.headers:
-        if name == b"content-length":
-            return int(value)
-    return 0
-
-
-def has_body(head: h11.Request) -> bool:
-    return declared_length(head) > 0 or any(n == b"transfer-encoding" for n, _ in head.headers)
+def _encoded(status: int, content_type: str, headers: Headers) -> bytes:
+    checked = response(status, content_type, headers)
+    lines = b"".join(b"%b: %b\r\n" % field for field in checked.headers.raw_items())
+    return b"HTTP/1.1 %d %b\r\n%b" % (status, checked.reason, lines)
 
 
 def date() -> str:
