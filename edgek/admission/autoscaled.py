@@ -9,12 +9,12 @@ from edgek.api.advice import command
 from edgek.api.autoscalers import autoscalers_of, is_paused, obstacle
 from edgek.api.kinds.horizontalpodautoscaler import HorizontalPodAutoscaler
 from edgek.api.meta import ObjectKey
-from edgek.api.workload import scalable
+from edgek.api.workload import WORKLOADS
 
 
 def keep_scale(request: Request) -> Request:
     """An apply that omits `replicas` keeps the current scale. A new workload keeps the field."""
-    if not request.apply or request.old is None or request.doc["kind"] not in scalable():
+    if not request.apply or request.old is None or not _scales(request.doc["kind"]):
         return request
     spec = dict(request.doc["spec"])
     if spec.pop("replicas", None) is None:
@@ -28,7 +28,7 @@ def keep_scale(request: Request) -> Request:
 
 def warn_of_undoing(request: Request) -> Request:
     """A number that is set by hand is written, but lasts only until the autoscaler's next step."""
-    if request.apply or request.old is None or request.doc["kind"] not in scalable():
+    if request.apply or request.old is None or not _scales(request.doc["kind"]):
         return request
     replicas = request.doc["spec"].get("replicas")
     if request.subresource != "scale" and replicas in (None, request.old["spec"].get("replicas")):
@@ -46,10 +46,14 @@ def warn_of_undoing(request: Request) -> Request:
 
 def why_ignored(view: View, key: ObjectKey) -> str:
     """The warning for a manifest that states `replicas` if an autoscaler sets them, else ""."""
-    found = autoscalers_of(view, key) if key.kind in scalable() else ()
+    found = autoscalers_of(view, key) if _scales(key.kind) else ()
     if not found:
         return ""
     return (
         f"{key}: spec.replicas is ignored, because {found[0].KIND} "
         f"{found[0].metadata.name} sets it; remove it from the manifest"
     )
+
+
+def _scales(kind: str) -> bool:
+    return kind in WORKLOADS and WORKLOADS[kind].SCALES

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache
 from typing import Any
 
 import orjson
@@ -153,12 +154,17 @@ def _fields(kind: str, doc: Mapping[str, Any]) -> Iterator[tuple[str, int]]:
             tables += [(f"{place}.spec.", spec, table) for table in (POD_FIELDS, TEMPLATE_FIELDS)]
     for prefix, root, table in tables:
         for path, level in table.items():
-            if _values(root, path):
+            if isinstance(root, dict) and _first_step(path) in root and _values(root, path):
                 yield prefix + path, level
 
 
 def _templates(doc: Mapping[str, Any]) -> tuple[str, ...]:
     return _TEMPLATES if "spec" in doc else ()
+
+
+@cache
+def _first_step(path: str) -> str:
+    return re.split("[.=]", path)[0]
 
 
 def _values(root: Any, path: str) -> list[Any]:
@@ -170,7 +176,7 @@ def _values(root: Any, path: str) -> list[Any]:
         else:
             found = [value[step] for value in found if isinstance(value, dict) and step in value]
         if not found:
-            break
+            return found
     if wanted == "relaxed":
         return [name for name in found if name and not _PLAIN_NAME.fullmatch(name)]
     if wanted == "qualified":

@@ -48,5 +48,5 @@ KIND = Kind(
     payload=("data", "binaryData", "immutable"),
     validate=_validate,
     validate_update=_validate_update,
-    accepts_any_update=lambda old: not old.get("immutable"),
+    accepts_update=lambda old, _: not old.get("immutable"),
 )

@@ -118,5 +118,6 @@ KIND = Kind(
     default=_default,
     validate=_validate,
     validate_update=replicated.validate_update,
+    accepts_update=replicated.keeps_selector,
     indexes={"selector": selector_pair},
 )

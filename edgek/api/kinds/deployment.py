@@ -144,6 +144,7 @@ KIND = Kind(
     default=_default,
     validate=_validate,
     validate_update=replicated.validate_update,
+    accepts_update=replicated.keeps_selector,
     warnings=_warnings,
     indexes={"selector": selector_pair},
 )

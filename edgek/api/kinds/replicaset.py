@@ -55,5 +55,6 @@ KIND = Kind(
     default=replicated.default,
     validate=replicated.validate,
     validate_update=replicated.validate_update,
+    accepts_update=replicated.keeps_selector,
     indexes={"label": all_labels, "selector": selector_pair, "spread": hard_spread},
 )

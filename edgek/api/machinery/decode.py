@@ -14,7 +14,7 @@ from edgek.api.machinery import limits, unknown_fields
 from edgek.api.machinery.data import without_value
 from edgek.api.machinery.defaults import default
 from edgek.api.machinery.validation import (
-    accepts_any_update,
+    accepts_update,
     replicas_max,
     validate,
     validate_update,
@@ -68,11 +68,13 @@ def admit(
         cleaned, kept = unknown_fields.split(cleaned, old)
         if kept:
             obj, errors = examine(cleaned, replicas=stated_replicas, old=old)
-    if obj and not errors and old is not None and not create and not accepts_any_update(old, obj):
-        errors = validate_update(default(codec.structure_lenient(old)), default(obj))
     if obj is None or errors:
         raise invalid(doc, errors)
     out = codec.unstructure(obj)
+    if old is not None and not create and not accepts_update(old, out):
+        errors = validate_update(default(codec.structure_lenient(old)), default(obj))
+        if errors:
+            raise invalid(doc, errors)
     if KINDS.of(type(obj)).status:
         out.pop("status", None)  # it holds only zero defaults
     if kind and kind.scale and not stated_replicas and cleaned["spec"].get("replicas") is None:

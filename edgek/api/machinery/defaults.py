@@ -9,7 +9,6 @@ from typing import Any, cast
 
 from attrs import evolve
 
-from edgek.api.machinery.kind import fill
 from edgek.api.meta import Object
 from edgek.api.registry import KINDS
 
@@ -19,6 +18,6 @@ def default(obj: Object, *, replicas: bool = True) -> Object:
     unset, so that an apply which does not mention it keeps the current scale."""
     kind = KINDS.of(type(obj))
     filled: Any = kind.default(obj) if kind.default else obj
-    if replicas and kind.scale:
-        filled = evolve(filled, spec=fill(filled.spec, replicas=1))
+    if replicas and kind.scale and filled.spec.replicas is None:
+        filled = evolve(filled, spec=evolve(filled.spec, replicas=1))
     return cast("Object", filled)

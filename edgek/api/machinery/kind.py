@@ -49,8 +49,8 @@ class Kind:
     # Gets the incoming document, not yet decoded, and the stored one. Returns the one to decode.
     prepare_update: Callable[[Document, Document], Document] | None = None
     validate_update: Callable[[Findings, Any, Any], None] | None = None  # gets old and new
-    # Optional shortcut: True for a stored document on which `validate_update` cannot fail.
-    accepts_any_update: Callable[[Document], bool] | None = None
+    # Optional shortcut: True for an old and a new document on which `validate_update` cannot fail.
+    accepts_update: Callable[[Document, Document], bool] | None = None
     # Yields one-line messages for the client that sent this valid document.
     warnings: Callable[[Document], Iterable[str]] | None = None
     # Cache indexes besides "owner": name -> function that returns the values for an object.

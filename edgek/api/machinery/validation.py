@@ -57,14 +57,14 @@ def validate_update(old: Object, new: Object) -> list[FieldError]:
     return found.errors
 
 
-def accepts_any_update(old: Mapping[str, Any], new: Object) -> bool:
+def accepts_update(old: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
     """True if `validate_update` cannot fail, so that the stored document need not be decoded."""
-    meta, kind = old.get("metadata") or {}, KINDS.of(type(new))
-    same_name = (meta.get("namespace") or "", meta.get("name")) == new.key[1:]
+    meta, kind = old.get("metadata") or {}, KINDS.by_name[new["kind"]]
+    same_name = all(meta.get(part) == new["metadata"].get(part) for part in ("namespace", "name"))
     if not same_name or meta.get("deletionTimestamp"):
         return False
-    shortcut = kind.accepts_any_update
-    return kind.validate_update is None or (shortcut is not None and shortcut(old))
+    shortcut = kind.accepts_update
+    return kind.validate_update is None or (shortcut is not None and shortcut(old, new))
 
 
 def warnings(doc: Mapping[str, Any]) -> Iterable[str]:

@@ -36,13 +36,6 @@ SCHEDULER = "default-scheduler"
 
 def pod_spec(spec: PodSpec) -> PodSpec:
     """Defaults of a pod's or a template's spec."""
-    spec = fill(
-        spec,
-        restart_policy="Always",
-        dns_policy="ClusterFirst",
-        termination_grace_period_seconds=30,
-        scheduler_name=SCHEDULER,
-    )
     if spec.host_network:
         spec = evolve(
             spec,
@@ -50,8 +43,13 @@ def pod_spec(spec: PodSpec) -> PodSpec:
             init_containers=tuple(_with_host_ports(c) for c in spec.init_containers),
         )
     account = spec.service_account_name or spec.service_account
+    grace_s = spec.termination_grace_period_seconds
     return evolve(
         spec,
+        restart_policy=spec.restart_policy or "Always",
+        dns_policy=spec.dns_policy or "ClusterFirst",
+        termination_grace_period_seconds=30 if grace_s is None else grace_s,
+        scheduler_name=spec.scheduler_name or SCHEDULER,
         security_context=_unless_empty(spec.security_context, PodSecurityContext()),
         share_process_namespace=spec.share_process_namespace or None,
         host_pid=spec.host_pid or None,
@@ -98,14 +96,11 @@ def _with_host_ports(c: C) -> C:
 
 
 def _container(c: C) -> C:
-    c = fill(
-        c,
-        image_pull_policy=pull_policy(c.image),
-        termination_message_path="/dev/termination-log",
-        termination_message_policy="File",
-    )
     return evolve(
         c,
+        image_pull_policy=c.image_pull_policy or pull_policy(c.image),
+        termination_message_path=c.termination_message_path or "/dev/termination-log",
+        termination_message_policy=c.termination_message_policy or "File",
         ports=tuple(_container_port(p) for p in c.ports),
         env=tuple(_env(e) for e in c.env),
         volume_mounts=tuple(_mount(m) for m in c.volume_mounts),
@@ -127,8 +122,8 @@ def _security_context(value: SecurityContext | None) -> SecurityContext | None:
 
 
 def _container_port(port: ContainerPort) -> ContainerPort:
-    port = evolve(port, host_port=port.host_port or None, host_ip=port.host_ip or None)
-    return fill(port, protocol="TCP")
+    host_port, host_ip = port.host_port or None, port.host_ip or None
+    return evolve(port, host_port=host_port, host_ip=host_ip, protocol=port.protocol or "TCP")
 
 
 def _mount(m: VolumeMount) -> VolumeMount:

@@ -6,6 +6,7 @@ The spec of such a kind has `replicas`, `min_ready_seconds`, `selector` and `tem
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Any
 
 from attrs import evolve
@@ -34,6 +35,10 @@ def validate(found: Findings, obj: Any) -> None:
 def validate_update(found: Findings, old: Any, new: Any) -> None:
     if old.spec.selector != new.spec.selector:
         found.bad("spec.selector", IMMUTABLE, "delete the object and create it again")
+
+
+def keeps_selector(old: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
+    return bool(old.get("spec", {}).get("selector") == new["spec"]["selector"])
 
 
 def template_selector(

@@ -22,6 +22,7 @@ complete groups are written to the databases.
 from __future__ import annotations
 
 import struct
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from hashlib import blake2b
 
@@ -103,12 +104,11 @@ def encode_changes(changes: Changes) -> bytes:
 
 def _common_tail(a: bytes, b: bytes) -> int:
     """The length of two values' common suffix. It is usually all of b's JSON, and is otherwise
-    found from the trailing zeros of their XOR."""
+    found by bisection."""
     if (start := b.find(b"{")) >= 0 and a.endswith(b[start:]):
         return len(b) - start
-    size = min(len(a), len(b))
-    differ = int.from_bytes(a[len(a) - size :], "big") ^ int.from_bytes(b[len(b) - size :], "big")
-    return ((differ & -differ).bit_length() - 1) // 8 if differ else size
+    view = memoryview(b)
+    return bisect_left(range(1, len(b) + 1), True, key=lambda size: not a.endswith(view[-size:]))
 
 
 def scan(data: bytes, generation: bytes) -> Iterator[tuple[int, Changes]]:

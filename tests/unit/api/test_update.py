@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from edgek.api import codec
 from edgek.api.machinery.decode import admit
 from edgek.api.machinery.defaults import default
-from edgek.api.machinery.validation import accepts_any_update, validate_update
+from edgek.api.machinery.validation import accepts_update, validate_update
 from edgek.api.registry import KINDS
 from edgek.errors import Invalid
 from tests.support.apikit import container, deployment, obj, pod, refused, service
@@ -94,10 +94,26 @@ def test_where_no_rule_is_asked_none_would_have_refused(was, becomes):
     if was["kind"] != becomes["kind"]:
         return
     old, new = stored(was), default(codec.structure_lenient(stored(becomes)))
-    open_ = accepts_any_update(old, new)
+    open_ = accepts_update(old, stored(becomes))
     event("open" if open_ else "asked")
     if open_:
         assert validate_update(default(codec.structure_lenient(old)), new) == []
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "ReplicaSet", "DaemonSet"])
+def test_only_a_workload_that_keeps_its_selector_and_stays_is_not_compared(kind):
+    def workload(labels, **metadata):
+        template = {"metadata": {"labels": labels}, "spec": {"containers": [container()]}}
+        spec = {"selector": {"matchLabels": labels}, "template": template}
+        doc = {**deployment(), "kind": kind, "spec": spec}
+        return {**doc, "metadata": {**doc["metadata"], **metadata}}
+
+    old = stored(workload({"a": "b"}))
+    assert accepts_update(old, stored(changed(old, minReadySeconds=3)))
+    assert list(refused(workload({"a": "c"}), old)) == ["spec.selector"]
+    old["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
+    held = workload({"a": "b"}, finalizers=["x.y/a"])
+    assert list(refused(held, old)) == ["metadata.finalizers"]
 
 
 def test_a_pod_changes_only_images_and_added_tolerations():

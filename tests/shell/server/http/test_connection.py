@@ -459,6 +459,43 @@ async def test_a_body_that_arrives_with_its_head_counts_against_the_limits_too(n
     assert b" 413 " in await wire.everything()
 
 
+@pytest.mark.parametrize(
+    "first",
+    [
+        b"GET / HTTP/1.0\r\n\r\n",
+        b"GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n",
+        b"GET / HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n",
+    ],
+)
+async def test_nothing_is_read_after_a_last_request_or_a_refused_upgrade(nursery, first):
+    wire = Wire(nursery)
+    await wire.client.send_all(first + b"GET /second HTTP/1.1\r\nhost: x\r\n\r\n")
+    out = await wire.everything()
+    assert out.count(b"HTTP/1.1 200 OK\r\n") == 1
+    assert b"\r\nconnection: close\r\n" in out
+
+
+@pytest.mark.parametrize(
+    "reply", [Reply(headers=(("location", "/\r\nx: y"),)), Reply(content_type="a/b\r\nx: y")]
+)
+async def test_a_field_with_a_line_break_is_never_sent(nursery, reply):
+    async def handler(request):
+        return reply
+
+    wire = Wire(nursery, handler)
+    await wire.client.send_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n")
+    assert await wire.everything() == b""
+
+
+async def test_a_malformed_request_after_a_head_request_gets_its_whole_status(nursery):
+    wire = Wire(nursery)
+    await wire.ask("HEAD", "/")
+    await wire.client.send_all(b"nonsense\r\n\r\n")
+    head, _, body = (await wire.everything()).partition(b"\r\n\r\n")
+    assert head.startswith(b"HTTP/1.1 400 ")
+    assert json.loads(body)["code"] == 400
+
+
 async def test_the_answer_while_stopping_says_that_the_connection_ends(nursery):
     async def handler(request):
         wire.connection.finish()
