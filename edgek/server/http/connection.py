@@ -287,7 +287,8 @@ class Connection:
     async def _send_reply(self, reply: Reply) -> None:
         if reply.status >= 400:
             self._counters.failures += 1
-        # Also after a refused upgrade, because the bytes that follow it may not be HTTP.
+        if self._http.their_state is not h11.DONE:  # After a refused upgrade, h11 may then go on.
+            self._http.send(heads.response(reply.status, reply.content_type, ()))
         closing = self.draining or self._http.their_state is not h11.DONE
         head = heads.of_reply(reply, closing=closing)
         await self._send(head if self._is_head() else head + reply.body)

@@ -464,10 +464,10 @@ async def test_a_body_that_arrives_with_its_head_counts_against_the_limits_too(n
     [
         b"GET / HTTP/1.0\r\n\r\n",
         b"GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n",
-        b"GET / HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n",
+        b"GET / HTTP/1.1\r\nhost: x\r\nconnection: upgrade, close\r\nupgrade: h2c\r\n\r\n",
     ],
 )
-async def test_nothing_is_read_after_a_last_request_or_a_refused_upgrade(nursery, first):
+async def test_nothing_is_read_after_a_request_that_ends_the_connection(nursery, first):
     wire = Wire(nursery)
     await wire.client.send_all(first + b"GET /second HTTP/1.1\r\nhost: x\r\n\r\n")
     out = await wire.everything()
