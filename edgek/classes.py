@@ -1,7 +1,7 @@
 """attrs' `frozen`, with `__eq__`, `__hash__` and `__repr__` generated at their first call.
 
 An agent defines a thousand classes, and compares, hashes or prints few of them. Compiling all
-three methods for each took a quarter of its imports' time, and 8 MB. attrs still writes them, for
+three methods for each took a quarter of its imports' time, and 4 MB. attrs still writes them, for
 a class with the same fields, so they behave as usual and are as fast.
 
 The other names are attrs' own, so that a module needs one import.
@@ -23,10 +23,12 @@ _OPTIONS = {
     "__hash__": {"eq": False, "repr": False, "unsafe_hash": True},
     "__repr__": {"eq": False, "repr": True},
 }
+_DEFERRED: set[type] = set()
 
 
-def _at_first_call(cls: type, name: str) -> Callable[..., Any]:
-    def method(*arguments: Any) -> Any:
+def _at_first_call(name: str) -> Callable[..., Any]:
+    def method(self: object, *other: object) -> Any:
+        cls = next(base for base in type(self).__mro__ if base in _DEFERRED)
         if vars(cls)[name] is method:
             fields = {
                 f.name: field(eq=f.eq_key or f.eq, hash=f.hash, repr=f.repr, init=False)
@@ -34,10 +36,12 @@ def _at_first_call(cls: type, name: str) -> Callable[..., Any]:
             }
             options: dict[str, Any] = {"order": False, **_OPTIONS[name]}
             setattr(cls, name, vars(attrs.make_class(cls.__name__, fields, **options))[name])
-        return vars(cls)[name](*arguments)
+        return vars(cls)[name](self, *other)
 
     return method
 
+
+_METHODS = {name: _at_first_call(name) for name in _OPTIONS}  # One set for each class takes 1 MB.
 
 if TYPE_CHECKING:
     from attrs import frozen
@@ -50,6 +54,7 @@ else:
         if has_own or options.keys() - {"kw_only", "slots"}:
             return attrs.frozen(cls, **options)
         cls = attrs.frozen(cls, eq=False, repr=False, **options)
-        for name in _OPTIONS:
-            setattr(cls, name, _at_first_call(cls, name))
+        _DEFERRED.add(cls)
+        for name, method in _METHODS.items():
+            setattr(cls, name, method)
         return cls

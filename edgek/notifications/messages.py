@@ -7,7 +7,6 @@ asked to interpret it as markup.
 from __future__ import annotations
 
 import base64
-import html
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -60,7 +59,7 @@ def render(spec: NotifierSpec, message: Message) -> Post:
         return _ntfy(spec.ntfy, message, title, text)
     if spec.slack:
         # Slack reads <...> as a link or a mention, and decodes only &amp;, &lt; and &gt;.
-        escaped = html.escape(f"{title}\n{text}", quote=False)
+        escaped = f"{title}\n{text}".replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
         plain = {"mrkdwn": False, "unfurl_links": False, "unfurl_media": False}
         return Post(_JSON, orjson.dumps({"text": escaped, **plain}))
     reasons, warnings = (_entries(message, state) for state in (UNSETTLED, WARNING))

@@ -1,6 +1,6 @@
 """Imports a library's submodule without running the library's `__init__`.
 
-The agent uses little of `pyroute2` and `podman`, and the rest costs 7 MB and 0.14 s at startup.
+The agent uses little of `pyroute2`, `podman` and what they import, and the rest costs 10 MB.
 `__init__` still runs when one of its names is used (PEP 562). `importlib.util.LazyLoader` does not
 help, because it runs `__init__` as soon as a submodule is imported.
 """
@@ -15,7 +15,7 @@ from typing import Any
 
 
 def defer(package: str) -> None:
-    """From now on that top-level package is imported without running its `__init__`. No change if
+    """From now on that package is imported without running its `__init__`. No change if
     it is imported already, or not installed."""
     spec = None if package in sys.modules else find_spec(package)
     if spec is None or spec.loader is None:
@@ -27,6 +27,8 @@ def defer(package: str) -> None:
         nonlocal begun
         if find_spec(f"{package}.{name}") is not None:  # `from package import submodule`
             return import_module(f"{package}.{name}")
+        if name == "__version__" and find_spec(f"{package}.version") is not None:
+            return import_module(f"{package}.version").__version__
         with lock:  # other threads wait here until `__init__` has run to its end
             if not begun:
                 begun = True

@@ -21,8 +21,10 @@ GC_THRESHOLDS = (5_000, 20, 200)
 # Young objects before a walk, during bulk work: more than an apply of 10,000 holds. It bounds the
 # garbage that waits meanwhile, also if such work never ends.
 GC_YOUNG_IN_BULK = 500_000
-SHALLOW = ("podman", "pyroute2")
+# pyroute2 imports `unittest.mock`, and requests asks charset_normalizer only for its version.
+SHALLOW = ("podman", "podman.api", "pyroute2", "unittest", "charset_normalizer", "idna")
 _M_ARENA_MAX = -8
+_LIBC = ctypes.CDLL(None)
 
 
 def prepare() -> None:
@@ -43,6 +45,12 @@ def settle() -> None:
     linecache.clearcache()  # the source of every method that attrs has made: 1.7 MB
     gc.collect()
     gc.freeze()
+    trim()
+
+
+def trim() -> None:
+    """Return the heap's free pages to the kernel: glibc itself returns only those at its end.
+    After a burst of work they are megabytes. It takes 0.05 ms when nothing was freed."""
     _libc("malloc_trim", 0)
 
 
@@ -83,5 +91,5 @@ def bulk() -> Iterator[None]:
 
 
 def _libc(function: str, *arguments: int) -> None:
-    if (call := getattr(ctypes.CDLL(None), function, None)) is not None:
+    if (call := getattr(_LIBC, function, None)) is not None:
         call(*arguments)

@@ -18,6 +18,8 @@ from typing import NoReturn
 
 import trio
 
+from edgek.util import memory
+
 log = logging.getLogger(__name__)
 
 LISTEN_FDS_START = 3  # SD_LISTEN_FDS_START
@@ -196,6 +198,7 @@ async def run_watchdog(notifier: Notifier, interval_s: float) -> NoReturn:
     blocking call, a task that never yields) stops proving it and the manager restarts us."""
     while True:
         notifier.watchdog()
+        memory.trim()  # here, so that it needs no timer of its own
         await trio.sleep(interval_s)
 
 

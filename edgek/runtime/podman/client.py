@@ -539,7 +539,8 @@ class Client:
 def _session(url: str, connected: Callable[[socket.socket], None] = lambda _: None) -> Any:
     """Create a podman-py client that closes its socket when a connection attempt fails, instead of
     leaving that to the garbage collector."""
-    from podman.api import APIClient, uds
+    from podman.api import uds
+    from podman.api.client import APIClient
 
     class Connection(uds.UDSConnection):  # type: ignore[misc]
         def connect(self) -> None:

@@ -39,6 +39,8 @@ def test_importing_the_daemon_leaves_the_heavy_libraries_out() -> None:
         ("podman.api.client", "podman.domain", "PodmanClient"),
         ("pyroute2.iproute", "pyroute2.ndb", "NDB"),
         ("pyroute2.netlink.generic.wireguard", "pyroute2.ndb", "NDB"),
+        ("unittest.mock", "unittest.case", "TestCase"),
+        ("idna", "idna.core", "encode"),
     ],
 )
 def test_one_module_of_a_library_comes_without_the_rest_until_that_is_asked_for(used, spared, name):
@@ -53,3 +55,18 @@ assert {spared!r} in sys.modules and not hasattr({package}, "nothing_of_the_kind
 """
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.slow
+def test_an_agent_with_pods_and_a_notifier_leaves_out_what_its_libraries_never_use() -> None:
+    code = """
+import sys, edgek.util.memory
+edgek.util.memory.prepare()
+import edgek.agent.daemon, edgek.notifications.task, pyroute2.iproute
+edgek.runtime.podman.client._session("http+unix://nowhere").close()
+print(*sys.modules)
+"""
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    unused = {"charset_normalizer.api", "html.entities", "idna.core", "tarfile", "unittest.case"}
+    assert not unused & set(done.stdout.split())
+    assert not done.stderr  # requests warns if it cannot tell the version of charset_normalizer.

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import gc
+import platform
+import subprocess
+import sys
 import weakref
 from contextlib import ExitStack
 
@@ -43,3 +46,25 @@ def test_garbage_waits_but_not_without_end(monkeypatch):
         for _ in range(50_000):
             Cycle()
         assert first() is None
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has malloc_trim")
+def test_the_watchdog_returns_what_a_burst_left_free_within_the_heap():
+    code = """
+import trio
+from edgek.util.systemd import Notifier, run_watchdog
+
+def resident():
+    return int(open("/proc/self/statm").read().split()[1])
+
+async def beat():
+    with trio.move_on_after(0.01):
+        await run_watchdog(Notifier.from_environment({}), 1)
+
+kept = [b"x" * (60_000 + n) for n in range(500)][::50]
+before = resident()
+trio.run(beat)
+assert resident() < before * 0.75, (before, resident())
+"""
+    subprocess.run([sys.executable, "-c", code], check=True)
