@@ -3,7 +3,8 @@
 A pod appends the time to a file in its volume ten times a second, and each round moves it.
 
   time      edgek: the whole of `edgek volume move`, with its syncs and the pod's stop and start.
-            The peer: `rsync -aHSX` to an rsync daemon, with neither encryption nor a sync.
+            The peer: `rsync -aHAXS` over ssh with edgek's cipher, AES-GCM, and then a sync of the
+            target's file system. It makes one pass, and stops and starts nothing.
   downtime  the longest gap in that file, beside the gap that a restart of the pod leaves
 
 The hosts and the peer share a new ext4 on a loop device. A machine's own disk may discard each
@@ -19,13 +20,14 @@ import statistics
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from transferkit import Bench, Host, Row, run, until
 
 IMAGE = "edgek-hello:1"
-PORT = 8730
+SSHD, PORT = "/usr/sbin/sshd", 8730
 BEAT = "trap exit TERM; while :; do cat /proc/uptime >> /data/beats; sleep 0.1; done"
 
 
@@ -75,7 +77,7 @@ def one_round(bench: Bench, name: str, fill: Callable[[Path], None]) -> tuple[fl
     fill(source)
     run("chown", "-R", f"--reference={source}", source)
     os.sync()
-    theirs = plain_rsync(bench, source)
+    theirs = rsync_over_ssh(bench, source)
     os.sync()
     (source / "beats").write_text("")
     with bench.watching_agents():
@@ -123,18 +125,35 @@ def longest_gap(volume: Path) -> float:
     return max(after - before for before, after in itertools.pairwise(times()))
 
 
-def plain_rsync(bench: Bench, source: Path) -> float:
+def rsync_over_ssh(bench: Bench, source: Path) -> float:
     second = bench.second
-    with tempfile.TemporaryDirectory(dir=second.state_dir.parent) as name:
-        (target := Path(name, "target")).mkdir()
-        config = Path(name, "rsyncd.conf")
-        config.write_text(f"[to]\npath = {target}\nread only = no\nuid = 0\ngid = 0\n")
-        serve = ["rsync", "--daemon", "--no-detach", f"--config={config}", f"--port={PORT}"]
-        with subprocess.Popen([*second.inside, *serve], stdin=subprocess.DEVNULL) as daemon:
-            try:
-                until("rsync", lambda: run(*second.inside, "ss", "-Htln", f"sport = {PORT}"))
-                url, began = f"rsync://{second.address}:{PORT}/to", time.perf_counter()
-                run(*bench.first.inside, "rsync", "-aHSX", "--numeric-ids", f"{source}/", url)
-                return time.perf_counter() - began
-            finally:
-                daemon.terminate()
+    with (
+        tempfile.TemporaryDirectory(dir=second.state_dir.parent) as name,
+        sshd(second, name) as ssh,
+    ):
+        rsync = ["rsync", "-aHAXS", "--numeric-ids", "--rsh", ssh]
+        began = time.perf_counter()
+        run(*bench.first.inside, *rsync, f"{source}/", f"{second.address}:{name}/target")
+        run("sync", "--file-system", name)
+        return time.perf_counter() - began
+
+
+@contextmanager
+def sshd(host: Host, folder: str) -> Iterator[str]:
+    """Run sshd on a host, with a new key for both sides. Yield the command that logs in."""
+    run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key := f"{folder}/key")
+    Path(folder, "known").write_text("* " + Path(f"{key}.pub").read_text())
+    Path(folder, "config").write_text(
+        f"ListenAddress {host.address}:{PORT}\nHostKey {key}\nAuthorizedKeysFile {key}.pub\n"
+        "StrictModes no\nUsePAM yes\nAuthenticationMethods publickey\nPidFile none\n"
+    )
+    os.makedirs("/run/sshd", exist_ok=True)
+    with subprocess.Popen([*host.inside, SSHD, "-D", "-f", f"{folder}/config"]) as daemon:
+        try:
+            until("sshd", lambda: run(*host.inside, "ss", "-Htln", f"sport = {PORT}"), 10)
+            yield (
+                f"ssh -F none -p {PORT} -i {key} -c aes256-gcm@openssh.com -o BatchMode=yes "
+                f"-o KexAlgorithms=curve25519-sha256 -o UserKnownHostsFile={folder}/known"
+            )
+        finally:
+            daemon.terminate()
