@@ -17,9 +17,11 @@ def extended(file: bytes | int) -> Extended:
     """An SELinux label belongs to its host, and the rest of `system` to its file system."""
     follow = isinstance(file, int)
     try:
+        if not (names := os.listxattr(file, follow_symlinks=follow)):
+            return {}
         return {
             os.fsencode(name): os.getxattr(file, name, follow_symlinks=follow)
-            for name in os.listxattr(file, follow_symlinks=follow)
+            for name in names
             if name in _ACLS or not name.startswith(("system.", "security.selinux"))
         }
     except OSError as error:
@@ -39,11 +41,11 @@ def apply(file: bytes | int, entry: Entry, wanted: Extended) -> None:
     """The owner comes first, because a new one clears set-id bits and capabilities."""
     follow = isinstance(file, int)
     os.chown(file, entry.uid, entry.gid, follow_symlinks=follow)
-    present = extended(file)
-    for name in present.keys() - wanted.keys():
-        os.removexattr(file, name, follow_symlinks=follow)
-    for name, value in wanted.items() - present.items():
-        os.setxattr(file, name, value, follow_symlinks=follow)
+    if (present := extended(file)) != wanted:
+        for name in present.keys() - wanted.keys():
+            os.removexattr(file, name, follow_symlinks=follow)
+        for name, value in wanted.items() - present.items():
+            os.setxattr(file, name, value, follow_symlinks=follow)
     if not stat.S_ISLNK(entry.mode):
         os.chmod(file, stat.S_IMODE(entry.mode))
     os.utime(file, ns=(time.time_ns(), entry.mtime_ns), follow_symlinks=follow)

@@ -102,6 +102,9 @@ def clone(source: int, target: int) -> bool:
 
 def _pieces(offset: int, data: bytes, *, zeros: bool) -> Iterator[Piece]:
     """Split data into runs of pages with and without content, none longer than a block."""
+    if 0 < len(data) < PAGE:
+        yield offset, len(data), data
+        return
     for block in range(0, len(data), BLOCK):
         start, pages = block, range(block, min(block + BLOCK, len(data)), PAGE)
         for is_zero, run in groupby([data.startswith(_ZERO_PAGE, at) for at in pages]):

@@ -12,7 +12,7 @@ import stat
 import tempfile
 import time
 from collections.abc import Iterator, Mapping
-from typing import IO, Any
+from typing import IO, TYPE_CHECKING, Any
 
 from edgek.storage.copies import blocks, host, listing, spare, stored
 from edgek.storage.copies.host import PLACE
@@ -21,6 +21,9 @@ from edgek.storage.copies.wire import Failed, Wire
 from edgek.storage.layout import on_disk
 from edgek.storage.layout.on_disk import FREE_SPACE, SPARE_BYTES, TO_TRASH
 from edgek.util.humanize import binary_size
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
 
 PROGRESS_S = 0.25
 # In a generation: its listing, and the paths that may not match that.
@@ -47,6 +50,7 @@ class Build:
         self._compare_all, self._files, self._size = compare_all, 0, 0
         self._phase, self._done, self._total, self._shown = "", 0, 0, 0.0
         self.written = 0  # bytes
+        self._syncing: Future[None] | None = None
         self.unsure = set[bytes]()
         self.parted = set[bytes]()  # names whose file may have other names than at the source
         self.large = dict[bytes, bool]()  # the large files, and whether they are unstable
@@ -146,6 +150,23 @@ class Build:
         self._shown = time.monotonic()
         self._wire.send("progress", phase=self._phase, done=self._done, total=self._total)
 
+    def start_sync(self) -> None:
+        """Have the disk work while more files arrive."""
+        from concurrent.futures import ThreadPoolExecutor  # It is slow to import.
+
+        if self.is_new and (self._syncing is None or self._syncing.done()):
+            self._check_sync()
+            self._syncing = ThreadPoolExecutor(1).submit(host.sync_file_system, PLACE)
+
+    def sync(self) -> None:
+        self._check_sync()
+        host.sync_file_system(PLACE)
+
+    def _check_sync(self) -> None:
+        """The kernel reports a failed write to only one sync, so the result of each counts."""
+        if self._syncing:
+            self._syncing.result()
+
     def guard(self, previous: Mapping[str, Any], record: Mapping[str, Any], moved: str) -> None:
         """Mark the previous generation for the trash if it may be better than the new one."""
         old = f"{PLACE}/{self._previous}"
@@ -163,7 +184,7 @@ class Build:
         stored.duplicate(data := ROOT.decode(), draft := f"{PLACE}/draft")
         host.remove(data)
         os.rename(draft, data)
-        host.sync_file_system(PLACE)
+        self.sync()
         on_disk.write(f"{old}/{TO_TRASH}", kept)
 
     def commit(self, record: Mapping[str, Any]) -> dict[str, Any]:
@@ -174,7 +195,7 @@ class Build:
                 self.written += file.tell()
             with open(_UNSURE, "wb") as file:
                 file.writelines(path + b"\0" for path in self.unsure)
-            host.sync_file_system(PLACE)
+            self.sync()
         record = {**record, "size_bytes": self._size, "generation": self.generation}
         record["written_bytes"] = self.written
         on_disk.write(f"{PLACE}/{on_disk.COPY_RECORD}", record)

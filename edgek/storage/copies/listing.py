@@ -27,7 +27,7 @@ from edgek.storage.copies.wire import Failed
 
 ROOT = b"data"  # the first part of every path
 PATH_BYTES_MAX = 4060  # below ROOT; the rest of PATH_MAX is for the generation's directory
-_HEAD = struct.Struct(">HIIIQqqQ??Q")
+HEAD = struct.Struct(">HIIIQqqQ??Q")
 _SECOND_NS = 10**9
 
 
@@ -76,10 +76,12 @@ def walk(root: bytes = ROOT, only: bytes = b"") -> Iterator[Entry]:
 
 
 def entry(path: bytes, found: os.stat_result, unstable: bool = False) -> Entry:
-    mode = found.st_mode
+    mode, mtime_ns = found.st_mode, found.st_mtime_ns
+    if not -(2**63) <= mtime_ns < 2**63:
+        mtime_ns = 2**63 - 1 if mtime_ns > 0 else -(2**63)
     return Entry(
         path, mode, found.st_uid, found.st_gid, found.st_size,
-        max(-(2**63), min(found.st_mtime_ns, 2**63 - 1)), found.st_ctime_ns, found.st_ino,
+        mtime_ns, found.st_ctime_ns, found.st_ino,
         found.st_nlink > 1 and not stat.S_ISDIR(mode), unstable,
         min(found.st_size, found.st_blocks * 512) if stat.S_ISREG(mode) else 0,
     )  # fmt: skip
@@ -141,15 +143,15 @@ def decompress(chunks: Iterable[bytes]) -> Iterator[Entry]:
 
 
 def pack(entry: Entry) -> bytes:
-    return _HEAD.pack(len(entry.path), *entry[1:]) + entry.path
+    return HEAD.pack(len(entry.path), *entry[1:]) + entry.path
 
 
 def unpack(chunks: Iterable[bytes]) -> Iterator[Entry]:
     data, at = b"", 0
     for chunk in chunks:
         data, at = data[at:] + chunk, 0
-        while (start := at + _HEAD.size) <= len(data):
-            head = _HEAD.unpack_from(data, at)
+        while (start := at + HEAD.size) <= len(data):
+            head = HEAD.unpack_from(data, at)
             if start + head[0] > len(data):
                 break
             at = start + head[0]

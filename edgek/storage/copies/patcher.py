@@ -35,6 +35,7 @@ class Patcher:
         self._sums = dict[bytes, Sums]()  # of large files, so that a pause need not read them
         self._times = dict[bytes, int]()  # the mtimes that changed directories must get
         self._cloned, self._linked = set[bytes](), set[bytes]()  # in this pass
+        self._made = set[bytes]()  # the directories that are new in this pass
         self._held = list[Entry]()  # files that the sender has made reflinks of
         self._later = list[Callable[[], None]]()
         self._bases = set[int]()  # the inodes that `_later` reads
@@ -47,7 +48,7 @@ class Patcher:
 
     def fetch(self, gone: Entries, wanted: Entries, *, last: bool, paused: bool) -> None:
         """Do all that needs the source as it is now."""
-        self._cloned, self._linked, self._paused = set(), set(), paused
+        self._cloned, self._linked, self._made, self._paused = set(), set(), set(), paused
         for entry in gone:
             self._remove(entry.path)
         large = self._prepare(wanted)
@@ -78,13 +79,14 @@ class Patcher:
         """Make the directories and reflinks, and check the room. Return some large files."""
         total, needed, counted, large = 0, 0, set[int](), dict[bytes, Entry]()
         for entry in wanted:
-            found = listing.lstat(entry.path)
+            found = self._find(entry.path)
             if found and stat.S_IFMT(found.st_mode) != stat.S_IFMT(entry.mode):
                 self._remove(entry.path)
                 found = None
             if stat.S_ISDIR(entry.mode) and not found:
                 self._touch(entry.path)
                 os.mkdir(entry.path)
+                self._made.add(entry.path)
             elif self._reflinks and entry.used and not entry.linked and self._clone(entry.path):
                 self._cloned.add(entry.path)
             elif entry.inode not in counted:
@@ -111,7 +113,7 @@ class Patcher:
         return True
 
     def _fetch(self, entries: Iterator[Entry]) -> None:
-        while batch := [(each, listing.lstat(each.path)) for each in islice(entries, BATCH)]:
+        while batch := [(each, self._find(each.path)) for each in islice(entries, BATCH)]:
             asked = {e.path.decode("latin-1"): self._sums_of(e.path, found) for e, found in batch}
             self._wire.send("fetch")
             self._wire.write_run(json.dumps(asked).encode())
@@ -123,6 +125,14 @@ class Patcher:
                     error.filename = entry.path
                     raise
                 all(reply)  # The content of a file that was not taken is skipped.
+            if len(batch) == BATCH and not self._paused:
+                self._build.start_sync()
+
+    def _find(self, path: bytes) -> os.stat_result | None:
+        """Look at a path before it is fetched. A new directory has only what `_prepare` made."""
+        if path.rpartition(b"/")[0] not in self._made or path in self._made or path in self._cloned:
+            return listing.lstat(path)
+        return None
 
     def _sums_of(self, path: bytes, found: os.stat_result | None) -> Sums | None:
         if path in self._cloned:
@@ -137,17 +147,16 @@ class Patcher:
 
     def _take(self, listed: Entry, found: os.stat_result | None, reply: Iterator[bytes]) -> None:
         path, unsure = listed.path, self._build.unsure
-        kind, entry, extended = _head(reply)
+        kind, target, entry, extended = _head(reply, listed)
         if (
             entry is None
             or stat.S_IFMT(entry.mode) != stat.S_IFMT(listed.mode)
-            or (kind == frames.LINK and entry.path not in self._linked)
+            or (kind == frames.LINK and target not in self._linked)
         ):
             unsure.add(path)
             if not stat.S_ISDIR(listed.mode):  # The files in a directory may be unchanged.
                 self._remove(path)
             return
-        target, entry = entry.path, entry._replace(path=path, unstable=listed.unstable)
         if entry[:8] != listed[:8] or (kind == frames.LINK and target in unsure):
             unsure.add(path)
         if entry.linked:
@@ -157,7 +166,10 @@ class Patcher:
                 self._remove(path)
                 os.link(target, path, follow_symlinks=False)
         elif stat.S_ISREG(entry.mode) and path not in self._cloned:
-            self._patch(entry, extended, found, self._pieces(path, reply))
+            if found:
+                self._patch(entry, extended, found, self._pieces(path, reply))
+            else:
+                self._add(entry, extended, self._pieces(path, reply))
         elif found and (stat.S_ISDIR(entry.mode) or path in self._cloned):
             if path in self._times:
                 self._times[path] = entry.mtime_ns
@@ -181,27 +193,38 @@ class Patcher:
                 offset, length = frames.PIECE.unpack_from(frame)
                 yield offset, length, frame[frames.PIECE.size :]
 
+    def _add(self, entry: Entry, extended: Extended, new: Iterator[Piece]) -> None:
+        self._touch(entry.path)
+        self._fds.add(fd := _create(entry.path))
+        end = 0
+        for piece in new:
+            self._build.written += blocks.write(fd, piece)
+            end = piece[0] + piece[1]
+        if end != entry.size:
+            os.ftruncate(fd, entry.size)
+        self._describe(fd, entry, extended)
+        if entry.used >= LARGE and not entry.unstable:
+            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)  # It starts the writeback.
+        self._close(fd)
+
     def _patch(
-        self, entry: Entry, extended: Extended, found: os.stat_result | None, new: Iterator[Piece]
+        self, entry: Entry, extended: Extended, found: os.stat_result, new: Iterator[Piece]
     ) -> None:
         path, build, first = entry.path, self._build, list(islice(new, 1))
         may_stay = not first and path not in build.parted
-        if found and may_stay and attributes.match(found, entry, extended):
+        if may_stay and attributes.match(found, entry, extended):
             return
         sums = self._sums.get(path)
         self._touch(path)
-        fd, basis = self._open(path) if found else (_create(path), None)
+        fd, basis = self._open(path)
         self._fds.update((fd,) if basis is None else (fd, basis))
-        if found:
-            os.ftruncate(fd, entry.size)
+        os.ftruncate(fd, entry.size)
         end, gaps, touched = 0, list[tuple[int, int]](), set[int]()
         for piece in chain(first, new):
             build.written += blocks.write(fd, piece)
             gaps += [(end, piece[0])] * (piece[0] > end)
             touched.add(piece[0] - piece[0] % SEGMENT)
             end = piece[0] + piece[1]
-        if not found and end != entry.size:
-            os.ftruncate(fd, entry.size)
 
         def complete() -> None:
             if basis is not None:
@@ -209,17 +232,15 @@ class Patcher:
                     build.written += blocks.catch_up(basis, fd, start, stop)
                 self._close(basis)
             self._describe(fd, entry, extended)
-            if found and sums is not None and not self._paused:
+            if sums is not None and not self._paused:
                 # The segments at the old and the new end have changed with the size.
                 touched.update(n - n % SEGMENT for n in (found.st_size, entry.size))
                 kept = {offset: each for offset, each in sums.items() if offset < entry.size}
                 self._sums[path] = kept | blocks.sums(fd, sorted(touched))
-            elif entry.used >= LARGE and not (found or entry.unstable):
-                os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)  # It starts the writeback.
             self._close(fd)
 
         is_slow = basis is not None and entry.size >= LARGE
-        if found and is_slow and self._paused and len(self._later) < LATER_MAX:
+        if is_slow and self._paused and len(self._later) < LATER_MAX:
             self._bases.add(found.st_ino)
             self._later.append(complete)
         else:
@@ -263,14 +284,17 @@ class Patcher:
         listing.delete(path)
 
 
-def _head(reply: Iterator[bytes]) -> tuple[bytes, Entry | None, Extended]:
-    extended = Extended()
+def _head(reply: Iterator[bytes], listed: Entry) -> tuple[bytes, bytes, Entry | None, Extended]:
+    """Return a reply's kind, what it has in place of the path, the entry and its attributes."""
+    extended: Extended = {}
     for frame in reply:
         if frame[:1] != frames.EXTENDED:
-            return frame[:1], next(listing.unpack([frame[1:]])), extended
+            _, *fields, _, used = listing.HEAD.unpack_from(frame, 1)
+            entry = Entry._make((listed.path, *fields, listed.unstable, used))
+            return frame[:1], frame[1 + listing.HEAD.size :], entry, extended
         name, _, value = frame[1:].partition(b"\0")
         extended[name] = value
-    return b"", None, extended
+    return b"", b"", None, extended
 
 
 def _create(path: bytes) -> int:

@@ -99,7 +99,7 @@ def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, pauses: bool) -> f
         fetcher.finish(last=False)
         build.advance()
         if build.is_new:
-            host.sync_file_system(PLACE)  # so that little is left to sync at the end
+            build.sync()  # so that little is left to sync at the end
         if took_s <= SHORT_PASS_S:
             break
     run_pass(last=True)

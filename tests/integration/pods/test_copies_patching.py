@@ -33,6 +33,14 @@ def pwrite(*arguments, count=itertools.count(1), real=os.pwrite):
     return real(*arguments)
 os.pwrite = pwrite
 """
+FIRST_SYNC_FAILS = """
+import itertools, threading
+from edgek.storage.copies import host
+def sync(path, count=itertools.count()):
+    if not next(count) and threading.current_thread() is not threading.main_thread():
+        raise host.Failed("sync: Input/output error", "")
+host.sync_file_system = sync
+"""
 
 
 def tree(top):
@@ -247,6 +255,17 @@ def test_a_power_cut_in_the_middle_of_a_patch(replica, tmp_path, synced):
     with mounted(tmp_path / "resumed.img") as place:
         renewed(replica := Replica(replica.source, place))
         assert not synced or (replica.data() / "big").stat().st_ino == inode
+
+
+def test_a_sync_that_fails_while_files_arrive_fails_the_pass(replica):
+    """The kernel reports a failed write only once, so the later syncs succeed."""
+    odd_tree(replica.source)
+    batches = "from edgek.storage.copies import patcher; patcher.BATCH = 2"
+    with pytest.raises(Broken, match="Input/output error"):
+        replica.renew(first=batches + FIRST_SYNC_FAILS)
+    assert not (replica.place / "record.json").exists()
+    shutil.rmtree(replica.directory)
+    assert renewed(replica, first=batches)["atomic"]
 
 
 def test_a_version_with_another_name_is_not_written(replica, tmp_path):
