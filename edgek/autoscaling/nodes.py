@@ -1,4 +1,4 @@
-"""Asks every node for what only it can measure, at most once a second for each topic."""
+"""Asks the nodes for what only they can measure, at most once a second for each topic."""
 
 from __future__ import annotations
 
@@ -52,10 +52,14 @@ class Nodes:
         await last.done.wait()
         return last.answers, last.silent
 
+    def is_connected(self) -> bool:
+        return bool(self._connections)
+
     async def close_unused(self) -> None:
         for topic, node in list(self._connections):
             last = self._rounds[topic]
-            if last.done.is_set() and trio.current_time() - last.done_at > UNUSED_S:
+            asked = node in last.answers or node in last.silent
+            if last.done.is_set() and (not asked or trio.current_time() - last.done_at > UNUSED_S):
                 await self._connections.pop((topic, node)).aclose()
 
     async def aclose(self) -> None:
@@ -65,6 +69,11 @@ class Nodes:
     async def _collect(self, topic: str, round_: _Round) -> None:
         names = [node.metadata.name for node in self._agent.cache.snapshot.list(Node)]
         names = sorted({self._agent.config.node_name, *names})
+        if topic == "resources":  # Only the nodes of the watched pods have anything to tell.
+            from edgek.autoscaling.sensors.resources import watched_pods
+
+            hosts = {pod.spec.node_name for pod in watched_pods(self._agent.cache.snapshot)}
+            names = [name for name in names if name in hosts]
         with trio.move_on_after(ANSWER_S):
             async with trio.open_nursery() as nursery:
                 for name in names:

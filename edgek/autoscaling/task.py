@@ -39,7 +39,7 @@ class Loops:
         return await nodes.measure(self._agent, topic)
 
     async def run(self) -> None:
-        """Check the ownership every second, but only while an autoscaler exists."""
+        """A node that owns no autoscaler sleeps until one changes, or the owners do."""
         cache = self._agent.cache
         with cache.changes(AUTOSCALERS) as changes:
             async with trio.open_nursery() as nursery:
@@ -48,8 +48,11 @@ class Loops:
                     while True:
                         found = [a for cls in AUTOSCALERS for a in cache.snapshot.list(cls)]
                         self._follow(found, members, nursery)
-                        await (members.close_unused() if found else members.aclose())
-                        with trio.move_on_at(int(trio.current_time()) + 1 if found else math.inf):
+                        await members.close_unused()
+                        # The owner of one that has a controller depends on that object too.
+                        controlled = any(each.metadata.controller_ref() for each in found)
+                        looks = self._loops or members.is_connected() or controlled
+                        with trio.move_on_at(int(trio.current_time()) + 1 if looks else math.inf):
                             await changes.wait()
                 finally:
                     await members.aclose()

@@ -194,6 +194,12 @@ class Cache:
         finally:
             self._changes.remove(changes)
 
+    def remind(self, kinds: Iterable[type[Object]]) -> None:
+        """Report all objects of these kinds to `changes`, since their owners may have changed."""
+        for obj in (obj for cls in kinds for obj in self._index.list(cls)):
+            for changes in self._changes:
+                changes.note(obj.key)
+
     async def wait_for_any(self, kinds: Collection[type[Object]]) -> None:
         """Return once there is an object of one of these kinds."""
         if not any(map(self.snapshot.list, kinds)):

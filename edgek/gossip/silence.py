@@ -50,6 +50,8 @@ class Silence:
             self.alone = False
             self._roster.events.append(Changed(live=False))
             self._timers.cancel(TIMER)
+        elif TIMER in self._timers:  # It would wake the agent only to be set again.
+            self._timers.set(TIMER, now + self._settings.silence_s)
 
     def restart(self, now: float) -> None:
         """Restarts the measurement, which proves nothing after this process was paused."""

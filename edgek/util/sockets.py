@@ -1,4 +1,4 @@
-"""TCP helpers: listening on all addresses and detecting dead hosts."""
+"""TCP helpers: listening on all addresses, connecting, and detecting dead hosts."""
 
 from __future__ import annotations
 
@@ -41,6 +41,21 @@ def _listen(family: socket.AddressFamily, address: str, port: int) -> socket.soc
         sock.close()
         raise
     return sock
+
+
+async def connect(host: str, port: int) -> trio.SocketStream:
+    """As `trio.open_tcp_stream`, but an IPv4 address needs no task to race others."""
+    try:
+        socket.inet_pton(socket.AF_INET, host)
+    except OSError:
+        return await trio.open_tcp_stream(host, port)
+    sock = trio.socket.socket()
+    try:
+        await sock.connect((host, port))
+        return trio.SocketStream(sock)
+    except BaseException:
+        sock.close()
+        raise
 
 
 def plain_address(text: str) -> str:

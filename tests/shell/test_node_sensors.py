@@ -10,6 +10,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.duration import Duration
 from edgek.api.quantity import Quantity
 from edgek.api.sensors import OpenConnectionsSensor, RequestRateSensor, ResponseLatencySensor
+from edgek.autoscaling import nodes as rounds
 from edgek.autoscaling.sensors import connections, ingress, resources
 from edgek.autoscaling.sensors.interface import Reading, SensorError
 from edgek.cache.cache import Cache
@@ -178,3 +179,10 @@ async def test_what_a_pod_used_before_it_was_ready_does_not_count(autojump_clock
     assert await readings(7, 0.25) == [None] * 5 + [0.25] * 2
     await readings(1, 4)  # It is unready, and ready again, between two questions.
     assert await readings(6, 0.5, since="2027-01-01T00:00:20Z") == [None] * 5 + [0.5]
+
+
+async def test_only_the_nodes_of_watched_pods_are_asked_what_those_use(nursery):
+    near, far = ({**pod(name, {"app": name}), "spec": {"nodeName": name}} for name in ("web", "db"))
+    hosts = ({"apiVersion": "v1", "kind": "Node", "metadata": {"name": n}} for n in ("web", "db"))
+    agent = SimpleNamespace(cache=watched(near, far, *hosts), config=SimpleNamespace(node_name="a"))
+    assert await rounds.Nodes(agent, None, nursery).ask("resources") == ({}, ("web",))

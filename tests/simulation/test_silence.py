@@ -149,3 +149,11 @@ def test_of_two_hosts_neither_is_cut_off_by_the_others_silence(seed):
     cut_off = lookout(world, first)
     world.kill(second)
     assert not world.net.run(30, cut_off), f"seed {seed}"
+
+
+def test_a_host_that_gets_its_answers_does_not_wake_to_look_for_silence(monkeypatch):
+    world = GossipWorld(0, FAIR)
+    fired = []
+    monkeypatch.setattr(world.cluster(3)[0].core.silence, "fire", fired.append)
+    world.net.run(10)
+    assert fired == []

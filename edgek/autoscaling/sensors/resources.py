@@ -84,7 +84,7 @@ class _Sampler:
     async def usage(self, snapshot: Snapshot, running: Processes) -> Usage:
         runs = {
             uid: (frozenset(running[uid].values()), ready_condition(pod))
-            for pod in _watched_pods(snapshot)
+            for pod in watched_pods(snapshot)
             if running.get(uid := pod.metadata.uid or "") and is_ready(pod)
         }
         now = trio.current_time()
@@ -118,7 +118,7 @@ async def measure(agent: Agent) -> Usage:
     return await sampler.usage(agent.cache.snapshot, pods.processes())
 
 
-def _watched_pods(snapshot: Snapshot) -> Iterator[Pod]:
+def watched_pods(snapshot: Snapshot) -> Iterator[Pod]:
     for key in _watched_workloads(snapshot):
         workload = snapshot.find(key)
         if isinstance(workload, Workload) and (selector := workload.selector()) is not None:

@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 import trio
 
 from edgek.admission import gate
+from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
@@ -203,6 +204,7 @@ async def _follow_members(
                 runner.loop.sync(now)
                 runner.wake()
                 await trio.lowlevel.checkpoint()  # A large sync is slow, so let other tasks run.
+        cache.remind(AUTOSCALERS)  # Their loops are no controllers.
         due = ownership.due()
         with trio.move_on_at(math.inf if due is None else due):
             await event.wait()

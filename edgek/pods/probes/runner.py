@@ -32,6 +32,7 @@ from edgek.pods.probes.schedule import Due, Probes, Result
 from edgek.runtime.exec.nsexec import Zygote
 from edgek.runtime.exec.oci import container_id
 from edgek.runtime.model import ProbeFacts
+from edgek.util.sockets import connect
 
 log = logging.getLogger(__name__)
 
@@ -258,7 +259,7 @@ async def _get(url: SplitResult, headers: Sequence[tuple[str, str]]) -> tuple[in
 
     host, port = url.hostname or "", url.port or (443 if url.scheme == "https" else 80)
     target = (url.path or "/") + (f"?{url.query}" if url.query else "")
-    stream: trio.abc.Stream = await trio.open_tcp_stream(host, port)
+    stream: trio.abc.Stream = await connect(host, port)
     async with stream:
         if url.scheme == "https":
             tls = http_client.unverified_tls()
@@ -304,7 +305,7 @@ async def probe_tcp(
     where = f"{_bracketed(action.host or address)}:{port}"
     try:
         with trio.fail_after(timeout_s):
-            stream = await trio.open_tcp_stream(action.host or address, port)
+            stream = await connect(action.host or address, port)
             await trio.aclose_forcefully(stream)
     except trio.TooSlowError:
         return Result.FAILURE, f"connect to {where}: no answer within {timeout_s:g}s"

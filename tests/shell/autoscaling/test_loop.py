@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.kinds.autoscaler import PAUSED
 from edgek.api.machinery.decode import admit
 from edgek.api.meta import ObjectKey
@@ -150,6 +151,7 @@ async def test_only_a_single_owned_real_autoscaler_acts(monkeypatch, autojump_cl
         assert await world.after(5) == 3
         await world.autoscale(SCALER._replace(name="second"))
         world.cache.snapshot.owns = lambda obj: True
+        world.cache.remind(AUTOSCALERS)
         assert await world.after(5) == 3
         assert "Autoscaler second also scales" in world.verdict().reason
         await world.autoscale(SCALER._replace(name="second"), dryRun=True)
@@ -215,6 +217,7 @@ async def test_only_a_lasting_overload_is_unsettled(
         world.cache.snapshot.owns = lambda obj: False
         await world.after(2)
         world.cache.snapshot.owns = lambda obj: True  # A new loop knows only the status.
+        world.cache.remind(AUTOSCALERS)
         assert (await state(depth, 20), world.store.revision()) == ("Unsettled", revision)
         await world.autoscale(maxReplicas=30)
         assert await state(depth, 2) == "Settled"
@@ -234,6 +237,7 @@ async def test_only_readings_end_an_overload_after_a_handover(monkeypatch, autoj
         world.cache.snapshot.owns = lambda obj: False
         await world.after(2)
         world.depth, world.cache.snapshot.owns = unknown, lambda obj: True
+        world.cache.remind(AUTOSCALERS)
         await world.after(20)
         assert is_held(world.store)
         world.depth = 0
