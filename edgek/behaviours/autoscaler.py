@@ -32,7 +32,7 @@ from edgek.api.workload import Workload
 from edgek.behaviours.base import Behaviour
 from edgek.behaviours.pod import all_ready_s
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.networking.backends import workloads_in, would_select
+from edgek.controllers.networking.backends import workloads_in
 from edgek.controllers.networking.endpoints import selected_pods, serving_pods
 from edgek.explain.settled import (
     PATIENCE_S,
@@ -154,8 +154,8 @@ def _failure(autoscaler: AnyAutoscaler, text: str, snapshot: Snapshot, now: floa
         return _patient(failed, RECOVERY_S - all_ready_s(ready, now), service.key)
     if not selector and "has no ready endpoint" not in text:  # Its endpoints are listed by hand.
         return failed
-    workloads = workloads_in(namespace, snapshot) if selector else ()
-    makers = (w.key for w in workloads if would_select(selector, w) and w.desired())
+    workloads = workloads_in(namespace, snapshot, selector) if selector else ()
+    makers = (w.key for w in workloads if w.desired())
     remedy = f"start the server that the sensor reads: {command('why', service.key)}"
     failed = Settled(UNSETTLED, remedy=remedy, causes=(service.key, *makers))
     left_s = FIRST_ENDPOINT_S - seconds_since(autoscaler.metadata.creation_timestamp, now)

@@ -222,8 +222,8 @@ def _published(service: Service, snapshot: Snapshot) -> set[str | None]:
 
 def _no_pod(service: Service, snapshot: Snapshot) -> Settled:
     """Judge a routed Service that selects no pod."""
-    selector, every = service.spec.selector, backends.workloads_in(service.key.namespace, snapshot)
-    makers = [workload for workload in every if backends.would_select(selector, workload)]
+    selector = service.spec.selector
+    makers = backends.workloads_in(service.key.namespace, snapshot, selector)
     if wanting := tuple(workload.key for workload in makers if workload.desired()):
         key = wanting[0]
         remedy = f"see why: edgek why {key.kind.lower()}/{key.name} -n {key.namespace}"
@@ -238,9 +238,9 @@ def _no_pod(service: Service, snapshot: Snapshot) -> Settled:
 def selector_remedy(service: Service, snapshot: Snapshot) -> str:
     """Suggest the selector that was probably meant. Labels that no Service selects go first."""
     namespace, selector = service.key.namespace, service.spec.selector
-    workloads = backends.workloads_in(namespace, snapshot)
-    if any(backends.would_select(selector, workload) for workload in workloads):
+    if backends.workloads_in(namespace, snapshot, selector):
         return ""
+    workloads = backends.workloads_in(namespace, snapshot)
     bare = (p for p in snapshot.list(Pod, namespace) if p.metadata.controller_ref() is None)
     every = [w.template().metadata.labels for w in workloads] + [p.metadata.labels for p in bare]
     free = [labels for labels in every if not snapshot.selecting(Service, namespace, labels)]

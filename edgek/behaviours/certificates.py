@@ -61,7 +61,7 @@ def unissued(
 ) -> dict[str, Settled]:
     """The verdicts on missing Secrets that an issuer will fill, by the message they replace."""
     asks = any(name in route.metadata.annotations for name in (ISSUER, CLUSTER_ISSUER))
-    if not any((asks, snapshot.list(ClusterIssuer), snapshot.list(Certificate))):
+    if not (asks or snapshot.has(ClusterIssuer) or snapshot.has(Certificate)):
         return {}
     from edgek.certificates.for_routes import awaited
 

@@ -180,8 +180,8 @@ def _may_want_protection(obj: Object, snapshot: Snapshot) -> bool:
     is_writer = isinstance(obj, Workload | Pod) or obj.KIND == "CronJob"
     if not is_writer or obj.KIND == "Job" or obj.metadata.controller_ref() is not None:
         return False
-    has_replicas = bool(snapshot.list(VolumeReplica, obj.key.namespace))
-    return has_replicas or bool(snapshot.list(BackupSchedule) or update_of(obj))
+    has_replicas = snapshot.has(VolumeReplica, obj.key.namespace)
+    return has_replicas or snapshot.has(BackupSchedule) or bool(update_of(obj))
 
 
 def can_be_unsettled(obj: Object, snapshot: Snapshot) -> bool:

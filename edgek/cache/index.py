@@ -157,6 +157,9 @@ class Index:
         found = self._objects(cls, self._candidates(table, namespace, selector))
         return tuple(obj for obj in found if matches(selector, obj.metadata.labels))
 
+    def has(self, cls: type[Object], namespace: str | None = None) -> bool:
+        return bool(self._tables[cls.KIND].names(namespace))
+
     def owned(self, cls: type[T], owner_uid: str) -> tuple[T, ...]:
         if cls.KIND:
             return self._objects(cls, self._tables[cls.KIND].under("owner", owner_uid))
@@ -200,8 +203,7 @@ class Index:
     # --- helpers -----------------------------------------------------------------------------
 
     def _objects(self, cls: type[T], names: Iterable[Name]) -> tuple[T, ...]:
-        objects = self._tables[cls.KIND].objects
-        return tuple(cast("T", objects[name]) for name in names)
+        return cast("tuple[T, ...]", tuple(map(self._tables[cls.KIND].objects.__getitem__, names)))
 
     def _candidates(
         self, table: Table, namespace: str | None, selector: LabelSelector

@@ -24,6 +24,10 @@ class Snapshot(Protocol):
         """Sorted by (namespace, name). `namespace=None` means all of them."""
         ...
 
+    def has(self, cls: type[Object], namespace: str | None = None) -> bool:
+        """Return whether there is any. Unlike `list`, this does not depend on their contents."""
+        ...
+
     def owned(self, cls: type[T], owner_uid: str) -> tuple[T, ...]:
         """Objects whose ownerReferences name that uid; `Object` means of any kind."""
         ...

@@ -71,7 +71,9 @@ def asks(route: Route, name: str, snapshot: Snapshot) -> tuple[ObjectKey, list[s
 
 def wanted(namespace: str, name: str, snapshot: Snapshot) -> Certificate | None:
     """Raises Unusable. The oldest route that names an issuer, or else the oldest, decides."""
-    routes: list[Route] = [route for cls in _KINDS for route in snapshot.list(cls, namespace)]
+    near: list[Route | None] = [snapshot.get(Ingress, namespace, name.removesuffix(kind.IMPLIED))]
+    near += (r for cls in _KINDS for r in snapshot.indexed(cls, "Secret", f"{namespace}/{name}"))
+    routes = list({it.key: it for it in near if it and it.key.namespace == namespace}.values())
     routes.sort(key=lambda it: (not _named(it), str(it.metadata.creation_timestamp), it.key))
     staying = (route for route in routes if not route.metadata.deletion_timestamp)
     asking = [(route, *asked) for route in staying if (asked := asks(route, name, snapshot))]

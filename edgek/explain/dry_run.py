@@ -110,6 +110,9 @@ class AppliedSnapshot:
     def list(self, *query: Any, **more: Any) -> tuple[Object, ...]:
         return self._merged(self._snapshot.list(*query, **more), self._new.list(*query, **more))
 
+    def has(self, *query: Any) -> bool:
+        return self._snapshot.has(*query) or self._new.has(*query)
+
     def indexed(self, *query: Any) -> tuple[Object, ...]:
         return self._merged(self._snapshot.indexed(*query), self._new.indexed(*query))
 

@@ -23,8 +23,9 @@ import trio
 
 from edgek.api.core import Node
 from edgek.api.kinds.autoscaler import Autoscaler
+from edgek.api.kinds.node import is_storage_news
 from edgek.api.kinds.user import User
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS as REGISTRY
 from edgek.cache.snapshot import Snapshot
@@ -195,8 +196,12 @@ class _Reconciler:
     # --- noticing --------------------------------------------------------------------------------
 
     async def follow_objects(self, changes: Changes) -> None:
+        nodes: dict[ObjectKey, Object] = {}  # as last seen
         while True:
             keys = await changes.wait()
+            if changed := [key for key in keys if key.kind == Node.KIND]:
+                old, nodes = nodes, {node.key: node for node in self._cache.snapshot.list(Node)}
+                keys -= {key for key in changed if is_storage_news(nodes.get(key), old.get(key))}
             if users := {key for key in keys if key.kind == User.KIND}:
                 keys -= users
                 self._uses = None

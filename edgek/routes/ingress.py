@@ -286,6 +286,8 @@ def _taken(ingress: Ingress, paths: list[_Claim], snapshot: Snapshot) -> Iterato
         for other in sorted(rivals(ingress, snapshot), key=_seniority)
         if may_collide(other) and is_ours(other, snapshot)
     ]
+    if all(other is ingress for other in others):
+        return
     owners = _owners(claim for other in others for claim in _claims(other, snapshot)[0])
     for claim, place in ((each, place) for each in paths for place in each.places):
         owner = owners.get(place, claim).ingress

@@ -26,14 +26,13 @@ from edgek.explain.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Sett
 from edgek.settledness.reads import Reads, marks_of
 from edgek.settledness.recorder import Recorder
 from edgek.store.api import Store
-from edgek.util.timeslice import TimeSlice
+from edgek.util.timeslice import TimeSlice, pause_after
 
 log = logging.getLogger(__name__)
 
 OVER = "NoLongerUnsettled"  # the reason of an Event
 COLLECT_S = 1.0  # Changes are collected for this long, so a burst is judged once.
-REST_FACTOR = 10  # The pause after a pass is this many times its processor time, up to:
-REST_MAX_S = 5.0
+REST_MAX_S = 5.0  # the longest pause after a costly pass
 WAIT_MAX_S = 3600.0  # A longer wait is cut short, because the wall clock may be set meanwhile.
 EVENTS_MAX = 20  # for one pass, so that a lost host does not displace all other Events
 _RANK = {kind: rank for rank, kind in enumerate(behaviours.BEHAVIOURS)}
@@ -83,9 +82,9 @@ class Monitor:
                 await self._judge()
             except Exception:  # A bug must not stop the agent.
                 log.exception("settledness.bug")
-            rest_s = min(REST_FACTOR * (time.thread_time() - began_s), REST_MAX_S)
+            rest_s = pause_after(began_s, COLLECT_S, REST_MAX_S)
             await self._record_events()
-            await trio.sleep(max(0.0, rest_s - COLLECT_S))
+            await trio.sleep(rest_s - COLLECT_S)
             with trio.move_on_at(min(self._due.values(), default=math.inf)):
                 await self._wake.wait()
 

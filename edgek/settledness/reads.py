@@ -36,6 +36,10 @@ class Reads:
         self.marks.add(cls.KIND if namespace is None else (cls.KIND, namespace, *label))
         return self._snapshot.list(cls, namespace, selector)
 
+    def has(self, cls: type[Object], namespace: str | None = None) -> bool:
+        self.marks.add((cls.KIND, namespace, None))
+        return self._snapshot.has(cls, namespace)
+
     def owned(self, cls: type[Object], owner_uid: str) -> tuple[Object, ...]:
         self.marks.add(owner_uid)
         return self._snapshot.owned(cls, owner_uid)
@@ -76,7 +80,7 @@ def marks_of(obj: Object, prev: Object | None) -> Iterator[Hashable]:
     if prev is None or prev.metadata.uid != obj.metadata.uid:
         yield ((prev or obj).metadata.uid,)
     if prev is None or _selector(prev) != _selector(obj):
-        yield kind, namespace, None
+        yield from ((kind, namespace, None), (kind, None, None))
 
 
 def _selector(obj: Object) -> object:

@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from time import perf_counter
+from time import perf_counter, thread_time
 from typing import Any, TypeVar
 
 import trio
@@ -23,6 +23,7 @@ TURN_S = 0.001
 # Documents of so few values are worked on at once: to check a value takes 2 to 15 us, and a
 # Deployment has 50. Fewer: more go through a thread, which costs 150 us each.
 BRIEF_VALUES_MAX = 300
+PAUSE_FACTOR = 10  # The pause after a pass over all objects is this many times its processor time.
 _OFFLOAD_LIMITER = trio.CapacityLimiter(1)  # two that compute would only take turns
 
 
@@ -37,6 +38,13 @@ class TimeSlice:
         if perf_counter() >= self._ends_at:
             await trio.lowlevel.checkpoint()
             self._ends_at = perf_counter() + TURN_S
+
+
+def pause_after(began_s: float, least_s: float, most_s: float) -> float:
+    """Return the pause for a task that goes through all objects after each change, and began at
+    `time.thread_time()` `began_s`. Many objects change for longer, so a fixed pause would make its
+    work grow with the square of their number."""
+    return max(least_s, min(PAUSE_FACTOR * (thread_time() - began_s), most_s))
 
 
 async def offload(work: Callable[[], T], *about: Any) -> T:

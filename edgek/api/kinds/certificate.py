@@ -26,6 +26,7 @@ ROUTE_ANNOTATIONS = (
     TLS_ACME,
     *(f"{GROUP}/{n}" for n in TUNING),
 )
+IMPLIED = "-tls"  # after the name of a route that names no Secret
 ISSUED_FOR = f"{GROUP}/certificate-name"  # on a Secret: the Certificate that may overwrite it
 DURATION_S = 90 * 86_400
 KEY_SIZES = {"RSA": (2048, 3072, 4096), "ECDSA": (256, 384, 521), "Ed25519": (0,)}  # default first
@@ -134,7 +135,7 @@ class Certificate(Object):
 
 def implied_secret(ingress: Object) -> str:
     """The Secret for the `tls` entries that name none."""
-    return f"{ingress.key.name}-tls"
+    return ingress.key.name + IMPLIED
 
 
 def _validate(found: Findings, certificate: Certificate) -> None:

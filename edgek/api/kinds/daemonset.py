@@ -6,7 +6,7 @@ Source: k8s.io/kubernetes/pkg/apis/apps.
 from __future__ import annotations
 
 from edgek.api.kinds.controllerrevision import REVISION_HASH
-from edgek.api.machinery.indexes import selector_pair
+from edgek.api.machinery.indexes import selector_pair, template_labels
 from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, IntOrString, LabelSelector, always
@@ -119,5 +119,5 @@ KIND = Kind(
     validate=_validate,
     validate_update=replicated.validate_update,
     accepts_update=replicated.keeps_selector,
-    indexes={"selector": selector_pair},
+    indexes={"selector": selector_pair, "template": template_labels},
 )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.machinery.indexes import selector_pair
+from edgek.api.machinery.indexes import selector_pair, template_labels
 from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings
 from edgek.api.meta import Condition, IntOrString, LabelSelector, always
@@ -146,5 +146,5 @@ KIND = Kind(
     validate_update=replicated.validate_update,
     accepts_update=replicated.keeps_selector,
     warnings=_warnings,
-    indexes={"selector": selector_pair},
+    indexes={"selector": selector_pair, "template": template_labels},
 )

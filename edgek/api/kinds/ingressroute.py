@@ -179,5 +179,6 @@ KIND = Kind(
     indexes={
         "name": lambda route: (name for _, name in route.names()),
         "Service": lambda route: ("/".join(route.target(s)[1:]) for s in route.backends()),
+        "Secret": lambda route: (f"{route.key.namespace}/{n}" for n in route.hosts_by_secret()),
     },
 )  # fmt: skip

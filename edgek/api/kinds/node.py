@@ -13,7 +13,7 @@ from edgek.api.machinery.rules import Findings, qualified_problem
 from edgek.api.meta import PRIMITIVE, Condition, Object, merged, wire
 from edgek.api.podspec.validation import EFFECTS
 from edgek.api.quantity import Resources
-from edgek.classes import field, frozen
+from edgek.classes import evolve, field, frozen
 
 ANNOUNCING = "Announcing"  # only while the host carries LoadBalancer addresses, which it lists
 BACKED_UP = "BackedUp"  # A Node has this condition, as False, after a scheduled backup has failed.
@@ -190,6 +190,15 @@ class Node(Object):
 
     def grant(self, type: str, name: str = "") -> Grant | None:
         return next((grant for grant in self.grants(type) if grant.name == name), None)
+
+
+def is_storage_news(new: Object | None, old: Object | None) -> bool:
+    """Return whether only a Node's reports on its storage differ, as they do for each volume."""
+    if not (isinstance(new, Node) and isinstance(old, Node)) or new.status == old.status:
+        return False
+    meta = evolve(old.metadata, resource_version=new.metadata.resource_version)
+    status = evolve(old.status, storage=new.status.storage, volumes=new.status.volumes)
+    return new == evolve(old, metadata=meta, status=status)
 
 
 def _validate(found: Findings, node: Node) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from edgek.api.machinery.indexes import all_labels, hard_spread, selector_pair
+from edgek.api.machinery.indexes import all_labels, hard_spread, selector_pair, template_labels
 from edgek.api.machinery.kind import Kind
 from edgek.api.meta import Condition, LabelSelector, always
 from edgek.api.podspec import replicated
@@ -56,5 +56,10 @@ KIND = Kind(
     validate=replicated.validate,
     validate_update=replicated.validate_update,
     accepts_update=replicated.keeps_selector,
-    indexes={"label": all_labels, "selector": selector_pair, "spread": hard_spread},
+    indexes={
+        "label": all_labels,
+        "selector": selector_pair,
+        "template": template_labels,
+        "spread": hard_spread,
+    },
 )

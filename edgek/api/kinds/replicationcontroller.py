@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from edgek.api.kinds.replicaset import ReplicaSetStatus
-from edgek.api.machinery.indexes import hard_spread, selector_pair
+from edgek.api.machinery.indexes import hard_spread, selector_pair, template_labels
 from edgek.api.machinery.kind import Kind
 from edgek.api.meta import LabelSelector, StrMap
 from edgek.api.podspec import replicated
@@ -70,5 +70,5 @@ KIND = Kind(
     default=_default,
     validate=replicated.validate,
     prepare_update=_prepare_update,
-    indexes={"selector": selector_pair, "spread": hard_spread},
+    indexes={"selector": selector_pair, "template": template_labels, "spread": hard_spread},
 )

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim, PersistentVolumeClaimStatus
 from edgek.api.machinery import fields, rules
-from edgek.api.machinery.indexes import selector_pair
+from edgek.api.machinery.indexes import selector_pair, template_labels
 from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import IMMUTABLE, Findings, label_problem
 from edgek.api.meta import Condition, IntOrString, LabelSelector, always
@@ -231,5 +231,5 @@ KIND = Kind(
     name_problem=_name_problem,
     validate=_validate,
     validate_update=_validate_update,
-    indexes={"selector": selector_pair},
+    indexes={"selector": selector_pair, "template": template_labels},
 )

@@ -115,4 +115,5 @@ KIND = Kind(
     default=_default,
     validate=_validate,
     validate_update=_validate_update,
+    indexes={"claim": lambda replica: (f"{replica.key.namespace}/{replica.spec.claim_name}",)},
 )

@@ -22,6 +22,12 @@ def all_labels(obj: Object) -> Iterator[str]:
     return (label_pair(namespace, k, v) for k, v in obj.metadata.labels.items())
 
 
+def template_labels(obj: Any) -> Iterator[str]:
+    """Files a workload that nothing else controls under the labels of its pod template."""
+    labels = {} if obj.metadata.controller_ref() else obj.template().metadata.labels
+    return (label_pair(obj.metadata.namespace or "", k, v) for k, v in labels.items())
+
+
 def hard_spread(obj: Any) -> tuple[str, ...]:
     """Files a workload whose pods must be spread under its namespace and under ANY."""
     spreads = obj.desired() and obj.template().spec.hard_spread

@@ -12,6 +12,7 @@ from functools import lru_cache
 
 from edgek.api.core import Node, Service, ServicePort
 from edgek.api.kinds.pod import PORTS_OPEN
+from edgek.api.machinery.indexes import label_pair
 from edgek.api.meta import Condition, StrMap, get_condition
 from edgek.api.networkpolicy import IPBlock, NetworkPolicy
 from edgek.api.pod import Pod
@@ -30,17 +31,19 @@ PORTS_NAMED_MAX = 8
 # --- labels ----------------------------------------------------------------------------------
 
 
-def workloads_in(namespace: str, snapshot: Snapshot) -> list[Workload]:
-    """Return the workloads that keep pods running and that nothing else controls."""
-    lasting = (c for c in WORKLOADS.values() if c.SCALES or c.ON_NODE_LOST is OnNodeLost.PER_NODE)
-    found = (workload for cls in lasting for workload in snapshot.list(cls, namespace))
-    return [workload for workload in found if workload.metadata.controller_ref() is None]
-
-
-def would_select(selector: StrMap, workload: Workload) -> bool:
-    """Return whether the selector can match the pods that the workload makes."""
-    labels = workload.template().metadata.labels
-    return all(k in workload.GENERATED_LABELS or labels.get(k) == v for k, v in selector.items())
+def workloads_in(
+    namespace: str, snapshot: Snapshot, selector: StrMap | None = None
+) -> list[Workload]:
+    """Return the workloads that keep pods running and that nothing else controls, or those of them
+    whose pods the selector can match."""
+    found: list[Workload] = []
+    for cls in (c for c in WORKLOADS.values() if c.SCALES or c.ON_NODE_LOST is OnNodeLost.PER_NODE):
+        pairs = {(k, v) for k, v in (selector or {}).items() if k not in cls.GENERATED_LABELS}
+        lists = [snapshot.indexed(cls, "template", label_pair(namespace, *pair)) for pair in pairs]
+        near = min(lists, key=len) if lists else snapshot.list(cls, namespace)
+        free = (workload for workload in near if workload.metadata.controller_ref() is None)
+        found += (each for each in free if pairs.issubset(each.template().metadata.labels.items()))
+    return found
 
 
 def near_miss(selector: StrMap, candidates: Iterable[StrMap]) -> dict[str, str] | None:

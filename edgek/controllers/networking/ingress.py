@@ -22,6 +22,7 @@ from edgek.api.ingress import (
 from edgek.api.kinds.gateway import ReferenceGrant
 from edgek.api.kinds.ingress_annotations import ignored_message
 from edgek.api.kinds.middleware import Middleware
+from edgek.api.kinds.node import is_storage_news
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
@@ -90,6 +91,13 @@ def _possible_users(obj: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
     yield from (ingress.key for ingress in snapshot.indexed(Ingress, "guarded", ""))
 
 
+def _users(obj: Service | Secret, snapshot: Snapshot) -> Iterator[ObjectKey]:
+    """The Ingresses that name it with their rivals, and all whose login may use it."""
+    for ingress in snapshot.indexed(Ingress, obj.KIND, f"{obj.key.namespace}/{obj.key.name}"):
+        yield from _keys_of_ingress(ingress, snapshot)
+    yield from (ingress.key for ingress in snapshot.indexed(Ingress, "guarded", ""))
+
+
 def _all_keys(obj: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
     return (ingress.key for ingress in snapshot.list(Ingress))
 
@@ -99,11 +107,12 @@ CONTROLLER = Controller(
     reconcile=reconcile,
     watches={
         Ingress: _keys_of_ingress,
-        Service: _possible_users,
-        Secret: _possible_users,
+        Service: _users,
+        Secret: _users,
         ReferenceGrant: _possible_users,
         IngressClass: _all_keys,
         Middleware: _all_keys,
         Node: _all_keys,
     },
+    ignores=is_storage_news,
 )

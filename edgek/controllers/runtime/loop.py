@@ -128,7 +128,8 @@ class Loop:
 
     def observe(self, obj: Object, prev: Object | None, now: float) -> bool:
         """Queue a change's keys and return whether there were any. `obj` may be deleted."""
-        if obj.KIND not in self._kinds:
+        ignores = self.controller.ignores
+        if obj.KIND not in self._kinds or (ignores and ignores(obj, prev)):
             return False
         keys = self._keys(obj, prev)
         for key in keys:

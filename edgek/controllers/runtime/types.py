@@ -58,3 +58,4 @@ class Controller:
     workers: int = 1
     wakes: Callable[[Wake], None] | None = None
     local: bool = False
+    ignores: Callable[[Object, Object | None], bool] | None = None  # changes that cannot matter

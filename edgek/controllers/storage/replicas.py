@@ -37,8 +37,7 @@ def copy_name(replica: VolumeReplica, snapshot: Snapshot) -> str:
 
 
 def replicas_of(claim: ObjectKey, snapshot: Snapshot) -> list[VolumeReplica]:
-    every = snapshot.list(VolumeReplica, claim.namespace)
-    return [replica for replica in every if replica.spec.claim_name == claim.name]
+    return list(snapshot.indexed(VolumeReplica, "claim", f"{claim.namespace}/{claim.name}"))
 
 
 def claim_of(replica: VolumeReplica, snapshot: Snapshot) -> PersistentVolumeClaim | None:

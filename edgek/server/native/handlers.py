@@ -6,6 +6,7 @@ at all.
 
 from __future__ import annotations
 
+import time
 from itertools import compress
 from typing import Any, NamedTuple
 
@@ -38,9 +39,10 @@ from edgek.server.statuses import of_error, warning_headers
 from edgek.store.api import Apply, Document, Listing, Write, Written
 from edgek.store.preview import applied, without_omitted
 from edgek.util import memory
-from edgek.util.timeslice import TimeSlice
+from edgek.util.timeslice import TimeSlice, pause_after
 
-STATUS_INTERVAL_S = 0.2  # `status?watch=true` collects changes for this long.
+STATUS_INTERVAL_S = 0.2  # `status?watch=true` collects changes for at least this long.
+STATUS_INTERVAL_MAX_S = 2.0
 STATUS_QUIET_S = 5.0  # It also checks this often, because time alone can make objects Unsettled.
 
 
@@ -233,11 +235,13 @@ def _status(context: Context, request: Request) -> Answer:
             await insight.caught_up(context)
         with context.cache.changes(k.cls for k in KINDS.kinds) as changes:
             while True:
+                began_s = time.thread_time()
                 now = document()
+                pause_s = pause_after(began_s, STATUS_INTERVAL_S, STATUS_INTERVAL_MAX_S)
                 if (seen := insight.without_clocks(now)) != last_sent:
                     last_sent = seen
                     await send(orjson.dumps(now) + b"\n")
-                await trio.sleep(STATUS_INTERVAL_S)
+                await trio.sleep(pause_s)
                 with trio.move_on_after(STATUS_QUIET_S):
                     await changes.wait()
 
