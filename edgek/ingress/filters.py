@@ -53,7 +53,7 @@ def rules(route: Route, put: Put) -> Iterator[str]:
         timeout_s = min(route.timeout_s, TIMEOUT_S_MAX) if route.timeout_s > 0 else TIMEOUT_S_MAX
         yield f"timeout server {math.ceil(timeout_s * 1000)}ms"
         yield f"timeout tunnel {max(math.ceil(timeout_s), TUNNEL_S)}s"
-    yield from servers.rules([backend for backend in route.backends if backend.weight > 0], put)
+    yield from servers.rules([each for each in route.backends if each.weight > 0], put, keep=True)
 
 
 def _headers(change: Headers) -> Iterator[str]:

@@ -4,11 +4,10 @@ HAProxy is used because it reloads without losing requests. On Debian 12, HAProx
 of 23,406 requests in 12 reloads, nginx 1.22 (4 MB) lost 185 of 32,503, and Caddy 2.6 needed 31 MB.
 
 The frontend chooses a route (`matching`), and the route's backend section applies its `filters`.
-Pod changes need no reload (`servers`). Backend connections are not reused, so no request goes to an
-endpoint that has just ended.
+Pod changes need no reload (`servers`).
 
-Files are named by a digest of their content, so those of a running worker never change. Source:
-HAProxy 2.6 configuration manual, §4.2, §5.1 (crt-list), §7.3.1 (map).
+Files other than the map of endpoints are named by a digest of their content, so those of a running
+worker never change. Source: HAProxy 2.6 configuration manual, §4.2, §5.1 (crt-list), §7.3.1 (map).
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from edgek.classes import field, frozen
 from edgek.ingress import bodies, filters, logins, matching, servers
 from edgek.ingress.access import ranges, spelling_rules
 from edgek.ingress.screening import is_host, screened
-from edgek.ingress.text import Put, digest
+from edgek.ingress.text import ADMIN, ENDPOINTS, Put, digest
 from edgek.network.nftables.balancing import WAKE_LIMIT_S
 from edgek.routes.model import Certificate, Challenge, Route, Routes
 
@@ -70,7 +69,7 @@ def render(
 ) -> Files:
     """`default_pem` is the certificate for host names that have none. Requests to the Services in
     `sleepers` wait for a pod, and those to the Ingresses in `measured` are counted."""
-    others: dict[str, str] = {}
+    others = {ENDPOINTS: ""}  # `endpoints` fills it.
 
     def put(kind: str, text: str) -> str:
         name = f"{digest(text)}.{kind}"
@@ -100,11 +99,9 @@ def render(
         from edgek.ingress.counters import SECTION
 
         parts.append(SECTION)
-    config = "\n".join(parts)
-    if servers.MAP in config:
-        endpoints = put("exact", matching.map_text(servers.endpoint_map(served)))
-        config = config.replace(f"map_str({servers.MAP})", f"map_str({endpoints})")
-    return Files(config, others)
+    config = "\n".join(parts).replace(f"source {servers.SOURCE}", f"source {place.address}")
+    endpoints = f"map_str({place.directory}/{ENDPOINTS})"
+    return Files(config.replace(f"map_str({servers.MAP})", endpoints), others)
 
 
 def _indented(lines: Iterable[str]) -> str:
@@ -129,6 +126,7 @@ def _backend(
     sleeps = any(service in sleepers for service in services)
     if sleeps:  # Short attempts send a SYN every second, where one long attempt would back off.
         yield f"retries {WAKE_LIMIT_S // CONNECT_S}"
+        yield "retry-on conn-failure"  # No GET may be repeated that often.
     if route.source in measured:
         from edgek.ingress import counters
 
@@ -143,6 +141,7 @@ global
   nbthread {THREADS}
   tune.bufsize {place.header_bytes + REWRITE_BYTES}
   ssl-default-bind-options ssl-min-ver TLSv1.2
+  stats socket {place.directory}/{ADMIN} mode 600 level admin
   log {place.directory}/{LOG_SOCKET} format raw local0
 
 defaults
@@ -153,7 +152,6 @@ defaults
   timeout http-request {REQUEST_S}s
   timeout tunnel {filters.TUNNEL_S}s
   retries {RETRIES}
-  option http-server-close
   option idle-close-on-response
   log global
   option dontlognull

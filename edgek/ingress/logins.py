@@ -46,6 +46,7 @@ def sections(routes: Iterable[Route], put: Put) -> list[str]:
         found["global"] = [f"lua-load-per-thread {put('lua', _SCRIPT)}"]
         found["frontend login"] = [
             f"bind {_socket(put)} mode 600",
+            "option http-server-close",
             "use_backend login.%[path,bytes(1)]",
         ]
         found[f"backend login.{_name(login.server)}"] = _server(login.server, put)

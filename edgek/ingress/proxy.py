@@ -20,17 +20,20 @@ import select
 import shutil
 import signal
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import trio
 
 from edgek.errors import Unavailable
+from edgek.ingress.text import ADMIN, ENDPOINTS
 from edgek.util import atomic
 from edgek.util.inotify import IN_CLOSE_WRITE, IN_MOVED_TO, Inotify
 
 if TYPE_CHECKING:
     from edgek.ingress.haproxy import Files
+    from edgek.ingress.updates import Command
 
 log = logging.getLogger(__name__)
 
@@ -150,12 +153,21 @@ class Proxy:
             raise Unavailable("read the proxy's counters: HAProxy does not answer")
         return answer.decode(errors="replace")
 
+    async def set_endpoints(self, lines: list[str]) -> bool:
+        """Replace the newest worker's map, if it has one. Return False if that failed."""
+        from edgek.ingress.updates import replace_map
+
+        path = str(self.directory / ENDPOINTS)
+        if path not in _text(self.directory / RUNNING):
+            return True
+        return await self._send(ADMIN, "", replace_map(path, lines))
+
     # --- files -------------------------------------------------------------------------------
 
     def _write(self, files: Files) -> None:
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name, text in files.others.items():
-            if not (self.directory / name).exists():  # its name says what is in it
+            if not (self.directory / name).exists():  # Else it is up to date.
                 write_private(self.directory / name, text)
         write_private(self.directory / f"{CONFIG}.new", files.config)
 
@@ -193,17 +205,23 @@ class Proxy:
         """Change the worker through the runtime API. Return False if a reload has to do it."""
         from edgek.ingress import updates  # A host without routes does without it.
 
-        folder, version = self.directory, ""
+        folder = self.directory
         commands = updates.commands(
             loaded, running, wanted, str(folder), lambda name: _text(folder / name)
         )
         if not commands or not worker or worker != await self._worker():
             return False
+        return await self._send(MASTER, f"@!{worker} ", commands)
+
+    async def _send(self, socket: str, to: str, commands: Iterable[Command]) -> bool:
+        from edgek.ingress import updates
+
+        version = ""
         with trio.move_on_after(START_S):
             for command in commands:
                 line = command.line.replace(updates.VERSION, f"@{version}")
                 payload = f" <<\n{command.payload}" if command.payload else ""
-                said = await _ask(folder / MASTER, f"@!{worker} {line}{payload}\n".encode())
+                said = await _ask(self.directory / socket, f"{to}{line}{payload}\n".encode())
                 answer = said.decode(errors="replace").strip()
                 done = re.fullmatch(command.success, answer, re.DOTALL)
                 if not said or not done:  # Even silent success is an empty line.

@@ -42,9 +42,10 @@ from edgek.util.inotify import IN_CREATE, IN_MOVED_TO, Inotify
 
 if TYPE_CHECKING:
     from edgek.ingress.aliases import Aliases
+    from edgek.ingress.endpoints import Endpoints
     from edgek.ingress.failures import Failures
     from edgek.ingress.refusals import Refusals
-    from edgek.routes.model import Routes
+    from edgek.routes.model import Backend, Routes
 
 log = logging.getLogger(__name__)
 
@@ -111,7 +112,8 @@ class _Reconciler:
         self._refusals: Refusals | None = None
         self._failures: Failures | None = None
         self._aliases: Aliases | None = None
-        self._headless: set[str] = set()  # the namespaces whose endpoints the proxy has
+        self._endpoints: Endpoints | None = None
+        self._headless: set[str] = set()  # the namespaces whose endpoints are in the routes
         self._prefix = ipv6_prefix
         self._measured = _measured(self._snapshot)
         host_ports.listen_as_proxy(lambda: self._changed.set())
@@ -127,6 +129,7 @@ class _Reconciler:
             before = self._measured
             if Autoscaler.KIND in kinds:
                 self._measured = _measured(self._snapshot)
+                self._host_ports.table_changed()  # A sensor can count a Service's connections.
             if not self._snapshot.list(Gateway):
                 kinds -= {kind.KIND for kind in FOR_GATEWAYS}
             if kinds - {Autoscaler.KIND} or self._measured != before:
@@ -175,19 +178,19 @@ class _Reconciler:
         if not address:
             return self._host_ports.gateway, ""  # not yet: what is there stays
         wanted = _wanted(self._snapshot)
-        servers = [
-            server for route in (wanted.routes if wanted else ()) for server in route.servers
-        ]
-        self._headless = {s.namespace for s in servers if s.is_direct and not s.alias}
+        self._headless = {s.namespace for s in _servers(wanted) if s.is_direct and not s.alias}
         if wanted is None:
             if self._failures:
                 self._failures.close()
+            if self._endpoints:
+                self._endpoints.scope.cancel()
             if self._proxy.directory.exists():  # also what it refused: private keys lie there
                 self._host_ports.forward_to("")
                 await self._proxy.stop()
-            self._refusals = self._failures = self._aliases = None
+            self._refusals = self._failures = self._aliases = self._endpoints = None
             return "", ""
         from edgek.ingress.aliases import Aliases
+        from edgek.ingress.endpoints import Endpoints
         from edgek.ingress.failures import Failures
         from edgek.ingress.haproxy import ListenConfig, render
         from edgek.ingress.refusals import Refusals
@@ -205,10 +208,15 @@ class _Reconciler:
         self._aliases = self._aliases or Aliases(config, self._snapshot)
         wanted = await self._aliases.resolved(wanted)
         self._failures.follow(wanted, self._aliases.faults)
+        if self._endpoints is None:
+            self._endpoints = Endpoints(self._snapshot, self._host_ports, self._proxy)
+            self._nursery.start_soon(self._endpoints.run)
+        self._endpoints.add(servers := _servers(wanted))
         self._refusals = self._refusals or Refusals()
         refused = await self._refusals.serve(
             wanted, lambda some: render(some, place, default_pem, sleepers, measured), self._proxy
         )
+        self._endpoints.retain(servers)
         return address, refused
 
     # --- waiting -----------------------------------------------------------------------------
@@ -257,6 +265,10 @@ def _wanted(snapshot: Index) -> Routes | None:
     found = routes(snapshot)
     ours = any(is_ours(ingress, snapshot) for ingress in snapshot.list(Ingress))
     return found if ours or found.routes or found.challenges else None
+
+
+def _servers(routes: Routes | None) -> list[Backend]:
+    return [server for route in routes.routes for server in route.servers] if routes else []
 
 
 def _measured(snapshot: Index) -> frozenset[ObjectKey]:

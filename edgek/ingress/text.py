@@ -11,6 +11,8 @@ from hashlib import sha256
 
 Put = Callable[[str, str], str]  # (suffix, content) -> the path of a file with that content
 
+ENDPOINTS = "endpoints.map"  # the only file that changes under its name
+ADMIN = "admin.sock"  # the newest worker's; unlike the master's, it answers during a reload
 DIGEST_CHARS = 16
 # Together they bound the time of one match, since a step can read the whole path.
 PATTERN_STEPS_MAX = 10_000

@@ -53,7 +53,7 @@ def commands(
             if name.endswith(".certs"):
                 found[:0] = _certificates(name, _lines(read(old)), _lines(read(new)), read)
             elif name.endswith((".exact", ".prefix")):
-                found += _map(name, _lines(read(new)))
+                found += replace_map(name, _lines(read(new)))
             else:
                 return None
     except _NeedsReload:
@@ -79,7 +79,7 @@ def _payload(lines: list[str]) -> str:
     return text
 
 
-def _map(name: str, lines: list[str]) -> Iterator[Command]:
+def replace_map(name: str, lines: list[str]) -> Iterator[Command]:
     yield Command(f"prepare map {name}", r"New version created: (\d+)")
     step = max(1, PAYLOAD_CHARS_MAX // (1 + max(map(len, lines), default=0)))
     for start in range(0, len(lines), step):

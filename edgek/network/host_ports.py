@@ -2,8 +2,8 @@
 
 Every host runs its own proxy, so this state is local and is not stored. The Ingress task sets it,
 and the dataplane programs the ports like NodePorts, so the proxy needs no right to bind a low port.
-In the other direction, the dataplane says for which Services the proxy must be ready to wait, and
-whether a port is in use.
+In the other direction, the dataplane says for which Services the proxy must be ready to wait, where
+their ports lead, and whether a port is in use.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from edgek.api.meta import ObjectKey
+from edgek.network.nftables.render import Port
 
 
 class HostPorts:
@@ -20,6 +21,8 @@ class HostPorts:
         self.gateway = gateway
         self.sleepers: frozenset[ObjectKey] = frozenset()  # Services that may have to wake first
         self.refusal = ""  # why the proxy does not get a port
+        self.port: Callable[[bytes], Port | None] = lambda _: None  # the dataplane's, by its key
+        self.table_changed: Callable[[], None] = lambda: None  # The dataplane calls it.
         self._listeners: list[Callable[[], None]] = []
         self._proxy_listeners: list[Callable[[], None]] = []
 

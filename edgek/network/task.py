@@ -244,6 +244,7 @@ class _Reconciler:
         """Read them before the first transaction, so that an agent restart does not close them."""
         self._host_ports = host_ports
         host_ports.listen(self._wake_up)
+        host_ports.port = self.dataplane.desired.port
 
     async def follow_table(self) -> None:
         while True:
@@ -402,6 +403,7 @@ class _Reconciler:
         else:
             self._stale |= await trio.to_thread.run_sync(plane.apply, limiter=self._worker)
         plane.pods = pods
+        self._host_ports.table_changed()
         if self.tracker.wakeup is not None:
             self._host_ports.set_sleepers(self.tracker.wakeup.sleepers())
         plane.health.contested = tuple(

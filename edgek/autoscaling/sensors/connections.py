@@ -1,7 +1,7 @@
 """Counts a Service's established TCP connections on all nodes.
 
-Only the node that translated a connection counts it, so each is counted once. The Ingress proxy is
-a client like any other: its connections are the requests in progress and the WebSockets.
+Only the node that translated a connection counts it, so each is counted once. The Ingress proxy
+keeps none to such a Service: its connections are the requests in progress and the WebSockets.
 """
 
 from __future__ import annotations

@@ -343,7 +343,8 @@ async def test_an_external_name_is_followed_but_not_into_the_host(world, names, 
         assert "DNS has no IPv4 address for nas.test" in said(world)
         names["nas.test"] = ONE
         await answers(world, "/", (200, "nas"))
-        assert not said(world)
+        while said(world):  # noqa: ASYNC110 (The agent's own next attempt ends the report.)
+            await trio.sleep(0.05)
         names["nas.test"] = TWO
         while (answer := await get(world, "/"))[0] != 503:
             assert answer == (200, "nas")
