@@ -123,7 +123,10 @@ class Sharing:
             if local is not None and stored in self._imported.names:
                 event("Warning", "PullFailed", f"{error.message}; using the earlier import")
                 return local
-            message = f"{error.message} (hint: `edgek image ls` shows which hosts have it)"
+            hint = "`edgek image ls` shows which hosts have it"
+            if "no space left" in error.message.lower():
+                hint = f"on node {self.me}, free space in /var/tmp and on the disk of its images"
+            message = f"{error.message} (hint: {hint})"
             event("Warning", "Failed", f'Failed to copy image "{reference}": {message}')
             raise ImageUnavailable("ErrImagePull", message) from error
 

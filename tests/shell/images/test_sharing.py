@@ -19,7 +19,7 @@ from edgek.cache.cache import Cache
 from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.config import Config
 from edgek.controllers.scheduler.placement import place
-from edgek.errors import PeerUnavailable
+from edgek.errors import PeerUnavailable, RuntimeFailed
 from edgek.images.access import FILE, Access
 from edgek.images.architectures import OWN
 from edgek.images.gc_task import ImageCollector
@@ -374,6 +374,17 @@ async def test_the_earlier_import_runs_while_the_newer_is_out_of_reach(world, au
     await rest()
     assert await b.gets("app:1") == earlier
     assert "using the earlier import" in b.told[-1]
+
+
+async def test_a_copy_that_finds_no_room_says_where_it_is_needed(world, autojump_clock):
+    async def tag(*_):
+        raise RuntimeFailed("write /var/tmp/storage1/1: no space left on device")
+
+    a, b = await world.add("a", "b")
+    b.runtime.tag = tag
+    await a.load()
+    await rest()
+    assert "(hint: on node b, free space in /var/tmp and " in await b.gets("app:1")
 
 
 async def test_an_image_that_was_pulled_by_digest_is_copied_and_found_again(world, autojump_clock):
