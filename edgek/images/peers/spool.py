@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import hashlib
 import os
+import re
 import shutil
 import time
 import zlib
@@ -20,6 +21,7 @@ from edgek.errors import Unavailable
 FREE_BYTES_MIN = 64 << 20  # left for the store, which is on the same disk
 KEPT_S = 86_400.0  # after its last write, an unfinished transfer is given up
 STEP_BYTES = 512 << 10
+PODMAN_TEMPORARY = Path("/var/tmp")
 _GZIP = zlib.MAX_WBITS | 16
 
 
@@ -113,7 +115,14 @@ class Reader:
 
 
 def sweep(directory: Path) -> None:
-    """Remove what transfers left that nobody has resumed."""
+    """Remove what transfers left that nobody has resumed, and the layers that this user's Podman
+    was receiving at a power cut."""
+    booted_at = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+    for path in PODMAN_TEMPORARY.glob("*storage*"):
+        with suppress(OSError):
+            is_left = (found := path.lstat()).st_uid == os.geteuid() and found.st_mtime < booted_at
+            if is_left and re.fullmatch(r"(container_images_)?storage\d{6,10}", path.name):
+                shutil.rmtree(path)
     for path in directory.glob("*"):
         with suppress(OSError):
             if path.stat().st_mtime < time.time() - KEPT_S:

@@ -85,7 +85,19 @@ def test_other_bytes_are_refused_and_removed(tmp_path, parts):
     assert not list(tmp_path.iterdir())
 
 
-def test_only_abandoned_files_are_swept(tmp_path):
+def test_only_podmans_folders_from_before_the_boot_are_swept(tmp_path, monkeypatch):
+    monkeypatch.setattr(spool, "PODMAN_TEMPORARY", tmp_path)
+    kept = ["storage1", "storage123456789", "storage2345678901.old"]
+    for name in (*kept, "storage3456789012", "container_images_storage456789012"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "1").touch()
+        os.utime(tmp_path / name, None if name == "storage123456789" else (0, 0))
+    spool.sweep(tmp_path / "incoming")
+    assert sorted(path.name for path in tmp_path.iterdir()) == kept
+
+
+def test_only_abandoned_files_are_swept(tmp_path, monkeypatch):
+    monkeypatch.setattr(spool, "PODMAN_TEMPORARY", tmp_path / "absent")
     for name in ("old", "new"):
         (tmp_path / name).touch()
     os.utime(tmp_path / "old", (0, 0))
