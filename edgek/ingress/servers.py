@@ -24,6 +24,7 @@ SOURCE = "<source>"  # stands for the host's address among its pods, which calls
 PURGE_MS, PURGE_TLS_MS = 100, 5000
 SPARE = 64  # connections beyond the busy ones; without them, a random endpoint seldom has one
 SILENT_S = 2  # If an endpoint's host acknowledges nothing for so long, a GET goes to another.
+SILENT_HTTP2_S = 5  # Its calls fail then. It is longer, because that also ends their streams.
 _PLAIN_GET = "METH_GET { req.body_size eq 0 } "  # An unread body would become the next request.
 _UPGRADE = "{ req.fhdr(upgrade) -m found }"
 _BINDING = "{ req.fhdr(authorization) -m beg -i ntlm negotiate }"  # These log a connection in.
@@ -87,7 +88,7 @@ def _kept(backend: Backend, put: Put) -> Iterator[str]:
     yield from ("retry-on conn-failure empty-response", "option redispatch 1")
     yield f"use-server 1.{name} if {kept}"
     how = f"pool-low-conn {SPARE} pool-purge-delay {PURGE_TLS_MS if backend.tls else PURGE_MS}ms"
-    how += "" if backend.http2 else f" tcp-ut {SILENT_S}s"  # It would cut gRPC streams.
+    how += f" tcp-ut {SILENT_HTTP2_S if backend.http2 else SILENT_S}s"
     how += f" source {SOURCE}" if backend.address else ""
     yield f"server 1.{name} 0.0.0.0:0 weight 0 {how}{options(backend, put)}"
 

@@ -16,7 +16,8 @@ from tests.unit.controllers.networking.test_ingress import ingress_yaml
 
 NAME = "kept"
 ANSWER = "$server_addr $remote_addr $connection_requests"
-NGINX = f'events {{}} http {{ access_log off; server {{ listen 8080; return 200 "{ANSWER}"; }} }}'
+SERVER = f'listen 8080; listen 8081 http2; return 200 "{ANSWER}";'
+NGINX = f"events {{}} http {{ access_log off; server {{ {SERVER} }} }}"
 START = f"echo '{NGINX}' > /tmp/conf; exec nginx -c /tmp/conf -g 'daemon off;'"
 APP = f"""\
 apiVersion: apps/v1
@@ -37,6 +38,23 @@ apiVersion: v1
 kind: Service
 metadata: {{name: web}}
 spec: {{selector: {{app: web}}, ports: [{{port: 80, targetPort: 8080}}]}}
+---
+apiVersion: v1
+kind: Service
+metadata: {{name: calls}}
+spec: {{selector: {{app: web}}, ports: [{{port: 8081}}]}}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {{name: calls, annotations: {{nginx.ingress.kubernetes.io/backend-protocol: GRPC}}}}
+spec:
+  rules:
+    - host: calls.test
+      http:
+        paths:
+          - path: /
+            pathType: Prefix
+            backend: {{service: {{name: calls, port: {{number: 8081}}}}}}
 """
 # It keeps one connection, repeats nothing, and sends 60 more requests after its input has ended.
 CLIENT = """
@@ -105,7 +123,14 @@ def test_an_update_a_policy_and_a_lost_host():
         until(lambda: not only_near(), "the proxy is admitted again")
         until(lambda: is_kept(far), "connections are kept again")
 
-        with asking(first, "GET") as seen:
+        curl = "curl", "-s", "--fail-early", "-m15", "--rate", "200/s", "-XPUT", "-HHost:calls.test"
+        calls = [*first.prefix, *curl, f"http://{first.address}/?[1-900]"]
+        with (
+            subprocess.Popen(calls, stdout=subprocess.PIPE) as caller,
+            asking(first, "GET") as seen,
+        ):
             cluster("cut", second.name, name=NAME)
             until(lambda: members(first)[second.name] == "dead", "the host is taken for dead")
+            assert far.encode() in caller.communicate()[0]
+        assert caller.returncode == 0, "a call to an HTTP/2 backend hung"
         assert all(pod.startswith(near) for _, pod, _, _ in seen[-30:])
