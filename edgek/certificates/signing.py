@@ -79,11 +79,11 @@ def request(names: tuple[str, ...], common_name: str | None, key: str) -> str:
     subject = [x509.NameAttribute(NameOID.COMMON_NAME, common_name.lower())] if common_name else []
     builder = x509.CertificateSigningRequestBuilder(x509.Name(subject))
     builder = builder.add_extension(x509.SubjectAlternativeName(map(x509.DNSName, names)), False)
-    return _signed(builder, _key(key))
+    return _signed(builder, _key(key, checked=True))
 
 
 def sign(spec: CertificateSpec, key: str, authority: Bundle | None, now: float) -> Bundle:
-    own, subject = _key(key), _subject(spec)
+    own, subject = _key(key, checked=True), _subject(spec)
     signer = _key(authority.key) if authority else own
     above = x509.load_pem_x509_certificates(authority.chain.encode()) if authority else []
     start = now - BACKDATE_S
@@ -151,8 +151,9 @@ def _extensions(spec: CertificateSpec) -> list[tuple[x509.ExtensionType, bool]]:
     return found
 
 
-def _key(text: str) -> Any:
-    return pem.load_pem_private_key(text.encode(), None)
+def _key(text: str, *, checked: bool = False) -> Any:
+    """A key from `key_for` is `checked`. Checking an RSA key stops the agent for 40 ms."""
+    return pem.load_pem_private_key(text.encode(), None, unsafe_skip_rsa_key_validation=checked)
 
 
 def _signed(builder: Any, key: Any) -> str:
