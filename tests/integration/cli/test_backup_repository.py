@@ -13,11 +13,9 @@ from attrs import evolve
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
 from edgek.controllers.storage import known_copies
-from edgek.errors import Unavailable
-from edgek.storage.offsite import layout, reader, sender
+from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations import backups
-from edgek.storage.volumes import room
 from edgek.store.api import Create
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.serverkit import serving, start_here
@@ -37,8 +35,12 @@ def place(tmp_path):
 
 @asynccontextmanager
 async def agent(place):
+    async def absent(_path):
+        return SimpleNamespace(mode=None)
+
     async def volumes():
-        return SimpleNamespace(class_directory=lambda _: "/volumes")
+        disks = SimpleNamespace(inspect=absent)
+        return SimpleNamespace(class_directory=lambda _: "/volumes", disks=disks)
 
     cluster = SimpleNamespace(
         describe=lambda: {"cluster": "new"}, authority=lambda: SimpleNamespace(certificate=b"")
@@ -138,37 +140,3 @@ async def test_recover_tells_a_former_clusters_backups_from_another_clusters(pla
     dead = evolve(former, kind="bound", time=0, reachable=False)
     older = evolve(former, time=former.time - 9)
     assert known_copies.ranked([other, dead, older]) == [older, dead, other]
-
-
-async def test_only_a_whole_volume_with_room_is_fetched(place, tmp_path, monkeypatch):
-    free, made = 1 << 30, list[Path]()
-
-    async def require(_local, _directory, size, _what):
-        if size > free:
-            raise Unavailable("no room")
-
-    @asynccontextmanager
-    async def staging(_directory):
-        made.append(tmp_path / f"staged-{len(made)}")
-        yield made[-1]
-
-    async def fetch():
-        local = SimpleNamespace(snapshots=SimpleNamespace(staging=staging))
-        access = Access(str(place), {"RESTIC_PASSWORD": PASSWORD})
-        async with reader.fetched(start_here, access, local, VOLUME, "/volumes") as data:
-            return data
-
-    monkeypatch.setattr(room, "require", require)
-    data = await fetch()
-    assert (data / "rows").read_text() == "row\n"
-    assert (data / "rows").samefile(data / "link")
-    for pack in place.glob("data/*/*"):
-        pack.chmod(0o600)
-        pack.write_bytes(bytes(pack.stat().st_size))
-    with pytest.raises(Unavailable, match="is damaged"):
-        await fetch()
-    shutil.copytree(FIXTURE, place, dirs_exist_ok=True)
-    free = 1
-    with pytest.raises(Unavailable, match="no room"):
-        await fetch()
-    assert not made[-1].exists()

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import shutil
 from functools import partial
 
 import pytest
@@ -12,6 +13,8 @@ from edgek.errors import Conflict, Unavailable
 from edgek.storage import archive
 from edgek.storage.copies import restoring, snapshots
 from edgek.storage.offsite.sender import Access
+from edgek.storage.volumes import room
+from tests.integration.cli.test_backup_repository import FIXTURE, PASSWORD, VOLUME
 from tests.integration.server import test_offsite
 from tests.integration.server.test_offsite import SECRET, empty, node, repository  # noqa: F401
 
@@ -83,6 +86,28 @@ async def test_restic_fetches_nothing_twice_that_it_can_keep(node, repository):
     found = {path.name: path.read_bytes() for path in (folder / "data").iterdir()}
     assert found == {"first": first, "hard": first, "link": first, "second": second}
     assert (folder / "data/first").stat().st_nlink == 2
+
+
+async def test_only_a_whole_volume_of_format_1_with_room_is_fetched(node, repository, monkeypatch):
+    async def no_room(*_):
+        raise Unavailable("no room")
+
+    restore, place = Restore(node), repository.with_name("format-1")
+    access = Access(str(place), {"RESTIC_PASSWORD": PASSWORD})
+    fetch = partial(repositories.fetch, node.context, access, VOLUME, "pvc-old", restore.directory)
+    for pack in shutil.copytree(FIXTURE, place).glob("data/*/*"):
+        pack.write_bytes(bytes(pack.stat().st_size))
+    with pytest.raises(Unavailable, match="is damaged"):
+        await fetch()
+    shutil.copytree(FIXTURE, place, dirs_exist_ok=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(room, "require", no_room)
+        with pytest.raises(Unavailable, match="no room"):
+            await fetch()
+    assert await restore.begun(VOLUME) == {}
+    data = restore.folder.with_name(await fetch()) / "data"
+    assert (data / "rows").read_text() == "row\n"
+    assert (data / "rows").samefile(data / "link")
 
 
 async def test_nobody_takes_half_of_what_was_being_removed(node, monkeypatch):
