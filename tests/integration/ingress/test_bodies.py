@@ -31,7 +31,10 @@ async def test_a_body_without_a_length_is_limited(world, version):
         await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 
     async def upload(size):
-        argv = ["curl", "-sk", "--noproxy", "*", version, "-T", "-", "-H", "Host: web.test"]
+        argv = ["curl", "-sk", "--noproxy", "*", version, "-H", "Host: web.test"]
+        # With -T, the end of an HTTP/2 stream is a frame of its own, which races with the answer.
+        is_whole = version == "--http2" and size in (LIMIT, LIMIT + 1)
+        argv += ["--data-binary", "@-", "-H", "Content-Length:"] if is_whole else ["-T", "-"]
         argv += ["--expect100-timeout", "0.1"]
         argv += [
             "-w",
