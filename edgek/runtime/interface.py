@@ -18,7 +18,6 @@ from edgek.runtime.credentials import Credentials
 from edgek.runtime.model import Image, Phase, StoredImage
 
 Send = Callable[[bytes], Awaitable[None]]
-ReadLayer = Callable[[str, Send], Awaitable[None]]  # sends the uncompressed layer with that digest
 
 CHUNK_BYTES = 256 << 10  # the most that `export_blob` sends at once; a message to a member holds it
 TEMPORARY = "/edgek-transfer:latest"  # the end of the name that `install` gives an image
@@ -89,6 +88,15 @@ class Contents:
     size: int
     manifest_type: str
     layers: tuple[str, ...]
+
+
+@frozen
+class Blob:
+    """A verified file. `digest` and `size` describe the file, even if it is compressed."""
+
+    path: Path
+    digest: str
+    size: int
 
 
 class Runtime(Protocol):
@@ -175,12 +183,9 @@ class Runtime(Protocol):
     async def export_blob(self, image: Contents, digest: str, send: Send) -> None:
         """Send the image's config, or one layer with gzip, in chunks. Cancelling stops it."""
 
-    async def install(
-        self, manifest_type: str, config: bytes, layers: Sequence[str], read: ReadLayer
-    ) -> None:
-        """Store an image under a name that ends with TEMPORARY. `read` is called for the layers
-        that are not stored yet, and may take any time. Until it returns, neither its layer nor a
-        higher one is stored. An EdgekError from it stops the call, and so does cancelling."""
+    async def install(self, manifest_type: str, config: Blob, layers: Sequence[Blob | str]) -> None:
+        """Store an image under a name that ends with TEMPORARY. A layer that is already stored is
+        given by its uncompressed digest. Cancelling the call stops it."""
 
     async def tag(self, id: str, name: str) -> None:
         """Give the image a full name, which any other image loses."""

@@ -12,6 +12,7 @@ import gzip
 import hashlib
 import io
 import itertools
+import json
 import tarfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
@@ -26,12 +27,12 @@ from edgek.runtime.credentials import Credentials
 from edgek.runtime.interface import (
     CHUNK_BYTES,
     TEMPORARY,
+    Blob,
     Contents,
     Created,
     Exit,
     Info,
     Listed,
-    ReadLayer,
     RuntimeHealth,
     Send,
 )
@@ -248,25 +249,15 @@ class FakeRuntime:
         for at in range(0, len(self._blobs[digest]), CHUNK_BYTES):
             await send(self._blobs[digest][at : at + CHUNK_BYTES])
 
-    async def install(
-        self, manifest_type: str, config: bytes, layers: Sequence[str], read: ReadLayer
-    ) -> None:
-        id = hashlib.sha256(config).hexdigest()
-        await self._called("install", f"sha256:{id}")
-        content = bytearray()
-
-        async def take(data: bytes) -> None:
-            content.extend(data)
-
-        for digest in sorted(set(layers) - await self.layers()):
-            content.clear()
-            await read(digest, take)
-            if digest != f"sha256:{hashlib.sha256(content).hexdigest()}":
-                raise RuntimeFailed("store image: Digest did not match")
-            self._blobs[digest] = gzip.compress(content, 1)
-        self._blobs[f"sha256:{id}"] = config
-        self._installed[id] = Contents(id, (), len(config), manifest_type, tuple(layers))
-        self.local[f"localhost/{id}{TEMPORARY}"] = Image(id, size=len(config))
+    async def install(self, manifest_type: str, config: Blob, layers: Sequence[Blob | str]) -> None:
+        await self._called("install", config.digest)
+        if {layer for layer in layers if isinstance(layer, str)} - await self.layers():
+            raise RuntimeFailed("store image: a layer is missing")
+        id, digests = config.digest[7:], json.loads(config.path.read_bytes())["rootfs"]["diff_ids"]
+        pairs = zip((config.digest, *digests), (config, *layers), strict=True)
+        self._blobs |= {d: blob.path.read_bytes() for d, blob in pairs if isinstance(blob, Blob)}
+        self._installed[id] = Contents(id, (), config.size, manifest_type, tuple(digests))
+        self.local[f"localhost/{id}{TEMPORARY}"] = Image(id, size=config.size)
 
     async def remove_image(self, name: str) -> None:
         await self._called("remove_image", name)

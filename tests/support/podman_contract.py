@@ -20,7 +20,7 @@ import pytest
 import trio
 
 from edgek.errors import RuntimeFailed, RuntimeUnavailable
-from edgek.runtime.interface import TEMPORARY, Runtime
+from edgek.runtime.interface import TEMPORARY, Blob, Runtime
 from edgek.runtime.model import Phase
 from edgek.runtime.podman import payload as words
 from tests.support import archives
@@ -60,16 +60,18 @@ def digest(data):
     return f"sha256:{hashlib.sha256(data).hexdigest()}"
 
 
-async def install(runtime, *layers):
+async def install(runtime, folder, *layers):
     """Install an image of these layers, which are tar files or digests. Return its config."""
 
-    async def read(wanted, send):
-        await send(layer if isinstance(layer := layers[digests.index(wanted)], bytes) else b"other")
+    def blob(data):
+        (path := folder / digest(data)).write_bytes(data)
+        return Blob(path, digest(data), len(data))
 
     digests = [layer if isinstance(layer, str) else digest(layer) for layer in layers]
     rootfs = {"type": "layers", "diff_ids": digests}
     config = json.dumps({"architecture": "amd64", "os": "linux", "rootfs": rootfs}).encode()
-    await runtime.install(OCI, config, digests, read)
+    blobs = [layer if isinstance(layer, str) else blob(gzip.compress(layer, 1)) for layer in layers]
+    await runtime.install(OCI, blob(config), blobs)
     return config
 
 
@@ -171,11 +173,11 @@ class RuntimeContract:
         with pytest.raises(RuntimeFailed, match="pull image localhost/none:1"):
             await runtime.pull("localhost/none:1")
 
-    async def test_an_installed_image_comes_out_as_it_went_in(self, runtime, uid):
+    async def test_an_installed_image_comes_out_as_it_went_in(self, runtime, uid, tmp_path):
         base, top = (archives.tar({uid: random.Random(n).randbytes(1 << 20)}) for n in range(2))
         assert digest(base) not in await runtime.layers()
-        await install(runtime, base)
-        config = await install(runtime, digest(base), top)
+        await install(runtime, tmp_path, base)
+        config = await install(runtime, tmp_path, digest(base), top)
         id = archives.digest(config)
         image = await runtime.contents(id)
         assert (image.id, image.manifest_type) == (id, OCI)
@@ -204,12 +206,12 @@ class RuntimeContract:
         with pytest.raises(RuntimeFailed, match="export image"):
             await sent(runtime.export_blob, image, digest(top))
         with pytest.raises(RuntimeFailed, match="store image"):
-            await install(runtime, digest(top))
+            await install(runtime, tmp_path, digest(top))
         assert runtime.health.ok
 
-    async def test_a_receiver_that_stalls_or_fails_does_no_harm(self, runtime, uid):
+    async def test_a_receiver_that_stalls_or_fails_does_no_harm(self, runtime, uid, tmp_path):
         layer = archives.tar({uid: random.Random(0).randbytes(4 << 20)})
-        image = await runtime.contents(archives.digest(await install(runtime, layer)))
+        image = await runtime.contents(archives.digest(await install(runtime, tmp_path, layer)))
 
         async def stall(stalled, _chunk):
             stalled.set()

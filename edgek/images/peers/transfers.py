@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import re
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -24,7 +24,7 @@ from edgek.errors import (
 )
 from edgek.images.peers import sending, spool, wire
 from edgek.runtime import image_names
-from edgek.runtime.interface import TEMPORARY, Runtime, Send
+from edgek.runtime.interface import TEMPORARY, Blob, Runtime
 from edgek.util import pacing
 
 log = logging.getLogger(__name__)
@@ -34,7 +34,6 @@ Progress = Callable[[int, int], None]  # the uncompressed bytes that have arrive
 
 CONFIG_BYTES_MAX = 4 << 20  # Podman's own limit
 LAYERS_AT_ONCE = 3  # so that one is on the wire while the sender's Podman prepares another
-INSTALL_TIMEOUT_S = 3600.0  # after the last layer has arrived; for gigabytes on an SD card
 _DIGEST = re.compile("sha256:[0-9a-f]{64}")
 
 
@@ -95,8 +94,12 @@ class Transfers:
                 await stack.enter_async_context(self._lock(digest))
             if missing and installs != self._installs:
                 missing -= await self._runtime.layers()
+            blobs = await download.layers(d for d in dict.fromkeys(layers) if d in missing)
+            download.finished()
             try:
-                await self._install(download, config, layers, missing)
+                await self._runtime.install(
+                    download.manifest_type, config, [blobs.get(d, d) for d in layers]
+                )
             except RuntimeFailed:
                 await download.remove_files()  # Podman may have failed for lack of space.
                 raise
@@ -106,33 +109,6 @@ class Transfers:
         if await self._runtime.contents(download.image_id) is None:
             raise RuntimeFailed("Podman reported success, but the image is missing")
         log.info("images.copied id=%s bytes=%d", download.image_id[:12], download.received)
-
-    async def _install(
-        self, download: _Download, config: bytes, layers: Sequence[str], missing: set[str]
-    ) -> None:
-        """Podman reads the layers while they arrive."""
-        pending = iter(download.expect(d for d in layers if d in missing))
-
-        async def receive(timeout: trio.CancelScope) -> None:
-            for digest in pending:
-                await download.blob(digest, is_layer=True)
-            if download.is_complete():
-                download.finished()
-                timeout.deadline = trio.current_time() + INSTALL_TIMEOUT_S
-
-        try:
-            async with trio.open_nursery() as nursery:
-                for _ in range(LAYERS_AT_ONCE):
-                    nursery.start_soon(receive, nursery.cancel_scope)
-                while True:
-                    with suppress(spool.Corrupt):  # Podman has read bytes that were given up.
-                        kind = download.manifest_type
-                        await self._runtime.install(kind, config, layers, download.read)
-                        nursery.cancel_scope.cancel()
-                        return
-        except BaseExceptionGroup as group:
-            raise first_of(group) from None
-        raise RuntimeFailed(f"Podman did not store it within {INSTALL_TIMEOUT_S:g} s")
 
     async def _name(self, image_id: str, names: Sequence[str]) -> None:
         """Add the names, and remove temporary ones, including those that a crash has left."""
@@ -169,70 +145,50 @@ class _Download:
         self._pacer = pacer
         self._progress = progress
         self._failures: list[str] = []
-        self._files: dict[str, spool.Incoming] = {}  # by digest
-        self._expected: list[str] = []  # the layers that Podman lacks, the lowest first
-        self._resumed: set[str] = set()  # the digests whose files hold no unchecked bytes
-        self._verified: set[str] = set()
-        self._changed = trio.Event()
+        self._files: dict[Path, spool.Incoming] = {}
         self._total = 0
 
-    async def config(self) -> tuple[bytes, list[str]]:
+    async def config(self) -> tuple[Blob, list[str]]:
         """The config, and the digests of the layers that it lists."""
-        path = await self.blob(f"sha256:{self.image_id}", is_layer=False)
-        config = await trio.Path(path).read_bytes()
+        blob = await self._blob(f"sha256:{self.image_id}", is_layer=False)
         try:
-            layers = json.loads(config)["rootfs"]["diff_ids"] or []
+            layers = json.loads(await trio.Path(blob.path).read_bytes())["rootfs"]["diff_ids"] or []
             if all(_DIGEST.fullmatch(digest) for digest in layers):
-                return config, layers
+                return blob, layers
         except (ValueError, LookupError, TypeError):
             pass
         raise BadRequest("its config does not list its layers by SHA-256")
 
-    def expect(self, layers: Iterable[str]) -> Sequence[str]:
-        self._expected = list(dict.fromkeys(layers))
-        return self._expected
+    async def layers(self, digests: Iterator[str]) -> dict[str, Blob]:
+        blobs = {}
 
-    def is_complete(self) -> bool:
-        return self._verified.issuperset(self._expected)
+        async def work() -> None:
+            for digest in digests:
+                blobs[digest] = await self._blob(digest, is_layer=True)
 
-    async def read(self, digest: str, send: Send) -> None:
-        """Send a layer as it arrives, and return when it is verified. The lowest one waits for all
-        others too: Podman then stores none of a copy that fails, which nothing would remove."""
-        if digest not in self._expected:
-            raise RuntimeFailed(f"layer {digest} was removed from this host meanwhile")
-        while digest not in self._resumed:
-            await self._changed.wait()
-        reader = spool.Reader(self._files[digest])
-        while True:
-            changed, whole = self._changed, digest in self._verified
-            while data := await trio.to_thread.run_sync(reader.read):
-                await send(data)
-            if whole:
-                break
-            await changed.wait()
-        while digest == self._expected[0] and not self.is_complete():
-            await self._changed.wait()
-
-    def _notify(self) -> None:
-        self._changed.set()
-        self._changed = trio.Event()
+        try:
+            async with trio.open_nursery() as nursery:
+                for _ in range(LAYERS_AT_ONCE):
+                    nursery.start_soon(work)
+        except BaseExceptionGroup as group:
+            raise first_of(group) from None
+        return blobs
 
     def finished(self) -> None:
         self._progress(self._total, self._total)
 
     async def remove_files(self) -> None:
-        for incoming in self._files.values():
+        for path in self._files:
             with suppress(OSError):
-                await trio.Path(incoming.path).unlink()
+                await trio.Path(path).unlink()
 
-    async def blob(self, digest: str, *, is_layer: bool) -> Path:
+    async def _blob(self, digest: str, *, is_layer: bool) -> Blob:
         path = self._directory / digest.removeprefix("sha256:")
-        incoming = self._files[digest] = spool.Incoming(path, digest, compressed=is_layer)
+        incoming = self._files[path] = spool.Incoming(path, digest, compressed=is_layer)
         if not is_layer:
             incoming.discard()  # It is small, and comes with facts about the image.
         await trio.to_thread.run_sync(incoming.resume)
-        self._resumed.add(digest)
-        while not incoming.verified():
+        while (blob := incoming.verified()) is None:
             if not self._nodes:
                 reasons = "; ".join(self._failures) or "no other node has it"
                 raise PeerUnavailable(reasons, hint="see edgek image ls and edgek members")
@@ -246,9 +202,7 @@ class _Download:
                     self._nodes.remove(node)
                     self._failures.append(f"node {node}: {error.message}")
                     log.warning("images.copy_failed digest=%s %s", digest, self._failures[-1])
-        self._verified.add(digest)
-        self._notify()
-        return path
+        return blob
 
     async def _receive(
         self, node: str, digest: str, incoming: spool.Incoming, *, is_layer: bool
@@ -263,14 +217,13 @@ class _Download:
                     break
                 if data:
                     await trio.to_thread.run_sync(incoming.append, data)
-                    self._notify()
                     self.received += len(data)
                     await self._pacer.pace(len(data))
                 done = sum(each.content_size for each in self._files.values())
                 self._progress(done, max(self._total, done + 1))
         finally:
             await trio.aclose_forcefully(stream)
-        if not incoming.verified():
+        if incoming.verified() is None:
             raise incoming.discard()
 
     def _learn(self, about: Any) -> None:

@@ -7,12 +7,13 @@ Sources: the OCI distribution specification 1.0, and libpod's REST API in Podman
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Awaitable, Callable, Sequence
 
+import trio
+
 from edgek.errors import RuntimeFailed
-from edgek.runtime.interface import CHUNK_BYTES, Contents, ReadLayer, Send
+from edgek.runtime.interface import CHUNK_BYTES, Blob, Contents, Send
 from edgek.runtime.podman import loopback
 from edgek.runtime.podman.loopback import Http, Registry
 
@@ -20,12 +21,17 @@ Call = Callable[[Registry], Awaitable[None]]  # makes Podman push to the registr
 
 _DOCKER = "application/vnd.docker.distribution.manifest.v2+json"
 _OCI = "application/vnd.oci.image.manifest.v1+json"
-_MEDIA_TYPES = {  # of the config and of an uncompressed layer
+_MEDIA_TYPES = {  # of the config, an uncompressed layer and a compressed one
     _DOCKER: (
         "application/vnd.docker.container.image.v1+json",
         "application/vnd.docker.image.rootfs.diff.tar",
+        "application/vnd.docker.image.rootfs.diff.tar.gzip",
     ),
-    _OCI: ("application/vnd.oci.image.config.v1+json", "application/vnd.oci.image.layer.v1.tar"),
+    _OCI: (
+        "application/vnd.oci.image.config.v1+json",
+        "application/vnd.oci.image.layer.v1.tar",
+        "application/vnd.oci.image.layer.v1.tar+gzip",
+    ),
 }
 
 
@@ -62,38 +68,43 @@ async def export(push: Call, image: Contents, digest: str, take: Send) -> None:
 
 
 async def install(
-    pull: Call, manifest_type: str, config: bytes, layers: Sequence[str], read: ReadLayer
+    pull: Call, manifest_type: str, config: Blob, layers: Sequence[Blob | str]
 ) -> None:
-    """See `Runtime.install`.
-
-    The manifest lists the uncompressed layers, whose digests are known before they arrive. Podman
-    hashes each into a temporary file, and stores them in order once their responses have ended."""
     manifest_type = manifest_type if manifest_type in _MEDIA_TYPES else _OCI
-    of_config, of_layer = _MEDIA_TYPES[manifest_type]
-    image = f"sha256:{hashlib.sha256(config).hexdigest()}"
-    description = {
-        "schemaVersion": 2,
-        "mediaType": manifest_type,
-        "config": {"mediaType": of_config, "digest": image, "size": len(config)},
-        # Podman counts a layer's bytes itself.
-        "layers": [{"mediaType": of_layer, "digest": digest, "size": 0} for digest in layers],
-    }
-    manifest = json.dumps(description).encode()
+    manifest = _manifest(manifest_type, config, layers)
+    files = {blob.digest: blob for blob in (config, *layers) if isinstance(blob, Blob)}
 
     async def answer(http: Http, _method: str, path: str) -> None:
-        digest = path.rpartition("/")[2]
         if "/manifests/" in path:
             await http.respond(200, len(manifest), {"content-type": manifest_type})
             await http.write(manifest)
-        elif digest == image:
-            await http.respond(200, len(config))
-            await http.write(config)
-        elif digest in layers:
-            await http.respond(200, None)
-            await read(digest, http.write)
-            await http.end()
+        elif blob := files.get(path.rpartition("/")[2]):
+            await http.respond(200, blob.size)
+            try:
+                async with await trio.open_file(blob.path, "rb") as file:
+                    while data := await file.read(4 * CHUNK_BYTES):
+                        await http.write(data)
+            except OSError as error:
+                raise RuntimeFailed(f"read {blob.path}: {error.strerror}") from error
         else:
             await http.respond(404)
 
     async with loopback.registry(answer) as registry:
         await pull(registry)
+
+
+def _manifest(manifest_type: str, config: Blob, layers: Sequence[Blob | str]) -> bytes:
+    of_config, plain, compressed = _MEDIA_TYPES[manifest_type]
+
+    def describe(blob: Blob | str, media_type: str) -> dict[str, object]:
+        if isinstance(blob, str):
+            return {"mediaType": plain, "digest": blob, "size": 0}  # Podman knows the size.
+        return {"mediaType": media_type, "digest": blob.digest, "size": blob.size}
+
+    manifest = {
+        "schemaVersion": 2,
+        "mediaType": manifest_type,
+        "config": describe(config, of_config),
+        "layers": [describe(layer, compressed) for layer in layers],
+    }
+    return json.dumps(manifest).encode()

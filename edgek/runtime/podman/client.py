@@ -38,12 +38,12 @@ from edgek.runtime.credentials import Credentials
 from edgek.runtime.interface import (
     CHUNK_BYTES,
     TEMPORARY,
+    Blob,
     Contents,
     Created,
     Exit,
     Info,
     Listed,
-    ReadLayer,
     RuntimeHealth,
     Send,
 )
@@ -65,6 +65,7 @@ SLOW_CALL_S = 5.0  # then the service is pinged; a start on a slow SD card takes
 # write Podman's pause image to a slow SD card.
 CHANGE_TIMEOUT_FACTOR = 10
 LOAD_TIMEOUT_S = 86_400.0  # an upload may be very slow; pings detect a hung Podman
+INSTALL_TIMEOUT_S = 3600.0  # for gigabytes on an SD card
 LOCKED_TIMEOUT_S = 120.0  # Podman's storage is locked while it unpacks a layer
 PING_TIMEOUT_S = 3.0  # a running service responds in 2 ms, and a starting one in 300 ms
 ANSWER_BYTES_MAX = 32 << 20  # a listing takes 1 kB for each container
@@ -305,15 +306,15 @@ class Client:
             f"/images/{image.id}/push?quiet=false&compressionFormat=gzip"
             "&forceCompressionFormat=false&removeSignatures=true&destination="
         )
-        await blobs.export(partial(self._copy, "export image", path), image, digest, send)
+        await blobs.export(partial(self._copy, "export image", path, math.inf), image, digest, send)
 
-    async def install(
-        self, manifest_type: str, config: bytes, layers: Sequence[str], read: ReadLayer
-    ) -> None:
+    async def install(self, manifest_type: str, config: Blob, layers: Sequence[Blob | str]) -> None:
         from edgek.runtime.podman import blobs
 
-        pull = partial(self._copy, "store image", "/images/pull?quiet=true&reference=")
-        await blobs.install(pull, manifest_type, config, layers, read)
+        pull = partial(
+            self._copy, "store image", "/images/pull?quiet=true&reference=", INSTALL_TIMEOUT_S
+        )
+        await blobs.install(pull, manifest_type, config, layers)
 
     async def tag(self, id: str, name: str) -> None:
         path = f"/images/{id}/tag?{_tag_query(name)}"
@@ -360,10 +361,10 @@ class Client:
             "inspect image", lambda api: read(api.get(path, ok=(_GONE,))), LOCKED_TIMEOUT_S
         )
 
-    async def _copy(self, verb: str, path: str, registry: Registry) -> None:
+    async def _copy(self, verb: str, path: str, timeout_s: float, registry: Registry) -> None:
         """Push or pull. `path` ends with the parameter that names the image in the registry."""
         path += f"{quote(registry.address + TEMPORARY, safe='')}&tlsVerify=false"
-        await self._transfer(verb, lambda api: api.copy(path, registry.login), math.inf)
+        await self._transfer(verb, lambda api: api.copy(path, registry.login), timeout_s)
 
     async def _transfer(self, verb: str, ask: Callable[[_Api], T], timeout_s: float) -> T:
         """A call that may be long. It takes none of the pods' threads, and has a connection of its

@@ -15,7 +15,7 @@ import h11
 import trio
 
 from edgek.classes import frozen
-from edgek.errors import EdgekError, Unavailable
+from edgek.errors import Unavailable
 from edgek.runtime.credentials import Credentials
 from edgek.util.http_client import Connection, HTTPError
 from edgek.util.nursery import tasks
@@ -33,15 +33,11 @@ class Http(Connection):
     async def write(self, data: bytes) -> None:
         await self.send(h11.Data(data=data))
 
-    async def end(self) -> None:
-        await self.send(h11.EndOfMessage())
-
     async def respond(
-        self, status: int, size: int | None = 0, headers: Mapping[str, str] | None = None
+        self, status: int, size: int = 0, headers: Mapping[str, str] | None = None
     ) -> None:
-        """Send the head of a response whose body has `size` bytes, or lasts until `end`."""
-        length = {} if size is None else {"content-length": str(size)}
-        fields = {**length, "connection": "close", **(headers or {})}
+        """Send the head of a response whose body has `size` bytes."""
+        fields = {"content-length": str(size), "connection": "close", **(headers or {})}
         await self.send(h11.Response(status_code=status, headers=list(fields.items())))
 
 
@@ -60,16 +56,9 @@ async def registry(handler: Handler) -> AsyncIterator[Registry]:
     password = secrets.token_hex(16)
     expected = b"Basic " + base64.b64encode(f"{USER}:{password}".encode())
     strangers = trio.CapacityLimiter(STRANGERS_MAX)
-    failures: list[EdgekError] = []
 
     async def serve(stream: trio.SocketStream) -> None:
-        try:
-            await answer(Http(stream))
-        except EdgekError as error:
-            failures.append(error)
-            nursery.cancel_scope.cancel()  # before Podman can complain of the closed connection
-
-    async def answer(http: Http) -> None:
+        http = Http(stream)
         with suppress(trio.WouldBlock, trio.TooSlowError, HTTPError, h11.ProtocolError):
             strangers.acquire_nowait()
             try:
@@ -91,5 +80,3 @@ async def registry(handler: Handler) -> AsyncIterator[Registry]:
     async with listener, tasks() as nursery:
         nursery.start_soon(trio.serve_listeners, serve, [listener])
         yield Registry(f"127.0.0.1:{listener.socket.getsockname()[1]}", Credentials(USER, password))
-    if failures:
-        raise failures[0]

@@ -16,14 +16,13 @@ import pytest
 import trio
 
 from edgek.config import Config
-from edgek.errors import EdgekError, PeerUnavailable, RuntimeFailed, Unavailable
+from edgek.errors import EdgekError, PeerUnavailable, Unavailable
 from edgek.images import archive
-from edgek.images.peers import spool, transfers, wire
+from edgek.images.peers import spool, wire
 from edgek.images.peers.transfers import Transfers
 from edgek.runtime.podman.client import Client
 from edgek.security import joining
 from tests.support import archives
-from tests.support.peerkit import until
 from tests.support.podman_host import PodmanHost
 
 pytestmark = pytest.mark.podman
@@ -34,9 +33,7 @@ MB = 1 << 20
 @contextmanager
 def serving(name):
     with PodmanHost(name) as host:
-        host.run("mkdir", str(temporary := host.home / "tmp"))
-        argv = ["env", f"TMPDIR={temporary}", "podman", *host.storage]
-        argv += ["--cgroup-manager=cgroupfs", "system", "service", "-t0"]
+        argv = ["podman", *host.storage, "--cgroup-manager=cgroupfs", "system", "service", "-t0"]
         with subprocess.Popen([*host.prefix(), *argv, f"unix://{host.socket}"]) as service:
             try:
                 while not host.socket.exists():
@@ -251,33 +248,6 @@ async def test_a_later_call_resumes_after_a_stall(link, source, target, monkeypa
     await link.fetch(id, ["good"], [])
     assert inspect(target, id)
     assert link.bytes < 2.6 * MB
-
-
-async def test_podman_reads_during_a_copy_and_keeps_nothing_of_one_that_fails(link, source, target):
-    """There are more layers than Podman reads at once, and only the highest one stalls."""
-    id = load(source, *(archives.tar({f"kept-{n}": b"x"}) for n in range(7)), layer(3 * MB))
-    temporary = target.home / "tmp"
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(link.fetch, id, ["stalls"], [])
-        await until(lambda: any(file.stat().st_size > MB // 2 for file in temporary.glob("*/*")))
-        await trio.sleep(0.3)  # Podman would store the small layers in this time.
-        nursery.cancel_scope.cancel()
-    await until(lambda: not any(temporary.iterdir()))
-    assert not list(target.home.rglob("kept-*"))
-    await link.fetch(id, ["good"], [])
-    assert len(list(target.home.rglob("kept-*"))) == 7
-
-
-async def test_a_podman_that_never_finishes_is_given_up(link, source, monkeypatch):
-    async def hang(*_):
-        await trio.sleep_forever()
-
-    monkeypatch.setattr(transfers, "INSTALL_TIMEOUT_S", 0.01)
-    link.receiver._runtime.install = hang
-    with pytest.raises(RuntimeFailed, match="Podman did not store it within"):
-        await link.fetch(load(source, layer(MB)), ["good"], [])
-    assert link.bytes > MB
-    assert not list(link.files.iterdir())
 
 
 async def test_a_part_that_was_compressed_differently_is_fetched_again(link, source, target):

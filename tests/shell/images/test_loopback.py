@@ -8,7 +8,6 @@ import os
 import pytest
 import trio
 
-from edgek.errors import NotFound
 from edgek.images.peers import spool
 from edgek.runtime.podman import loopback
 
@@ -35,45 +34,18 @@ async def test_only_the_password_opens_it_and_only_during_the_block():
         await get(registry, registry.login.password)
 
 
-async def test_an_error_of_the_handler_ends_the_block_before_the_client_can_notice():
-    async def answer(_http, _method, _path):
-        raise NotFound("the cause")
-
-    for _ in range(20):
-        with pytest.raises(NotFound, match="the cause"):
-            async with loopback.registry(answer) as registry:
-                await get(registry, registry.login.password)  # It fails on an empty answer.
-
-
 CONTENT = bytes(3 * spool.STEP_BYTES) + b"end"
 DIGEST = f"sha256:{hashlib.sha256(CONTENT).hexdigest()}"
 PACKED = gzip.compress(CONTENT)
 
 
 @pytest.mark.parametrize("step", [7, 1000, len(PACKED)])
-def test_a_layer_is_read_while_it_grows_and_verified_only_when_it_is_whole(tmp_path, step):
+def test_a_layer_is_verified_only_when_it_is_whole(tmp_path, step):
     incoming = spool.Incoming(tmp_path / "blob", DIGEST, compressed=True)
-    reader, pieces = spool.Reader(incoming), []
     for at in range(0, len(PACKED), step):
-        assert not incoming.verified()
-        assert reader.read() == b""
+        assert incoming.verified() is None
         incoming.append(PACKED[at : at + step])
-        pieces += iter(reader.read, b"")
-        assert sum(map(len, pieces)) == incoming.content_size
-    assert incoming.verified()
-    assert b"".join(pieces) == CONTENT
-    assert max(map(len, pieces)) <= spool.STEP_BYTES
-
-
-def test_a_reader_does_not_continue_in_a_layer_that_was_started_anew(tmp_path):
-    incoming = spool.Incoming(tmp_path / "blob", DIGEST, compressed=True)
-    reader = spool.Reader(incoming)
-    incoming.append(gzip.compress(b"other"))
-    assert reader.read() == b"other"
-    incoming.discard()
-    incoming.append(PACKED)
-    with pytest.raises(spool.Corrupt):
-        reader.read()
+    assert incoming.verified().digest == f"sha256:{hashlib.sha256(PACKED).hexdigest()}"
 
 
 @pytest.mark.parametrize("parts", [[PACKED + PACKED], [PACKED, PACKED], [b"not gzip"]])
@@ -81,23 +53,11 @@ def test_other_bytes_are_refused_and_removed(tmp_path, parts):
     incoming = spool.Incoming(tmp_path / "blob", DIGEST, compressed=True)
     with pytest.raises(spool.Corrupt):
         list(map(incoming.append, parts))
-    assert not incoming.verified()
+    assert incoming.verified() is None
     assert not list(tmp_path.iterdir())
 
 
-def test_only_podmans_folders_from_before_the_boot_are_swept(tmp_path, monkeypatch):
-    monkeypatch.setattr(spool, "PODMAN_TEMPORARY", tmp_path)
-    kept = ["storage1", "storage123456789", "storage2345678901.old"]
-    for name in (*kept, "storage3456789012", "container_images_storage456789012"):
-        (tmp_path / name).mkdir()
-        (tmp_path / name / "1").touch()
-        os.utime(tmp_path / name, None if name == "storage123456789" else (0, 0))
-    spool.sweep(tmp_path / "incoming")
-    assert sorted(path.name for path in tmp_path.iterdir()) == kept
-
-
-def test_only_abandoned_files_are_swept(tmp_path, monkeypatch):
-    monkeypatch.setattr(spool, "PODMAN_TEMPORARY", tmp_path / "absent")
+def test_only_abandoned_files_are_swept(tmp_path):
     for name in ("old", "new"):
         (tmp_path / name).touch()
     os.utime(tmp_path / "old", (0, 0))
