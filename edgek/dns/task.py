@@ -1,7 +1,8 @@
 """Serves DNS over UDP and TCP on this node's gateway addresses.
 
 The sockets use IP_FREEBIND, so they can be bound before the address exists. They are kept in the
-service manager's file descriptor store, so queries wait in the kernel while the agent restarts. The
+service manager's file descriptor store, so queries wait in the kernel while the agent restarts. A
+server that stops first answers the datagrams that it has read; one that is killed loses those. The
 dataplane forwards <dns_ip>:53 to `dns_port`, which needs no capability to bind.
 """
 
@@ -47,6 +48,7 @@ RECEIVE_BUFFER_BYTES = 1 << 20
 DATAGRAMS_PER_TURN = 64  # 2 to 4 ms; then other tasks get their turn
 MISSES_MAX = 4096  # datagrams of a socket that wait for the loop, 300 bytes each; more are dropped
 CLIENTS_WAITING_MAX = 1024  # for upstream answers, over UDP; then SERVFAIL. About 3 kB each
+LAST_ANSWERS_S = 0.5  # how long a stop waits for upstream answers, while new queries wait for it
 TCP_BACKLOG = 128
 TCP_CONNECTIONS_MAX = 64  # more wait in the backlog until one ends or idles out
 TCP_IDLE_S = 5.0  # RFC 7766 §6.2.3: a few seconds, and less is allowed under pressure
@@ -95,20 +97,29 @@ class DnsServer:
     async def serve_udp(self, sock: socket.socket) -> None:
         listener = _UdpListener(sock, self._answers.ready)
         self._listeners.append(listener)
+        answering = trio.CancelScope(shield=True)
+
+        async def answer() -> None:
+            with answering:
+                await self._answer_misses(sock, listener)
+
+        responder = listener.responder
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_stop_at_end, listener.responder)
-            nursery.start_soon(self._answer_misses, sock, listener)
-            await trio.to_thread.run_sync(listener.responder.run, limiter=trio.CapacityLimiter(1))
+            nursery.start_soon(_stop_at_end, responder)
+            nursery.start_soon(answer)
+            try:
+                await trio.to_thread.run_sync(responder.run, limiter=trio.CapacityLimiter(1))
+            finally:
+                answering.deadline = trio.current_time() + LAST_ANSWERS_S
+                listener.close()
 
     async def _answer_misses(self, sock: socket.socket, listener: _UdpListener) -> None:
+        """Return once the listener is closed and all its misses are answered."""
         async with trio.open_nursery() as nursery:
-            while True:
-                await listener.wait()
-                while listener.misses:
-                    for _ in range(min(len(listener.misses), DATAGRAMS_PER_TURN)):
-                        data, peer = listener.misses.popleft()
-                        self._answer_one(sock, data, peer, nursery)
-                    await trio.lowlevel.checkpoint()
+            while await listener.wait():
+                for _ in range(min(len(listener.misses), DATAGRAMS_PER_TURN)):
+                    data, peer = listener.misses.popleft()
+                    self._answer_one(sock, data, peer, nursery)
 
     def _answer_one(
         self, sock: socket.socket, data: bytes, peer: Address, nursery: trio.Nursery
@@ -208,6 +219,7 @@ class _UdpListener:
         self.responder = Responder(sock, ready, self._enqueue)
         self.misses: deque[tuple[bytes, Address]] = deque()
         self._lost = 0  # for want of room in there
+        self._closed = False
         self._woken = trio.Event()
         self._token = trio.lowlevel.current_trio_token()
 
@@ -215,10 +227,18 @@ class _UdpListener:
     def dropped(self) -> int:
         return self.responder.dropped + self._lost
 
-    async def wait(self) -> None:
-        """Wait until a miss is queued."""
-        await self._woken.wait()
-        self._woken = trio.Event()
+    async def wait(self) -> bool:
+        """Wait until a miss is queued. Return False if none is, and no more will come."""
+        await trio.lowlevel.checkpoint()
+        while not self.misses and not self._closed:
+            await self._woken.wait()
+            self._woken = trio.Event()
+        return bool(self.misses)
+
+    def close(self) -> None:
+        """Call it after the responder has returned."""
+        self._closed = True
+        self._wake()
 
     def _enqueue(self, queries: list[tuple[bytes, Address]]) -> None:
         """In the responder's thread: these are for the loop."""

@@ -152,38 +152,48 @@ def wait_until(condition, timeout_s: float = 30) -> None:
         pause(deadline - timeout_s)
 
 
+ASK_AND_KILL = """
+import os, pathlib, select, signal, socket, struct, sys, time
+
+server, pid_file = sys.argv[1:]
+labels = b"hello.default.svc.cluster.local".split(b".")
+question = b"".join(bytes([len(label)]) + label for label in labels) + struct.pack(">B2H", 0, 1, 1)
+client = socket.socket(socket.AF_INET6 if ":" in server else socket.AF_INET, socket.SOCK_DGRAM)
+client.connect((server, 53))  # As a resolver does, it accepts answers from this address alone.
+client.settimeout(5)
+asked = 0
+
+def ask(count):
+    global asked
+    waiting = set(range(asked, asked := asked + count))
+    for number in waiting:
+        client.send(struct.pack(">6H", number, 256, 1, 0, 0, 0) + question)
+    while waiting:
+        number, _, _, answers = struct.unpack_from(">4H", client.recv(512))
+        assert answers == 1
+        waiting.remove(number)
+
+ask(1)
+for _ in range(2):
+    agent = os.pidfd_open(int(pathlib.Path(pid_file).read_text()))
+    signal.pidfd_send_signal(agent, signal.SIGKILL)
+    assert select.select([agent], [], [], 5)[0], "it did not die"
+    ask(20)
+    for _ in range(100):  # The new agent is still starting.
+        ask(1)
+        time.sleep(0.01)
+print(asked)
+"""
+
+
+@pytest.mark.alone
 @pytest.mark.parametrize("server", ["10.43.0.10", "fd65:6467:6b::a2b:a"], ids=["IPv4", "IPv6"])
 def test_names_resolve_through_an_agent_restart(hello: Node, server: str) -> None:
-    """Queries keep coming while the agent is killed: each is answered, late at worst."""
-    family = "AF_INET6" if ":" in server else "AF_INET"
-    script = (
-        "import socket,struct,sys\n"
-        "q=lambda i:struct.pack('>6H',i,256,1,0,0,0)+b''.join(bytes([len(p)])+p for p in "
-        "b'hello.default.svc.cluster.local'.split(b'.'))+b'\\0\\0\\1\\0\\1'\n"
-        "lost=0\n"
-        f"s=socket.socket(socket.{family},socket.SOCK_DGRAM);s.settimeout(5)\n"
-        "import time\n"
-        "end=time.time()+6;n=0\n"
-        "while time.time()<end:\n"
-        f" n+=1;s.sendto(q(n),('{server}',53))\n"
-        " try:\n"
-        "  a=s.recv(512);assert a[:2]==struct.pack('>H',n) and a[7]==1,a\n"
-        " except TimeoutError: lost+=1\n"
-        " time.sleep(.01)\n"
-        "print(n,lost)\n"
-    )
-    asker = subprocess.Popen(
-        [*hello.prefix, "python3", "-c", script], stdout=subprocess.PIPE, text=True
-    )
-    for _ in range(2):
-        time.sleep(1.5)
-        pid = hello.agent_pid
-        os.kill(pid, signal.SIGKILL)
-        wait_until(lambda pid=pid: agent_answers(hello, pid))
-    out, _ = asker.communicate(timeout=60)
-    asked, lost = map(int, out.split())
-    assert asked > 50
-    assert lost == 0
+    """Every query is answered, also those sent while no agent runs. The client kills the agent
+    after an answer, because a query that the agent has already read would die with it."""
+    pid_file = str(hello.socket.parent / "agent.pid")
+    assert hello.run("python3", "-c", ASK_AND_KILL, server, pid_file).stdout == "241\n"
+    hello.settled()
 
 
 def test_killed_container_is_restarted(hello: Node) -> None:

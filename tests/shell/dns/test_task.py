@@ -207,6 +207,41 @@ async def test_a_burst_is_answered_whole():
         assert seen == set(range(150))
 
 
+async def test_a_server_that_stops_answers_what_it_has_read(monkeypatch):
+    """The upstream answers only after the stop has begun."""
+    monkeypatch.setattr(task, "LAST_ANSWERS_S", DEADLINE_S)
+    with (
+        trio.socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as upstream,
+        trio.socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client,
+        trio.fail_after(DEADLINE_S),
+    ):
+        await upstream.bind(("127.0.0.1", 0))
+
+        async def answer_late(data, peer):
+            await trio.sleep(0.05)
+            await upstream.sendto(answer_with()(dns.message.from_wire(data)).to_wire(), peer)
+
+        async with (
+            trio.open_nursery() as nursery,
+            serving(upstreams=(Upstream(*upstream.getsockname()),)) as (udp, _, _, _),
+        ):
+            await client.sendto(dns.message.make_query("example.com", "A").to_wire(), udp)
+            nursery.start_soon(answer_late, *await upstream.recvfrom(4096))
+        assert first(dns.message.from_wire(await client.recv(4096))) == "192.0.2.1"
+
+
+async def test_a_silent_upstream_does_not_hold_up_the_stop(monkeypatch):
+    monkeypatch.setattr(task, "LAST_ANSWERS_S", 0.05)
+    monkeypatch.setattr(forward, "TRY_TIMEOUT_S", 5.0)
+    asked = trio.Event()
+    with trio.socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
+        async with serving(lambda _: asked.set()) as (udp, _, _, server):
+            await client.sendto(dns.message.make_query("example.com", "A").to_wire(), udp)
+            await asked.wait()
+    forwarded = server.statistics().forward
+    assert (forwarded.in_flight, forwarded.failed) == (0, 0), "its tries were not waited for"
+
+
 async def test_noise_is_survived():
     async with serving() as (udp, _, _, server):
         with trio.socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
