@@ -59,7 +59,7 @@ class Announcer:
         wanted = {device_of(a): a for a in allowed}
         standing = {
             m.get_attr("IFLA_IFNAME"): m
-            for m in self._links.ip.get_links()
+            for m in self._links.read("get_links")
             if is_ours(m.get_attr("IFLA_IFNAME") or "")
         }
         for name, link in standing.items():
@@ -90,18 +90,19 @@ class Announcer:
 
     def standing(self) -> dict[str, bool]:
         """The addresses that the kernel answers for, and whether each one's link is up."""
-        ip = self._links.ip
         return {
             address: bool(link["flags"] & IFF_LOWER_UP)
-            for link in ip.get_links()
+            for link in self._links.read("get_links")
             if is_ours(name := link.get_attr("IFLA_IFNAME") or "")
-            for found in ip.get_addr(index=link["index"])
+            for found in self._links.read("get_addr", index=link["index"])
             if device_of(address := found.get_attr("IFA_ADDRESS")) == name
         }
 
     def remove(self) -> int:
         """All of them. Returns how many there were."""
-        found = [m for m in self._links.ip.get_links() if is_ours(m.get_attr("IFLA_IFNAME") or "")]
+        found = [
+            m for m in self._links.read("get_links") if is_ours(m.get_attr("IFLA_IFNAME") or "")
+        ]
         for link in found:
             name = link.get_attr("IFLA_IFNAME")
             self._links.do("delete", name, "link", "del", index=link["index"])

@@ -45,6 +45,8 @@ IFA_F_NODAD = 2  # nobody else can have it: it is used at once
 FOREVER = 0xFFFFFFFF  # as the lifetime of an address
 FRESH = 0.9  # of its lifetime left, it is not renewed: each renewal is an event that makes us look
 IFF_UP, IFF_LOOPBACK = 1, 8
+DUMP_TRIES = 5
+DUMP_INTERRUPTED = -1  # the code of pyroute2's NetlinkDumpInterrupted
 # What the kernel answers where nothing leads: no route, an unreachable, a prohibiting or a
 # swallowing one.
 NO_ROUTE = frozenset({errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EACCES, errno.EINVAL})
@@ -88,7 +90,7 @@ class Links:
 
     @property
     def ip(self) -> Any:
-        """The socket itself, for `peers` and `announce`, which share it."""
+        """The socket itself. Do not keep it, because `read` may replace it."""
         if self._socket is None:
             from pyroute2.iproute import IPRoute  # 6 MB: only where links are really touched
 
@@ -100,7 +102,7 @@ class Links:
     def lans(self) -> tuple[Lan, ...]:
         """The host's own networks. By addresses, because a route of ours may hide theirs."""
         found = []
-        for m in self.ip.get_addr(family=socket.AF_INET):
+        for m in self.read("get_addr", family=socket.AF_INET):
             device = m.get_attr("IFA_LABEL").partition(":")[0]
             link = None if device.startswith(_OWN_DEVICES) else self.link(device)
             if link is not None and link["flags"] & (IFF_UP | IFF_LOOPBACK) == IFF_UP:
@@ -114,7 +116,7 @@ class Links:
         lan, shared = overlap.lan, (overlap.shared,)
         routes = [
             (f"{m.get_attr('RTA_DST') or '0.0.0.0'}/{m['dst_len']}", m)
-            for m in self.ip.get_routes(family=socket.AF_INET, table=RT_TABLE_MAIN)
+            for m in self.read("get_routes", family=socket.AF_INET, table=RT_TABLE_MAIN)
         ]
         ours = [(dst, m) for dst, m in routes if m["proto"] in (RTPROT_EDGEK, RTPROT_PEER)]
         theirs = {dst for dst, m in routes if m["proto"] not in (RTPROT_EDGEK, RTPROT_PEER)}
@@ -125,7 +127,7 @@ class Links:
             elif covers(shared, dst):
                 how = {name: m[name] for name in ("proto", "type", "scope")}
                 self.do("withdraw", dst, "route", "del", dst=dst, **how)
-        for m in self.ip.get_addr(family=socket.AF_INET):
+        for m in self.read("get_addr", family=socket.AF_INET):
             address = m.get_attr("IFA_LOCAL")
             if m.get_attr("IFA_LABEL").startswith("edgek") and covers(shared, address):
                 how = {"index": m["index"], "address": address, "prefixlen": m["prefixlen"]}
@@ -158,7 +160,7 @@ class Links:
 
     def _forget_blocks(self, but: Set[str]) -> None:
         """A block that was ours before may be a peer's by now."""
-        for route in self.ip.get_routes(proto=RTPROT_EDGEK, type=RTN_UNREACHABLE):
+        for route in self.read("get_routes", proto=RTPROT_EDGEK, type=RTN_UNREACHABLE):
             block = f"{route.get_attr('RTA_DST')}/{route['dst_len']}"
             if block not in but:
                 how = {"dst": block, "proto": RTPROT_EDGEK, "type": RTN_UNREACHABLE}
@@ -197,7 +199,7 @@ class Links:
         left_s = {
             (m.get_attr("IFA_LOCAL") or m.get_attr("IFA_ADDRESS"), int(m["prefixlen"])):
                 int(m.get_attr("IFA_CACHEINFO")["ifa_valid"])
-            for m in self.ip.get_addr(index=index)
+            for m in self.read("get_addr", index=index)
         }  # fmt: skip
         wanted, valid_s = {(address, bits(address)) for address in addresses}, lifetime_s or FOREVER
         for address, length in sorted(wanted):
@@ -217,14 +219,14 @@ class Links:
     def uplink_mtu(self) -> int:
         """The MTU of the device that the default route leaves through; 1500 without one."""
         best: tuple[int, int] | None = None
-        for route in self.ip.get_default_routes(family=socket.AF_INET):
+        for route in self.read("get_default_routes", family=socket.AF_INET):
             oif = route.get_attr("RTA_OIF")
             if oif is not None:
                 rank = (int(route.get_attr("RTA_PRIORITY") or 0), int(oif))
                 best = rank if best is None or rank < best else best
         if best is None:
             return MTU_DEFAULT
-        links = self.ip.get_links(best[1])
+        links = self.read("get_links", best[1])
         return int(links[0].get_attr("IFLA_MTU") or MTU_DEFAULT) if links else MTU_DEFAULT
 
     def path_mtu(self, addresses: Iterable[str]) -> int:
@@ -239,7 +241,7 @@ class Links:
                     continue  # now: it does not count
                 raise refused("look up", f"route to {address}", e) from e
             devices.add(route.get_attr("RTA_OIF"))
-        links = [m for d in devices if d for m in self.ip.get_links(d)]
+        links = [m for d in devices if d for m in self.read("get_links", d)]
         sizes = [int(m.get_attr("IFLA_MTU") or 0) for m in links if not m["flags"] & IFF_LOOPBACK]
         return min(sizes, default=self.uplink_mtu())
 
@@ -257,7 +259,7 @@ class Links:
 
     def host_ends(self) -> tuple[HostEnd, ...]:
         """Every veth of ours, finished or not, by name."""
-        found = (_host_end(m) for m in self.ip.get_links(kind="veth"))
+        found = (_host_end(m) for m in self.read("get_links", kind="veth"))
         return tuple(sorted((e for e in found if e is not None), key=lambda e: e.name))
 
     def find(self, uid: str) -> HostEnd | None:
@@ -300,7 +302,7 @@ class Links:
         """Restores what others took from finished host ends (systemd-networkd removes routes it
         does not know when it restarts). Without `ipv6` theirs is shut: no policy holds for it.
         Returns how many needed it."""
-        routed = {m.get_attr("RTA_DST") for m in self.ip.get_routes(proto=RTPROT_EDGEK)}
+        routed = {m.get_attr("RTA_DST") for m in self.read("get_routes", proto=RTPROT_EDGEK)}
         ends = [e for e in self.host_ends() if e.uid]
         if not ipv6:
             for end in (e for e in ends if len(e.addresses) > 1):
@@ -363,6 +365,18 @@ class Links:
                 return None
             raise refused("look up", name, e) from e
         return found[0] if found else None
+
+    def read(self, call: str, *args: Any, **kw: Any) -> tuple[Any, ...]:
+        """List links, addresses, routes or neighbours. It starts again if the kernel says that they
+        changed meanwhile, as when a pod starts. Raises NetworkUnavailable."""
+        for _ in range(DUMP_TRIES):
+            try:
+                return tuple(getattr(self.ip, call)(*args, **kw))
+            except Exception as e:
+                self.close()  # The rest of the answer may still be in the socket.
+                if _errno(e) != DUMP_INTERRUPTED:
+                    raise refused("list", "network devices and routes", e) from e
+        raise NetworkUnavailable("list network devices and routes: they keep changing")
 
     def do(self, verb: str, what: str, call: str, *args: Any, **kw: Any) -> None:
         """One request; a refusal is "verb what: cause"."""

@@ -124,7 +124,7 @@ class LanDevice:
             "proto": RTPROT_EDGEK,
         }
         own = IPv4Interface(self._address) if self._address else None
-        for route in list(links.ip.get_routes(family=socket.AF_INET, **how)):
+        for route in links.read("get_routes", family=socket.AF_INET, **how):
             if (dst := route.get_attr("RTA_DST")) != (own and str(own.ip)):
                 links.do("withdraw", dst, "route", "del", dst=f"{dst}/32", **how)
         if own is not None:

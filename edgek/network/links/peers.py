@@ -68,7 +68,7 @@ class PeerLinks:
         usable = self._usable()
         return tuple(
             Interface(int(m["index"]), f"{m.get_attr('IFA_LOCAL')}/{m['prefixlen']}")
-            for m in self._links.ip.get_addr(family=socket.AF_INET)
+            for m in self._links.read("get_addr", family=socket.AF_INET)
             if int(m["index"]) in usable and int(m["prefixlen"]) < 32
         )
 
@@ -87,7 +87,7 @@ class PeerLinks:
         )
 
     def _usable(self) -> set[int]:
-        return {int(m["index"]) for m in self._links.ip.get_links() if _leads_to_neighbours(m)}
+        return {int(m["index"]) for m in self._links.read("get_links") if _leads_to_neighbours(m)}
 
     def apply(self, plan: Plan, *, source: str) -> tuple[str, ...]:
         """Makes it so. `source`: this node's gateway address, which packets of the host itself
@@ -207,16 +207,16 @@ class PeerLinks:
 
     def _entries(self, index: int, wanted: set[Entry]) -> None:
         """First what is missing, then what is too much."""
-        links, ip = self._links, self._links.ip
+        links = self._links
         frames = {
             (m.get_attr("NDA_LLADDR"), m.get_attr("NDA_DST"))
-            for m in ip.fdb("dump", ifindex=index)
+            for m in links.read("fdb", "dump", ifindex=index)
             if m.get_attr("NDA_DST")
         }
         known = {
             (m.get_attr("NDA_DST"), m.get_attr("NDA_LLADDR"))
             for family in (socket.AF_INET, socket.AF_INET6)
-            for m in ip.get_neighbours(family=family, ifindex=index)
+            for m in links.read("get_neighbours", family=family, ifindex=index)
             if m["state"] & NUD_PERMANENT
         }
         hops = {(e.inner, e.mac) for e in wanted}
@@ -285,7 +285,7 @@ class PeerLinks:
 
     def _dump(self, family: int, **which: int) -> list[Any]:
         """A kernel without IPv6 (ipv6.disable=1) answers with the routes of all other families."""
-        found = self._links.ip.get_routes(family=family, **which)
+        found = self._links.read("get_routes", family=family, **which)
         return [route for route in found if route["family"] == family]
 
     def _delete(self, route: Any) -> None:

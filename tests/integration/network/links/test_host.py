@@ -15,7 +15,7 @@ from edgek.config import Config
 from edgek.errors import NetworkUnavailable
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links import peers as peerlinks
-from edgek.network.links.host import NODE_DEVICE, Links, host_end
+from edgek.network.links.host import DUMP_TRIES, NODE_DEVICE, Links, host_end
 from edgek.network.links.peers import PeerLinks
 from edgek.network.links.pods import PodNetwork
 from edgek.network.links.route_plan import How, Plan, Route
@@ -109,6 +109,36 @@ def test_a_node_that_gets_another_block_moves_its_gateway(net, links):
     routes = host.sh("ip route")
     assert "unreachable 10.42.9.0/24" in routes
     assert BLOCK not in routes
+
+
+@pytest.mark.parametrize("interruptions", [1, DUMP_TRIES])
+def test_a_listing_that_a_new_device_interrupts_begins_again(net, links, interruptions):
+    """The kernel sends 120 devices in many parts, and marks those that follow a change."""
+    host, _ = net
+    names = sorted(host_end(str(number)) for number in range(60))
+    pairs = (f"link add {name} type veth peer name p{name}\n" for name in names)
+    host.sh("ip -batch -", "".join(pairs))
+    begun = []
+
+    def change_at_the_first(link):
+        if link["index"] == 1:
+            begun.append(link)
+            if len(begun) <= interruptions:
+                host.sh(f"ip link add new{len(begun)} type bridge")
+        return link.get_attr("IFLA_IFNAME") in names or len(begun) <= interruptions
+
+    if interruptions < DUMP_TRIES:
+        found = links.read("get_links", match=change_at_the_first)
+        assert sorted(link.get_attr("IFLA_IFNAME") for link in found) == names
+    else:
+        with pytest.raises(NetworkUnavailable, match="keep changing"):
+            links.read("get_links", match=change_at_the_first)
+    assert [end.name for end in links.host_ends()] == names
+
+
+def test_asking_for_a_device_that_has_gone_can_be_retried(links):
+    with pytest.raises(NetworkUnavailable, match="ENODEV"):
+        links.read("get_links", 9999)
 
 
 def test_a_switch_that_cannot_be_set_is_named(tmp_path, net):
