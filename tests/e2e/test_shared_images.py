@@ -78,7 +78,9 @@ def check_that_the_lan_is_used(first, second, pod):
 
 def test_an_image_imported_on_one_host_runs_on_a_host_that_joins_later():
     name = f"{NAME[:7]}i"
-    with hosts(2, name, "--apart") as (first, second):
+    # Spare copies must not depend on how full the disk of the test machine is.
+    room = [f"--flag=--image-gc-{level}-percent=100" for level in ("low", "high")]
+    with hosts(2, name, "--apart", *room) as (first, second):
         add_nat_interface(first)
         add_nat_interface(second)
         drop(first, "app.tar", archives.docker("app:1", mark="one"))
