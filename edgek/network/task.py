@@ -40,7 +40,7 @@ from edgek.network.host_ports import HostPorts
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links.announce import RENEWALS
 from edgek.network.links.events import LinkEvents
-from edgek.network.links.host import Links
+from edgek.network.links.host import Interrupted, Links
 from edgek.network.links.route_reconciler import RouteReconciler
 from edgek.network.links.thread import LinkThread
 from edgek.network.links.wireguard import WireGuardConfig
@@ -54,11 +54,13 @@ from edgek.network.nftables.nfnl import Drifted, Netfilter
 from edgek.network.nftables.render import Stale, split
 from edgek.network.nftables.rules import program
 from edgek.node.health import HIDES_LAN, HealthRegistry
+from edgek.util import memory
 from edgek.util.backoff import next_backoff_s
 
 log = logging.getLogger(__name__)
 
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 60.0  # after a refusal; doubles
+INTERRUPTED_S = 30.0  # Interrupted listings make the node unready only after this long.
 PORTS_AGAIN_S = 1.0
 PROBLEMS_MAX = 5  # of peers, named in the Node's condition; status has all
 SHADOWED_MAX = 5  # overlaps named in the Node's condition; status has all
@@ -191,6 +193,7 @@ class _Reconciler:
         self._announcing = trio.Event()
         self._wake = trio.Event()
         self._retry_s = 0.0  # 0: the last attempt succeeded
+        self._trying_since = 0.0  # the first attempt since the last success
         self._logged: list[str] = []  # the refusals already logged
 
     # --- noticing --------------------------------------------------------------------------------
@@ -317,13 +320,19 @@ class _Reconciler:
         tried separately. A new peer gets its link before its traffic, and a failed one loses it
         after."""
         refusals: list[str] = []
+        errors: list[str] = []
+        if not self._retry_s:
+            self._trying_since = trio.current_time()
         parts = [self._keep_links, self._keep_flows]
         for keep in reversed(parts) if self._gone else parts:
             try:
                 await keep()
             except NetworkUnavailable as e:
                 refusals.append(str(e))
-        self.dataplane.health.error = "; ".join(refusals)
+                is_brief = trio.current_time() - self._trying_since < INTERRUPTED_S
+                if not (isinstance(e, Interrupted) and is_brief):
+                    errors.append(str(e))
+        self.dataplane.health.error = "; ".join(errors)
         if refusals:
             self._retry_s = next_backoff_s(self._retry_s, RETRY_S_MIN, RETRY_S_MAX)
             if refusals != self._logged:
@@ -345,13 +354,15 @@ class _Reconciler:
             return
         self.tracker.links_dirty = False  # what happens meanwhile is looked at next
         try:
-            await self._keep_lans()
-            if not block or self._is_in_lan(block):
-                return
-            await self._thread.run(self._repair, block)
-            # The device by which a peer's packets arrive may have changed.
-            self._foreign_dirty |= self._routes.dirty and bool(self.dataplane.health.firewall)
-            self._routes.keep(block, self.tracker.view, first=not self._swept)
+            # pyroute2's messages are cycles. Those that survive a collection would stay for long.
+            with memory.bulk():
+                await self._keep_lans()
+                if not block or self._is_in_lan(block):
+                    return
+                await self._thread.run(self._repair, block)
+                # The device by which a peer's packets arrive may have changed.
+                self._foreign_dirty |= self._routes.dirty and bool(self.dataplane.health.firewall)
+                self._routes.keep(block, self.tracker.view, first=not self._swept)
             self._link_events.uplinks_matter = self._routes.wanted
             self._link_events.ipv6_matters = self._routes.seeks_ipv6
             if self._routes.lifetime_s:

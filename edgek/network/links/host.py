@@ -52,6 +52,10 @@ DUMP_INTERRUPTED = -1  # the code of pyroute2's NetlinkDumpInterrupted
 NO_ROUTE = frozenset({errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EACCES, errno.EINVAL})
 
 
+class Interrupted(NetworkUnavailable):
+    """Changes have interrupted every attempt at a listing. It passes when they pause."""
+
+
 @frozen
 class HostEnd:
     """A veth host end as the kernel has it. `uid` is "" and `addresses` are none while it is
@@ -376,7 +380,7 @@ class Links:
                 self.close()  # The rest of the answer may still be in the socket.
                 if _errno(e) != DUMP_INTERRUPTED:
                     raise refused("list", "network devices and routes", e) from e
-        raise NetworkUnavailable("list network devices and routes: they keep changing")
+        raise Interrupted("list network devices and routes: they keep changing")
 
     def do(self, verb: str, what: str, call: str, *args: Any, **kw: Any) -> None:
         """One request; a refusal is "verb what: cause"."""

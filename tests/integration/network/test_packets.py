@@ -40,6 +40,7 @@ from edgek.config import Config
 from edgek.membership import Peer, State, View
 from edgek.network.host_ports import HostPorts
 from edgek.network.ipv6_support import detect_ipv6
+from edgek.network.links.host import Interrupted, Links
 from edgek.network.links.pods import PodNetwork
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.kernel import KernelTable
@@ -881,6 +882,23 @@ async def test_a_refusing_kernel_is_reported_and_tried_again(monkeypatch):
         assert s.board.history[:3] == ["KernelRefuses", "KernelRefuses", ""]
         assert len(tries) == 3
         assert s.plane.health.error == ""
+
+
+@pytest.mark.parametrize(("patience_s", "said"), [(60, ""), (0, "KernelRefuses")])
+async def test_interrupted_listings_are_reported_only_if_they_last(monkeypatch, patience_s, said):
+    tries: list[int] = []
+
+    def interrupt(self, **kw):
+        tries.append(1)
+        if len(tries) < 3:
+            raise Interrupted("they keep changing")
+
+    monkeypatch.setattr(Links, "heal_pods", interrupt)
+    monkeypatch.setattr("edgek.network.task.RETRY_S_MIN", 0.05)
+    monkeypatch.setattr("edgek.network.task.INTERRUPTED_S", patience_s)
+    async with staged() as s:
+        await eventually(lambda: len(s.board.history) >= 3)
+        assert s.board.history[:3] == [said, said, ""]
 
 
 AGENT = """
