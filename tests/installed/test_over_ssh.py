@@ -31,7 +31,7 @@ def released(boot, monkeypatch, tmp_path):
         "sshd", str(base), lambda into: cache._debian(into, "openssh-server", base=base)
     )
     monkeypatch.setattr(cache, "system", lambda: system)
-    cache.sh("git", "-C", cache.ROOT, "archive", "-o", tmp_path / "release.tar", release.LEVEL_3)
+    cache.sh("git", "-C", cache.ROOT, "archive", "-o", tmp_path / "release.tar", release.LEVEL_4)
     first, shed = boot("first"), boot("shed")
     first.unpack(tmp_path / "release.tar", "/srv/release")
     first.run("python3 -m venv v && v/bin/pip install --no-compile /srv/release")

@@ -12,8 +12,8 @@ import sysconfig
 import venv
 from pathlib import Path
 
-# 2026.12.0, 2026.12.1 and 2026.12.2, by their feature levels
-COMMITS = LEVEL_1, LEVEL_2, LEVEL_3 = "53b5fe1", "66ab367", "80deffb"
+# 2026.12.0 to 2026.12.3, by their feature levels
+COMMITS = LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4 = "53b5fe1", "66ab367", "80deffb", "f31e0e0"
 ROOT = Path(__file__).parents[2]
 
 

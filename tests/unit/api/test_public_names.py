@@ -22,6 +22,7 @@ MODULES = {
     release.LEVEL_1: FIRST,
     release.LEVEL_2: FIRST + ADDED,
     release.LEVEL_3: [*FIRST, *ADDED, "edgek.api.grant"],
+    release.LEVEL_4: [*FIRST, *ADDED, "edgek.api.grant"],
 }
 
 pytestmark = [
