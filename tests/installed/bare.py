@@ -17,7 +17,7 @@ SUITES = {12: "bookworm", 13: "trixie"}
 INSTALLED = "systemd systemd-sysv sudo openssh-server"
 AVAILABLE = (
     "podman crun catatonit uidmap iproute2 dbus-user-session libpam-systemd ca-certificates "
-    "haproxy age restic busybox-static curl"
+    "haproxy age restic busybox-static curl python3-venv fuse-overlayfs procps rsync patchelf"
 )
 SETUP = """
 useradd --create-home --shell /bin/bash --groups sudo pi

@@ -341,7 +341,7 @@ def _pip() -> Path:
     return venv / "bin" / "python"
 
 
-def dependencies() -> Path:
+def dependencies(python: str = PYTHON) -> Path:
     """A folder with the wheels that building and installing this tree and the releases need."""
     texts = [(ROOT / "pyproject.toml").read_text()]
     if release.is_available():
@@ -353,11 +353,11 @@ def dependencies() -> Path:
     wanted.append(["wheel"])  # Older versions of setuptools ask for it.
 
     def build(into: Path) -> None:
-        download = ["download", "--only-binary=:all:", f"--python-version={PYTHON}", "-d", into]
+        download = ["download", "--only-binary=:all:", f"--python-version={python}", "-d", into]
         for requirements in wanted:
             sh(_pip(), "-m", "pip", *download, *requirements)
 
-    return _cached("dependencies", (PYTHON, wanted), build)
+    return _cached("dependencies", (python, wanted), build)
 
 
 def pack_working_tree(archive: Path) -> None:
