@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import re
+import shlex
+import stat
 import sys
 from pathlib import Path
 
 from edgek import __version__
 from edgek.cli.cluster.hosts import Host, step
 from edgek.cli.failure import Failure
+from edgek.install import record
 from edgek.install.system import VENV
+from edgek.node import grant_file
 
 # One line, because not every login shell can quote a line break.
 _INSTALL = (
@@ -32,16 +37,38 @@ def _header(file: Path) -> tuple[str, str]:
     return found.get("version", ""), found.get("arch", "")
 
 
+def _others_can_write(file: Path) -> bool:
+    """Return whether another user or a pod could have put this file there, or can replace it."""
+    trusted = {0, os.geteuid(), int(os.environ.get("SUDO_UID", 0))}
+    for path in (file, *file.parents):
+        found = path.lstat()
+        is_sticky = stat.S_ISDIR(found.st_mode) and found.st_mode & stat.S_ISVTX
+        is_open = found.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not is_sticky
+        if found.st_uid not in trusted or is_open or stat.S_ISLNK(found.st_mode):
+            return True
+    try:
+        grants = [entry.grant for entry in grant_file.read(record.FILE.with_name("grants.json"))]
+    except (OSError, ValueError):
+        return True
+    # In a granted folder, pods write as its owner or as root.
+    return any(grant.type == "folder" and file.is_relative_to(grant.name) for grant in grants)
+
+
 class Builds:
-    """The files of one version: the running one, that of `given`, or the newest in that folder."""
+    """The files of one version: the running one, that of `given`, or the newest in that folder.
+
+    Root runs them. So a file is part of this program, or the person has named it or its folder, or
+    it lies beside a named file where nobody else can write.
+    """
 
     def __init__(self, given: Path | None) -> None:
         self.version = __version__
-        beside = Path(sys._xoptions.get("edgek_file", "")).parent.absolute()  # from its header
-        self._folders = [Path(sys.prefix, "share"), VENV / "share", Path.cwd(), beside]
+        self._folders = [Path(sys.prefix, "share"), VENV / "share"]
+        named = given or sys._xoptions.get("edgek_file")  # The running file's header sets that.
+        self._beside = [Path(named).parent.resolve()] if named and not Path(named).is_dir() else []
         self._given: dict[tuple[str, str], Path] = {}
         if given:
-            self._folders = [given if given.is_dir() else given.parent]
+            self._folders = [given] if given.is_dir() else []
             files = given.glob("edgek-*-a??64") if given.is_dir() else [given]
             self._given = {head: file for file in files if all(head := _header(file))}
             if not self._given:
@@ -53,9 +80,17 @@ class Builds:
         for file in (self._given.get(wanted), *(folder / name for folder in self._folders)):
             if file and file.is_file() and _header(file) == wanted:
                 return file
+        for file in (folder / name for folder in self._beside):
+            if file.is_file() and _header(file) == wanted:
+                if _others_can_write(file):
+                    raise Failure(
+                        f"{host.name} needs {name}, but another user or a pod can write {file}",
+                        f"if you trust that folder, use: --file {shlex.quote(str(file.parent))}",
+                    )
+                return file
         raise Failure(
             f"{host.name} needs {name}, which is not in "
-            + " or ".join(dict.fromkeys(map(str, self._folders))),
+            + " or ".join(dict.fromkeys(map(str, self._folders + self._beside))),
             f"get it where you got edgek, or make it with `scripts/build {host.arch}` in edgek's "
             "source; then name it with --file",
         )

@@ -9,9 +9,12 @@ import click
 import pytest
 
 from edgek import __version__
+from edgek.api.grant import Grant
 from edgek.cli.cluster import builds, common, hosts, node_add, node_upgrade
 from edgek.cli.failure import Failure
 from edgek.cli.root import run
+from edgek.install import record
+from edgek.node import grant_file
 
 OLD, TOKEN = "2026.12.2", "edgek1_secret"
 # A host is a folder. Every script runs in it.
@@ -55,12 +58,15 @@ class Site:
             self.members.append((folder, row | {"witness": False} | member))
         return folder
 
-    def build(self, version=__version__, arch="amd64", folder="hosts/first"):
-        (file := self.folder / folder / f"edgek-{version}-{arch}").parent.mkdir(exist_ok=True)
+    def build(self, version=__version__, arch="amd64", folder="share"):
+        (file := self.folder / folder / f"edgek-{version}-{arch}").parent.mkdir(
+            0o755, exist_ok=True
+        )
         file.write_text(
             f"#!/bin/sh\nversion={version}\narch={arch}\n[ ! -e breaks ] || exit 1\n"
             'printf $version > version; echo "${PWD##*/} $arch $*" >> "$SITE/installs"\n'
         )
+        file.chmod(0o755)
         return file
 
     def lines(self, name):
@@ -88,6 +94,7 @@ def site(tmp_path, monkeypatch):
     for module in (hosts, node_add):
         monkeypatch.setattr(module, "EDGEK", "edgek")
     monkeypatch.setattr(builds, "VENV", tmp_path)
+    monkeypatch.setattr(record, "FILE", tmp_path / "record.json")
     monkeypatch.setattr(common, "get", lambda *_: {})
     monkeypatch.setattr(hosts.Cluster, "run", lambda _, *argv: site.answer(*argv))
     monkeypatch.setattr(node_upgrade, "POLL_S", 0)
@@ -134,6 +141,41 @@ def test_the_other_architecture_is_found_beside_the_running_file(site, node, mon
     beside = site.build(arch="arm64", folder="downloads")
     monkeypatch.setitem(sys._xoptions, "edgek_file", str(beside.with_name("edgek")))
     assert str(beside) in node("add", "attic")
+
+
+@pytest.mark.parametrize(("verb", "member"), [("add", None), ("upgrade", {})])
+def test_a_build_in_the_current_folder_is_taken_only_if_it_is_named(site, node, verb, member):
+    site.host("attic", OLD, member, machine="aarch64")
+    for arch in ("amd64", "arm64"):
+        site.build(arch=arch, folder="hosts/first")
+    assert "--file" in node(verb, "attic", code=1)
+    assert site.lines("installs") == []
+    node(verb, "attic", "--file", ".")
+    assert site.lines("installs")[0].startswith("attic arm64")
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+@pytest.mark.parametrize("way", ["file", "folder", "above", "owner", "link", "grant"])
+def test_a_neighbour_that_others_can_write_must_be_named(site, node, monkeypatch, way, is_running):
+    site.host("attic", machine="aarch64")
+    named, file = site.build(folder="downloads"), site.build(arch="arm64", folder="downloads")
+    if way == "owner":
+        if os.geteuid() != 0:
+            pytest.skip("giving a file away needs root")
+        file.parent.chmod(0o1777)
+        os.chown(file, 4321, 4321)
+    elif way == "link":
+        file.symlink_to(file.rename(site.folder / "elsewhere"))
+    elif way == "grant":
+        grant = Grant(type="folder", name=str(file.parent), options={})
+        grant_file.write(site.folder / "grants.json", [grant_file.Entry(grant)])
+    else:
+        {"file": file, "folder": file.parent, "above": site.folder}[way].chmod(0o777)
+    monkeypatch.setitem(sys._xoptions, "edgek_file", str(named))
+    said = node("add", "attic", *([] if is_running else ["--file", named]), code=1)
+    assert site.lines("installs") == []
+    node("add", "attic", *said.partition("use: ")[2].split())
+    assert site.lines("installs") == ["attic arm64 install --packages"]
 
 
 def test_a_password_is_asked_once_and_reaches_only_sudo(site, node, monkeypatch):
