@@ -23,7 +23,7 @@ from edgek.api.grant import KEEPS
 from edgek.api.podspec.hostports import ANY, is_loopback
 from edgek.config import Config
 from edgek.configload import FILE_DEFAULT, load
-from edgek.doctor import rootless, start
+from edgek.doctor import fencer, rootless, start
 from edgek.doctor.checks import Directory, Facts, Listener, PeerPort
 from edgek.doctor.programs import read_python, run
 from edgek.doctor.rootless import text
@@ -80,6 +80,7 @@ def gather(file: Path | None) -> Facts:
         rootless=found,
         systemd=has_systemd(),
         unit=unit,
+        fencer_state=fencer.read() if unit and not config.witness else None,
         python=python,
         python_lacks=lacks,
         python_error=broken,

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import groupby
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 
@@ -27,6 +28,12 @@ from edgek.util.humanize import counted
 
 WIDTH_MAX = 100
 ANSWER_S = 10.0
+
+
+class _Report(NamedTuple):
+    findings: list[Finding]
+    unchecked: Sequence[tuple[str, str]]
+    notes: Sequence[str] = ()  # limits of the host that have no fix
 
 
 @click.command(
@@ -49,24 +56,27 @@ def doctor(file: Path | None, form: str) -> None:
     It needs no running agent and changes nothing. An error keeps pods from working; a warning does
     not. An Unsettled cluster is a warning. The exit code is 1 if there is either.
     """
-    findings, unchecked = _examine(file)
+    findings, unchecked, notes = _examine(file)
     others = {finding.check for finding in findings} | {name for name, _ in unchecked}
     passed = [name for name in CHECKS if name not in others]
     document = {
         "findings": [finding._asdict() | {"fix": list(finding.fix)} for finding in findings],
         "notChecked": [{"check": name, "reason": reason} for name, reason in unchecked],
         "passed": passed,
+        "notes": list(notes),
     }
     if form == "text":
-        output.write(printable("\n".join(_lines(findings, unchecked, passed)) + "\n"))
+        lines = [_wrapped(f"Note: {note}") + "\n" for note in notes]
+        lines += _lines(findings, unchecked, passed)
+        output.write(printable("\n".join(lines) + "\n"))
     else:
         cluster.show(document, form)
     sys.exit(1 if findings else 0)
 
 
-def _examine(file: Path | None) -> tuple[list[Finding], Sequence[tuple[str, str]]]:
+def _examine(file: Path | None) -> _Report:
     try:
-        from edgek.doctor import checks, facts
+        from edgek.doctor import checks, facts, fencer
     except ImportError:
         from edgek.doctor import programs
 
@@ -76,14 +86,15 @@ def _examine(file: Path | None) -> tuple[list[Finding], Sequence[tuple[str, str]
         others = [
             (name, "Repair the installation first.") for name in CHECKS if name != "installation"
         ]
-        return [programs.broken_python(python, error)], others
+        return _Report([programs.broken_python(python, error)], others)
     found = facts.gather(file)
+    notes = fencer.notes(found.fencer_state)
     try:
         of_cluster = _ask_agent(os.environ.get("EDGEK_SOCKET") or str(found.config.socket))
     except Failure as failure:
         reason = f"The agent did not give its verdict: {failure.message}."
-        return checks.findings(found), (*found.unchecked, ("cluster", reason))
-    return [*checks.findings(found), *_adopted(), *of_cluster], found.unchecked
+        return _Report(checks.findings(found), (*found.unchecked, ("cluster", reason)), notes)
+    return _Report([*checks.findings(found), *_adopted(), *of_cluster], found.unchecked, notes)
 
 
 def _adopted() -> Iterator[Finding]:

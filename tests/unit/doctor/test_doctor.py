@@ -22,7 +22,7 @@ from edgek.cli.host.agent import agent
 from edgek.cli.host.doctor import doctor
 from edgek.cli.output.status_page import lines
 from edgek.config import Config
-from edgek.doctor import checks, facts, rootless, start
+from edgek.doctor import checks, facts, fencer, rootless, start
 from edgek.doctor.checks import Directory, Facts, Listener, PeerPort
 from edgek.doctor.rootless import Cgroups, Rootless
 from edgek.install import packages, supervised
@@ -80,12 +80,22 @@ def test_a_sound_host_has_no_finding(changes):
     assert checks.findings(attrs.evolve(WELL, **changes)) == []
 
 
+def test_a_fencer_of_ordinary_priority_is_a_note_and_no_finding(monkeypatch):
+    monkeypatch.setattr(fencer, "run", lambda *_: (True, str(os.getpid())))
+    found = fencer.read()
+    assert checks.findings(attrs.evolve(WELL, fencer_state=found)) == []
+    assert "real-time priority" in fencer.notes(found)[0]
+    favoured = found._replace(real_time=True, may_lock_memory=True, oom_protected=True)
+    assert fencer.notes(favoured) == []
+
+
 @pytest.mark.parametrize(
     ("changes", "check", "severity", "fix"),
     [
         ({"mistakes": ("x: unknown",)}, "settings", "error", "sudoedit /etc/edgek/agent.toml"),
         ({"python_error": "No module"}, "installation", "error", "sudo edgek install"),
         ({"unit": UNIT | {"ActiveState": "failed"}}, "installation", "error", "restart edgek"),
+        ({"fencer_state": fencer.Fencer(runs=False)}, "installation", "warning", "edgek-fencer"),
         ({"unit": {}}, "installation", "warning", "sudo edgek install"),
         ({"python_lacks": ("os.pidfd_open",)}, "python", "error", "/usr/bin/python3 -m venv"),
         ({**host(uid=None, ids=0), "listeners": ()}, "user", "error", "sudo edgek install"),

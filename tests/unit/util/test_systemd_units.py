@@ -114,3 +114,10 @@ def test_the_supervisor_and_the_unit_agree():
     assert setting("WatchdogSec") == [str(int(supervise.WATCHDOG_S))]
     assert setting("RestartSec") == [f"{int(supervise.BACKOFF_FIRST_S * 1000)}ms"]
     assert setting("Restart") == ["always"]
+
+
+def test_no_unit_insists_on_a_priority_that_a_host_may_deny():
+    """systemd fails a unit if it cannot apply one of these."""
+    fatal = r"^(?:CPUScheduling\w+|IOScheduling\w+|CPUAffinity|NUMAPolicy)=.*"
+    for file in filter(Path.is_file, SYSTEMD.rglob("*")):
+        assert re.findall(fatal, file.read_text(), re.MULTILINE) == [], file.name
