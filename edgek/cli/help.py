@@ -13,7 +13,7 @@ from edgek.cli.verbs import VERBS, overview
 
 # The topics in reading order. A test holds the README's list equal to this one.
 GROUPS = {
-    "Start": "install adopt clusters",
+    "Start": "install tour adopt clusters",
     "Concepts": "concepts settledness failures security",
     "Guides": """
         workloads statefulsets daemonsets updates image-updates jobs containers images manifests

@@ -1,23 +1,31 @@
-"""From a Debian without Python or Podman to a running cluster, by the one file and by the .deb."""
+"""From a Debian without Python or Podman to a running cluster, by a clone, the file or the .deb."""
 
 from __future__ import annotations
 
+import ctypes
 import hashlib
+import json
 import re
 import shlex
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+from scripts.lib import runtime
 from tests.installed import bare, cache
 from tests.installed.cache import sh
 from tests.installed.host import AS_EDGEK, Host, eventually
-from tests.installed.test_readme import INSTALL, tours
+from tests.installed.test_readme import INSTALL, QUICKSTART, SECOND_HOST, tours
 
 pytestmark = pytest.mark.long
 APT = "DEBIAN_FRONTEND=noninteractive apt-get -y"
+CLONE = "/home/pi/edgek"
+PYTHONS = {12: "3.11", 13: "3.13"}
+PR_CAPBSET_DROP, CAP_IPC_LOCK, CAP_SYS_NICE, CAP_SYS_RESOURCE = 24, 14, 23, 24
+FENCER = "$(systemctl show --value --property=MainPID edgek-fencer)"
 # Holds the lock of apt and dpkg for five seconds, as unattended-upgrades does.
 LOCK = """setsid -f perl -MFcntl -e 'open F, ">/var/lib/dpkg/lock-frontend";
     fcntl F, F_SETLKW, $lock = pack("s x30", F_WRLCK); sleep 5' > /dev/null 2>&1"""
@@ -39,7 +47,8 @@ def pack(content: bytes, folder: Path) -> Path:
 
 
 def on_a_terminal(host: Host, line: str, keys: str = "") -> str:
-    return host.run(f"runuser -l pi -c {shlex.quote(f'script -qec {shlex.quote(line)}')}", keys)
+    script = f"script -qec {shlex.quote(line)}"
+    return host.run(f"runuser -l pi -c {shlex.quote(script)}", keys, timeout_s=600)
 
 
 def assert_serves(host: Host) -> None:
@@ -54,6 +63,59 @@ def assert_services_are_off(host: Host) -> None:
     units = "'haproxy*' 'podman*' 'netavark*'"
     assert host.run(f"systemctl list-units --no-legend --state=active {units}") == ""
     assert host.run(r"find /etc/systemd -type l | grep -E 'haproxy|podman|netavark' || :") == ""
+
+
+def provide_downloads(host: Host, debian: int) -> None:
+    """Give a rig, which reaches no mirror, what pip and scripts/build would download."""
+    wheels = cache.dependencies(PYTHONS[debian])
+    sh("cp", "-rT", "--remove-destination", wheels, host.path("/opt/wheels"))
+    downloads = "/home/pi/.cache/edgek-build"
+    host.run(f"mkdir -p {downloads}")
+    for arch in runtime.MACHINES:
+        sh("cp", "-a", runtime.runtime(arch, cached=True), host.path(downloads))
+    host.run(f"touch {downloads}/*")
+
+
+@pytest.mark.parametrize("debian", bare.SUITES)
+def test_the_readme_leads_from_a_clone_to_the_sample_and_a_second_host(boot, debian):
+    first = boot(f"clone{debian}", debian=debian)
+    first.copy_working_tree(CLONE)
+    provide_downloads(first, debian)
+    first.run("chown -R pi: /home/pi; ! which python3 && ! which podman")
+
+    (quickstart,) = tours()[QUICKSTART]
+    said = on_a_terminal(first, f"cd {CLONE}; {quickstart.command}")
+    url = re.search(r"The sample answers at (\S+)", said)[1]
+    assert first.run(f"curl -fsS -m 30 {url}").startswith("hello-")
+    if first.attempt("systemd-run --wait chrt --rr 10 true").returncode == 0:
+        assert "SCHED_RR" in first.run(f"chrt --pid {FENCER}")
+        assert "real-time" not in first.attempt("edgek doctor").stdout
+
+    attic = boot(f"attic{debian}", debian=debian)
+    first.run(f"echo {attic.address} attic >> /etc/hosts")
+    for step in tours()[SECOND_HOST]:
+        on_a_terminal(first, f"cd {CLONE}; {step.command}")
+    assert_serves(attic)
+    assert first.run(f"find {CLONE} ! -user pi") == ""
+    for host in (first, attic):
+        host.down()
+
+
+def test_it_installs_where_priorities_and_higher_limits_are_denied(boot, file):
+    def boot_as_lxc() -> Host:
+        for capability in (CAP_IPC_LOCK, CAP_SYS_NICE, CAP_SYS_RESOURCE):
+            assert ctypes.CDLL(None).prctl(PR_CAPBSET_DROP, capability, 0, 0, 0) == 0
+        return boot("denied", debian=12)
+
+    with ThreadPoolExecutor(1) as pool:  # Only that thread and its children lose them.
+        host = pool.submit(boot_as_lxc).result()
+    shutil.copy(file, host.path("/srv/edgek"))
+    host.run("/srv/edgek install --packages --sample", timeout_s=600)
+    assert_serves(host)
+    assert "SCHED_OTHER" in host.run(f"systemctl is-active edgek-fencer; chrt --pid {FENCER}")
+    report = json.loads(host.attempt("edgek doctor -o json").stdout)
+    assert "installation" in report["passed"]
+    assert "real-time" in report["notes"][0]
 
 
 def test_two_commands_give_a_cluster_that_outlives_an_upgrade_of_debian(boot, file, capsys):

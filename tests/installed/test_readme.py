@@ -16,15 +16,16 @@ from tests.support.storagekit import claim_yaml, manifest, pod_spec
 
 README, DOCS = ROOT / "README.md", ROOT / "edgek" / "docs"
 # Each tour is a page and a heading.
-INSTALL = README, "Install"  # in test_bare.py
+INSTALL = DOCS / "install.md", "Install"  # in test_bare.py
 WHEEL = DOCS / "install.md", "From a wheel"
-QUICKSTART = README, "From a checkout"
-ONE_HOST = README, "Ten minutes"
+QUICKSTART = README, "Run it and test it"
+SECOND_HOST = README, "Add a second host"  # in test_bare.py
+ONE_HOST = DOCS / "tour.md", "Ten minutes"
 WORKERS = DOCS / "autoscaling.md", "Workers that follow a queue"  # in e2e/test_queue_workers.py
 OVERLAYS = DOCS / "manifests.md", "Overlays"
 TWO_HOSTS = DOCS / "clusters.md", "Add a host"
 CLUSTER = DOCS / "clusters.md", "Three hosts on one machine"
-TOURS = {INSTALL, WHEEL, QUICKSTART, ONE_HOST, WORKERS, OVERLAYS, TWO_HOSTS, CLUSTER}
+TOURS = {INSTALL, WHEEL, QUICKSTART, SECOND_HOST, ONE_HOST, WORKERS, OVERLAYS, TWO_HOSTS, CLUSTER}
 
 
 @dataclass
@@ -85,7 +86,13 @@ def test_every_tour_has_a_test():
 
 
 def test_the_manual_begins_with_the_commands_of_the_readme():
-    assert tours()[WHEEL[0], "Install"] == tours()[INSTALL]
+    assert tours()[WHEEL[0], "From a checkout"] == tours()[QUICKSTART]
+
+
+def test_the_first_screen_has_the_commands_that_run_and_test_a_clone():
+    screen = "\n".join(README.read_text().splitlines()[:24])
+    programs = re.findall(r"^```\w+\n(?:\$ )?(\S+)", screen, re.M)
+    assert programs == ["scripts/quickstart", "scripts/test"]
 
 
 def test_the_overlay_that_is_printed_is_the_one_that_is_run():

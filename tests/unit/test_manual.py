@@ -66,7 +66,7 @@ def test_a_released_topic_still_opens_a_page(topic, capsys):
 
 def test_the_readme_lists_the_topics_as_help_does():
     manual = (ROOT / "README.md").read_text().partition("\n## The manual\n")[2]
-    groups = re.findall(r"^- \*\*(\w+):\*\*(.*(?:\n .*)*)", manual, re.M)
+    groups = re.findall(r"^\| \*\*(\w+)\*\*(.*(?:\n\| \|.*)*)", manual, re.M)
     listed = [(name, re.findall(r"\(edgek/docs/([\w-]+)\.md\)", text)) for name, text in groups]
     assert listed == [(name, topics.split()) for name, topics in GROUPS.items()]
 
