@@ -1,4 +1,4 @@
-"""Settings for all tests: Hypothesis, lanes, durations, and a clock that waits for threads.
+"""Settings for all tests: isolation, Hypothesis, lanes, durations, and a virtual clock.
 
 Hypothesis' 200 ms for each example is a timed assertion, and a loaded machine breaks it.
 EDGEK_EXAMPLES=N gives every property test N percent of its examples; a large N needs
@@ -20,6 +20,7 @@ from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 from trio.testing import MockClock
 
+from tests.support import isolation
 from tests.support.durations import Recorder
 
 EXAMPLES = int(os.environ.get("EDGEK_EXAMPLES", "100"))
@@ -29,6 +30,7 @@ settings.load_profile("edgek")
 providers._get_local_constants = lambda: providers._local_constants
 TESTS = Path(__file__).parent
 SLOW_S = 1.0
+COMPUTING_TIERS = ("unit", "reference", "simulation")
 
 # At the default of 700, a quarter of collection's time and a tenth of the tests' goes to this.
 gc.set_threshold(20_000)
@@ -74,6 +76,41 @@ def pytest_configure(config):
         os.setsid()
     elif config.option.record:
         config.pluginmanager.register(Recorder(config.option.record))
+
+
+def pytest_sessionstart(session):
+    if not session.config.pluginmanager.has_plugin("dsession"):  # That one only starts workers.
+        isolation.isolate_network()
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_protocol(item, nextitem):
+    """Hold a file's locks from its first test to its last. The wait is outside their timeouts."""
+    parts = item.path.relative_to(TESTS).parts if item.path.is_relative_to(TESTS) else ("",)
+    if parts[0] not in COMPUTING_TIERS:
+        isolation.lock_network()
+    if parts[0] in ("integration", "e2e", "machine"):  # Some have fixed paths in /run and /var.
+        isolation.lock_name(".".join(parts))
+    try:
+        return (yield)
+    finally:
+        if nextitem is None or nextitem.path != item.path:
+            isolation.unlock()
+
+
+def listed_as_long() -> set[str]:
+    """Return the files and tests that long.txt names."""
+    lines = (TESTS / "long.txt").read_text().splitlines()
+    return {line.partition("#")[0].strip() for line in lines} - {""}
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    listed = listed_as_long()
+    for item in items:
+        file, function = item.nodeid.partition("::")[0], item.nodeid.partition("[")[0]
+        if listed & {file, function}:
+            item.add_marker(pytest.mark.long)
 
 
 def pytest_keyboard_interrupt():

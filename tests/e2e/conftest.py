@@ -4,7 +4,6 @@ set is made by `scripts/cluster up` when the first test asks for it, and removed
 from __future__ import annotations
 
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -15,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import starvation
+from tests.support import isolation, privileges, starvation
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 CLUSTER = ROOT / "scripts" / "cluster"
 # Two runs at once need two names, and so do two workers of one run.
-NAME = os.environ.get("EDGEK_E2E_CLUSTER", "e2e") + os.environ.get("PYTEST_XDIST_WORKER", "")[2:]
+NAME = f"e2e{isolation.process_number()}"
 SEEN = (
     ("members",),
     ("status",),
@@ -115,9 +114,9 @@ def log_tail(path: Path, lines: int = 40) -> str:
 
 def missing() -> str:
     """Why e2e tests cannot run here, or ""."""
-    if os.geteuid() != 0:
-        return "needs root: it makes network namespaces and a user"
-    for tool in ("podman", "crun", "ip", "unshare", "setpriv", "newuidmap"):
+    if reason := privileges.lacking():
+        return reason
+    for tool in ("podman", "crun", "ip", "nft", "setpriv", "newuidmap", "busybox", "debootstrap"):
         if shutil.which(tool) is None:
             return f"needs {tool} (scripts/test installs it)"
     if not (ROOT / ".venv" / "bin" / "edgek").exists():
@@ -127,6 +126,7 @@ def missing() -> str:
 
 def cluster(*argv: str, name: str) -> str:
     """Runs scripts/cluster, as a person would; its standard output."""
+    isolation.lock_name(f"cluster-{name}")
     if argv[0] == "up":
         starvation.clusters.add(name)
     elif argv[0] == "down":

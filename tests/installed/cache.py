@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.support import release
+from tests.support import isolation, release
 
 ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("EDGEK_RIG_CACHE", "/var/cache/edgek-rig"))
@@ -145,7 +145,9 @@ class RigError(Exception):
 
 
 def sh(*argv: str | Path, **options) -> str:
-    done = subprocess.run(argv, capture_output=True, text=True, **options)
+    """Run a command in this machine's network, where it can download, and return its output."""
+    with isolation.machine_network():
+        done = subprocess.run(argv, capture_output=True, text=True, **options)
     if done.returncode != 0:
         command = " ".join(map(str, argv))
         raise RigError(f"{command} failed:\n{done.stdout[-2000:]}{done.stderr[-2000:]}")

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from tests.installed import bare, cache
 from tests.installed.cache import RigError, sh
+from tests.support import privileges
 
 RUNNING = cache.CACHE / "running"
 SUBNET = "192.0.2"
@@ -49,8 +50,8 @@ FILES = {
 
 def lacking() -> str:
     """Why this machine cannot run a rig, or nothing if it can."""
-    if os.geteuid() != 0:
-        return "a rig needs root"
+    if reason := privileges.lacking():
+        return f"a rig {reason}"
     for program in ("debootstrap", "podman", "git", "ip", "unshare", "nsenter"):
         if not shutil.which(program):
             return f"a rig needs {program}"

@@ -117,8 +117,7 @@ class Host:
 
 @pytest.fixture
 def hosts(tmp_path_factory):
-    if os.geteuid() != 0:
-        pytest.skip("network namespaces need root")
+    netns.skip_unless_possible()
     with netns.Namespace("backup") as network:
         made = [Host(tmp_path_factory.mktemp("h"), network, number) for number in (1, 2)]
         yield made

@@ -14,6 +14,8 @@ import subprocess
 import tomllib
 from pathlib import Path
 
+from tests.support import isolation
+
 ROOT = Path(__file__).resolve().parent.parent.parent
 CACHE = Path(os.environ.get("EDGEK_MACHINE_CACHE", "/var/cache/edgek-machine"))
 MIRROR = os.environ.get("EDGEK_DEBIAN_MIRROR", "")  # "": debootstrap's own default
@@ -32,7 +34,8 @@ _INITRD_MODULES = "virtio_pci virtio_blk ext4 crc32c_generic"  # A small initrd 
 
 
 def sh(*argv: str | Path, **kw) -> str:
-    done = subprocess.run([str(a) for a in argv], capture_output=True, text=True, **kw)
+    with isolation.machine_network():
+        done = subprocess.run([str(a) for a in argv], capture_output=True, text=True, **kw)
     if done.returncode != 0:
         raise RuntimeError(
             f"{' '.join(map(str, argv))}: {done.stdout[-2000:]}{done.stderr[-2000:]}"

@@ -12,6 +12,8 @@ import tarfile
 import time
 from pathlib import Path
 
+from tests.support.isolation import free_port
+
 BOOT_TIMEOUT_S = 500.0
 _SSH_OPTIONS = (
     "-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR",
@@ -32,7 +34,7 @@ class Machine:
         self.console = work / "console.log"
         self._monitor = work / "monitor"
         self.extra_args: list[str] = []  # for qemu, from the next boot on
-        self._port = _free_port()
+        self._port = free_port()
         self._process: subprocess.Popen[bytes] | None = None
         subprocess.run(
             ["qemu-img", "create", "-q", "-f", "qcow2", "-b", str(disk), "-F", "raw",
@@ -163,9 +165,3 @@ class Arm64Machine(Machine):
         self._inside = ("nsenter", f"--net=/run/netns/{switch}")
         self.extra_args += ["-netdev", "tap,id=lan,ifname=guest,script=no,downscript=no",
                             "-device", "virtio-net-pci,netdev=lan,romfile="]  # fmt: skip
-
-
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])

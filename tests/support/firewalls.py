@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import isolation
+
 PACKAGES = (
     "ufw firewalld python3-firewall python3-nftables python3-dbus python3-gi gir1.2-glib-2.0 "
     "libgirepository-1.0-1 dbus-daemon dbus-system-bus-common libdbus-1-3 libglib2.0-0"
@@ -52,7 +54,8 @@ def unpack(folder: Path) -> Path:
     if not shutil.which("apt-get") or not shutil.which("iptables-nft"):
         pytest.skip("needs apt-get, to download ufw and firewalld, and iptables")
     argv = ["apt-get", "download", *PACKAGES.split()]
-    done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
+    with isolation.machine_network():
+        done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, check=False)
     if done.returncode:
         pytest.skip(f"cannot download ufw and firewalld: {done.stderr.strip()[-200:]}")
     tree = folder / "tree"

@@ -8,7 +8,6 @@ nsenter (never `ip netns exec`, which remounts /sys). The test's own thread ente
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import itertools
 import os
 import select
@@ -22,35 +21,23 @@ from pathlib import Path
 
 import trio
 
+from tests.support import privileges
+from tests.support.isolation import set_network
+
 THREADS_HOME_S = 10.0
-CLONE_NEWNET = 0x40000000
-_libc = ctypes.CDLL(None, use_errno=True)
 _numbers = itertools.count()
 
 
 def why_not() -> str:
     """Why this machine cannot run these tests; "" when it can."""
-    if os.geteuid() != 0:
-        return "needs root to make network namespaces"
+    if reason := privileges.lacking():
+        return reason
     missing = [t for t in ("ip", "nft", "nsenter", "unshare") if not shutil.which(t)]
-    if missing:
-        return f"needs {', '.join(missing)}"
-    probe = subprocess.run(["unshare", "-n", "true"], capture_output=True, check=False)
-    return "" if probe.returncode == 0 else "the kernel refuses network namespaces"
-
-
-def _once() -> str:
-    global _why
-    if _why is None:
-        _why = why_not()
-    return _why
-
-
-_why: str | None = None
+    return f"needs {', '.join(missing)}" if missing else ""
 
 
 def skip_unless_possible() -> None:
-    reason = _once()
+    reason = why_not()
     if reason:
         import pytest  # not in the booted Debian, where programs use the rest
 
@@ -82,10 +69,10 @@ class Namespace:
         home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         there = os.open(self.path, os.O_RDONLY)
         try:
-            _setns(there)
+            set_network(there)
             yield
         finally:
-            _setns(home)
+            set_network(home)
             _bring_threads_home(home, before)
             os.close(home)
             os.close(there)
@@ -100,14 +87,9 @@ def enter(path: str) -> None:
     """This process, for good: it must have one thread."""
     there = os.open(path, os.O_RDONLY)
     try:
-        _setns(there)
+        set_network(there)
     finally:
         os.close(there)
-
-
-def _setns(fd: int) -> None:
-    if _libc.setns(fd, CLONE_NEWNET):
-        raise OSError(ctypes.get_errno(), "setns")
 
 
 def _bring_threads_home(home: int, before: set[threading.Thread]) -> None:
@@ -120,7 +102,7 @@ def _bring_threads_home(home: int, before: set[threading.Thread]) -> None:
     all_busy = threading.Barrier(others + 1)
 
     def come_home() -> None:
-        _setns(home)
+        set_network(home)
         all_busy.wait(THREADS_HOME_S)
 
     for _ in range(others):
@@ -163,10 +145,10 @@ class Pod:
         home = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
         there = os.open(self.path, os.O_RDONLY)
         try:
-            _setns(there)
+            set_network(there)
             yield
         finally:
-            _setns(home)
+            set_network(home)
             _bring_threads_home(home, before)
             os.close(home)
             os.close(there)

@@ -16,6 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import privileges
+
 ROOT = Path(__file__).resolve().parents[2]
 LAUNCHER = ROOT / "edgek" / "install" / "rootless-env"
 USER = "edgek"
@@ -27,8 +29,8 @@ APPLETS = ("sh", "sleep", "cat", "echo", "true", "false", "id", "kill", "ls", "h
 
 def missing() -> str:
     """Why a real Podman cannot be had here; "" when it can."""
-    if os.geteuid() != 0:
-        return "needs root to make a rootless environment"
+    if reason := privileges.lacking():
+        return reason
     path = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
     lost = [name for name in NEEDED if shutil.which(name, path=path) is None]
     return f"not installed: {', '.join(lost)}" if lost else ""

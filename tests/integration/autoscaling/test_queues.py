@@ -19,6 +19,7 @@ from nats.aio.client import Client
 from edgek.api.sensors import NATSQueue, RabbitMQQueue, RedisQueue
 from edgek.autoscaling.sensors import nats, rabbitmq, redis
 from edgek.autoscaling.sensors.interface import Reading
+from tests.support.isolation import free_port
 from tests.support.sensorkit import KEY, PASSWORD, Surroundings, deadline, failure, once
 
 
@@ -31,11 +32,6 @@ def program(name):
     # Debian's /usr/sbin/rabbitmq-server is a wrapper that changes the user and the directories.
     found = shutil.which(name, path=f"/usr/lib/rabbitmq/bin:/usr/sbin:{os.environ['PATH']}")
     return found or pytest.skip(f"{name} is not installed")
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
 
 
 @contextlib.contextmanager

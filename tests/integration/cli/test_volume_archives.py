@@ -12,12 +12,13 @@ from edgek.runtime.exec.nsexec import open_zygote
 from edgek.storage.operations import trash
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.pods.test_copies import Side
+from tests.support import privileges
 from tests.support.podman_rig import NODE
 from tests.support.serverkit import serving, start_here
 from tests.support.volume_rig import volume_rig
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to map many users"),
+    pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking()),
     pytest.mark.timeout(600),
 ]
 

@@ -18,6 +18,7 @@ from edgek.errors import Conflict
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Create, PutStatus
 from tests.integration.cli.test_verbs import COMMAND, Edgek
+from tests.support import privileges
 from tests.support.serverkit import FakePodIO, LocalSession, serving
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="it changes owners")
@@ -228,7 +229,7 @@ async def test_uploads_are_usable_by_the_volumes_pods(edgek, root):
     assert await upload("chosen") == (7, 8, 0o600)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="it mounts a file system")
+@pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 async def test_a_full_disk_is_named(edgek, root):
     script = 'mount -t tmpfs -o size=1m tmpfs "$0" && exec "$@"'
     edgek.world.pod_io.prefix = ("unshare", "--mount", "sh", "-c", script, str(root))
@@ -258,7 +259,7 @@ async def test_rm_removes_what_is_named_and_follows_no_link_out(edgek, root):
     assert (sorted(os.listdir(root)), os.listdir(outside)) == (["file", "up"], ["kept"])
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="it mounts a file system")
+@pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 async def test_rm_enters_no_other_file_system(edgek, root):
     (root / "top/disk").mkdir(parents=True)
     script = 'mount -t tmpfs tmpfs "$0" && exec "$@"'

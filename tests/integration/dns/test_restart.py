@@ -20,6 +20,7 @@ import pytest
 
 from edgek.node.ipv6 import ipv6_missing
 from edgek.util.inotify import IN_MOVED_TO, parse
+from tests.support.isolation import free_port
 from tests.support.netns import family_of
 
 ROOT = Path(__file__).parents[3]
@@ -63,19 +64,12 @@ trio.run(main)
 ENDS = {"IPv4": ("127.78.0.1", "127.78.0.0/24", ""), "IPv6": ("::1", "0.0.0.0/24", "::/96")}
 
 
-def free_port(host: str) -> int:
-    with socket.socket(family_of(host), socket.SOCK_DGRAM) as sock:
-        sock.bind((host, 0))
-        port: int = sock.getsockname()[1]
-        return port
-
-
 @pytest.fixture(params=ENDS)
 def address(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[tuple[str, int]]:
     host, block, prefix = ENDS[request.param]
     if request.param == "IPv6" and (missing := ipv6_missing()):
         pytest.skip(f"this machine has no IPv6: {missing}")
-    port = free_port(host)
+    port = free_port()
     said = {"TEST_DNS_PORT": str(port), "TEST_BLOCK": block, "TEST_PREFIX": prefix}
     command = [sys.executable, "-m", "edgek.supervise", "--dir", str(tmp_path), "--"]
     process = subprocess.Popen(

@@ -7,7 +7,6 @@ import base64
 import os
 import shutil
 import signal
-import socket
 import ssl
 import stat
 from collections.abc import AsyncIterator, Iterator
@@ -40,6 +39,7 @@ from edgek.ingress.haproxy import Files
 from edgek.network.host_ports import HostPorts
 from edgek.node.health import HealthRegistry
 from edgek.store.api import Event, EventType, Revision
+from tests.support.isolation import free_port
 from tests.unit.controllers.networking.test_ingress import key_pair
 
 pytestmark = pytest.mark.skipif(shutil.which("haproxy", path="/usr/sbin") is None,
@@ -47,13 +47,6 @@ pytestmark = pytest.mark.skipif(shutil.which("haproxy", path="/usr/sbin") is Non
 DEADLINE_S = 90.0  # of a whole test, on a loaded machine
 GATEWAY = "127.81.0.1"
 RELOADS = 20
-
-
-def free_port() -> int:
-    with socket.socket() as sock:
-        sock.bind((GATEWAY, 0))
-        port: int = sock.getsockname()[1]
-        return port
 
 
 class World:

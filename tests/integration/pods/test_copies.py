@@ -19,11 +19,12 @@ from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, Unavai
 from edgek.runtime.exec.nsexec import open_zygote
 from edgek.storage.copies import node as node_module
 from edgek.storage.copies.node import NodeCopies
+from tests.support import privileges
 from tests.support.podman_rig import NODE
 from tests.support.volume_rig import volume_rig
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to map many users"),
+    pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking()),
 ]
 FAR = "far"
 

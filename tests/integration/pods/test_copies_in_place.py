@@ -7,9 +7,10 @@ import subprocess
 import pytest
 
 from edgek.storage.copies.node import worker_command
+from tests.support import privileges
 from tests.support.copy_workers import mounted
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 
 
 def tree(top, files):

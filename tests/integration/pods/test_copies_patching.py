@@ -17,10 +17,10 @@ import pytest
 
 from edgek.storage.copies import listing
 from edgek.storage.copies.node import worker_command
-from tests.support import release
+from tests.support import privileges, release
 from tests.support.copy_workers import NAME, Broken, Replica, frames, mounted
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root to mount")
+pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 MIB = 1 << 20
 SAMPLE = Path(__file__).parents[3] / "fixtures/copies"
 # The receiver runs `{then}` in place of its write number `{count}`.

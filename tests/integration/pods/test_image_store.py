@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import sys
@@ -10,6 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
+from tests.support import podman_host
 
 ROOT = Path(__file__).resolve().parents[3]
 BASE = Path("/var/lib/edgek-test-images")
@@ -19,8 +20,8 @@ HOSTS = 4
 
 @pytest.fixture
 def base() -> Iterator[Path]:
-    if os.geteuid() != 0 or shutil.which("podman") is None:
-        pytest.skip("image store: needs root and podman")
+    if reason := podman_host.missing():
+        pytest.skip(f"image store: {reason}")
     runtime = Path("/run") / BASE.name
     for path in (BASE, runtime):
         shutil.rmtree(path, ignore_errors=True)

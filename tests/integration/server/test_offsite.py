@@ -25,14 +25,14 @@ from edgek.storage.offsite import layout, restic, sender
 from edgek.storage.volumes import disks
 from edgek.store.api import Apply, Replace
 from tests.integration.pods.test_copies import Side
-from tests.support import gitserver, netns
+from tests.support import gitserver, netns, privileges
 from tests.support.offsitekit import backup_schedule
 from tests.support.podman_rig import NODE
 from tests.support.volume_rig import volume_rig
 
 pytestmark = [
     pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed"),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to map many users"),
+    pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking()),
     pytest.mark.timeout(600),
 ]
 SECRET = {"RESTIC_PASSWORD": "s3cret $(pass) 'word'\n"}

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support import privileges
 
 SCRIPT = r"""
 import subprocess, sys
@@ -224,19 +225,19 @@ def run(script: str, *argv: str) -> str:
     return done.stdout
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
+@pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 def test_a_full_disk_is_survived_and_left_again(tmp_path):
     reasons = run(SCRIPT, str(tmp_path))
     assert "No space left on device" in reasons
     assert reasons.endswith("recovered\n")
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
+@pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 def test_a_store_on_a_read_only_disk_is_read_and_used_again_later(tmp_path):
     assert run(READ_ONLY, str(tmp_path)).endswith("recovered\n")
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
+@pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 def test_an_older_store_on_a_full_disk_is_read_until_there_is_room_for_a_key(tmp_path):
     reasons = run(UPGRADED, str(tmp_path))
     assert reasons.startswith("full\n")

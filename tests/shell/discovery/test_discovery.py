@@ -13,6 +13,7 @@ from edgek.config import Config
 from edgek.configload import load
 from edgek.discovery import ask, task, wire
 from edgek.errors import Invalid, Unavailable
+from tests.support.isolation import free_port
 
 LOOPBACK = ("127.255.255.255",)  # its own broadcast address: no packet leaves the machine
 CLUSTER = wire.cluster_hash("c")
@@ -20,12 +21,6 @@ CLUSTER = wire.cluster_hash("c")
 
 def config(name="n1", port=None):
     return Config(node_name=name, gossip_port=(port or free_port()) - 1, peer_port=7373)
-
-
-def free_port():
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.bind(("0.0.0.0", 0))
-        return probe.getsockname()[1]
 
 
 async def asked(port, timeout_s=0.1):

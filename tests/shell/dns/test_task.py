@@ -29,6 +29,7 @@ from edgek.errors import Unavailable
 from edgek.node.health import DNS, HealthRegistry
 from edgek.store.api import Event, EventType, Revision
 from edgek.util.systemd import FdStore
+from tests.support.isolation import free_port
 
 WEB = "web.default.svc.cluster.local"
 DEADLINE_S = 20.0
@@ -572,9 +573,3 @@ def test_a_taken_port_is_named():
         port = other.getsockname()[1]
         with pytest.raises(Unavailable, match=f"127.77.0.1:{port}"):
             task.open_sockets("127.77.0.1", port, FdStore())
-
-
-def free_port() -> int:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        sock.bind(("127.77.0.1", 0))
-        return sock.getsockname()[1]

@@ -10,7 +10,7 @@ import pytest
 
 from edgek.images.folder import DONE
 from edgek.images.imported import Imported
-from tests.support import archives
+from tests.support import archives, privileges
 from tests.support.podman_rig import running_rig
 
 
@@ -69,7 +69,7 @@ trio.run(main, *map(pathlib.Path, sys.argv[1:]))
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+@pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 def test_a_stick_that_is_mounted_later_is_noticed(tmp_path):
     stick, folder = tmp_path / "stick", tmp_path / "images-import"
     stick.mkdir()

@@ -1,6 +1,5 @@
 """What `edgek install --root` writes, and that removal touches only what was recorded."""
 
-import os
 import subprocess
 import sys
 from functools import partial
@@ -11,6 +10,7 @@ import pytest
 from edgek.install import environment, host, packages, record, units
 from edgek.install.record import Record
 from edgek.install.system import VENV, InstallError
+from tests.support import privileges
 
 ROOT = Path(__file__).parents[3]
 
@@ -186,7 +186,7 @@ def test_removal_does_not_follow_links(tmp_path):
     assert listing(tmp_path) == ["disk", "disk/photo"]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+@pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 def test_removal_does_not_enter_a_mount(tmp_path):
     (tmp_path / "disk").mkdir()
     (tmp_path / "disk/photo").touch()

@@ -16,8 +16,9 @@ from edgek.runtime.exec.nsexec import open_zygote
 from edgek.storage.copies import freezer
 from edgek.storage.copies.freeze import frozen
 from edgek.util.gates import Gates
+from tests.support import privileges
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="unshare and nsenter need root")
+pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 
 # The first file is at most one line ahead of the second. `env` makes the shell fork.
 WRITER = "while :; do echo >> $0.1; env true; echo >> $0.2; done"
