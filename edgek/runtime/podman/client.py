@@ -184,7 +184,7 @@ class Client:
         )
 
     async def remove_container(self, id: str) -> None:
-        path = f"/containers/{id}?force=true&timeout=0&v=true"
+        path = f"/containers/{id}?force=true&timeout=0&volumes=true"
         await self._change(f"remove container {id[:12]}", lambda api: api.delete(path, ok=(_GONE,)))
 
     async def layer(self, id: str) -> Path | None:
