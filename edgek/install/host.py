@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from edgek.install import environment, limits, packages, supervised, units
+from edgek.install import environment, limits, packages, storage_driver, supervised, units
 from edgek.install.grants import ledger
 from edgek.install.record import Record, refuse_mounts_below, remove
 from edgek.install.system import (
@@ -83,6 +83,7 @@ def _start(record: Record, contents: Units, report: Report) -> None:
         report("Starting edgek.service")
         if (STATE / ".config").is_dir():  # `--root` and restored backups leave it to root.
             run("chown", "-hR", f"{USER}:", STATE / ".config")
+        storage_driver.configure(STATE)
         units.write(record, contents)
         units.start(record)
     else:

@@ -16,8 +16,8 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from edgek.install import storage_driver
 from edgek.install.system import USER, VENV, InstallError, run
-from edgek.util import atomic
 
 ENV_TOOL = Path(__file__).parent / "rootless-env"
 STARTS_MAX = 5  # An agent that died this often before it was ready will not become ready.
@@ -61,7 +61,9 @@ def launch(host: Host) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         shutil.chown(directory, USER, USER)
     host.manifests_dir.mkdir(parents=True, exist_ok=True)
-    write_storage_conf(host)
+    if (host.state_dir / ".config").is_dir():  # `--root` and restored backups leave it to root.
+        run("chown", "-hR", f"{USER}:", host.state_dir / ".config")
+    storage_driver.configure(host.state_dir, runtime=host.runtime, images=host.images)
     for stale in ("agent.ready", "agent.pid", "agent.status"):
         (host.run_dir / stale).unlink(missing_ok=True)
     python = host.venv / "bin" / "python"
@@ -95,22 +97,6 @@ def _spawn(host: Host, pid_file: str, log: Path, *argv: str | Path) -> subproces
     (host.run_dir / pid_file).write_text(f"{process.pid}\n")
     prefer(process.pid)
     return process
-
-
-def write_storage_conf(host: Host) -> None:
-    """The host's own graphroot and runroot; the shared images read-only beside them."""
-    directory = host.state_dir / ".config" / "containers"
-    directory.mkdir(parents=True, exist_ok=True)
-    extra = f'additionalimagestores = ["{host.images}"]\n' if host.images else ""
-    text = (
-        '[storage]\ndriver = "overlay"\n'
-        f'graphroot = "{host.state_dir}/storage"\nrunroot = "{host.runtime}/storage"\n'
-        f"[storage.options]\n{extra}"
-    )
-    conf = directory / "storage.conf"
-    if not conf.exists() or conf.read_text() != text:  # The disk may be full.
-        atomic.write(conf, text.encode(), mode=0o644)
-    run("chown", "-R", f"{USER}:", host.state_dir / ".config")
 
 
 def prefer(leader: int) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import pwd
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -52,3 +53,16 @@ def exclusive() -> Iterator[None]:
                 "this host. Nothing was changed. Try again when it has ended."
             ) from None
         yield
+
+
+@contextlib.contextmanager
+def as_user() -> Iterator[None]:
+    """Drop root while working in the user's home, where a link could lead anywhere."""
+    entry = pwd.getpwnam(USER)
+    os.setegid(entry.pw_gid)
+    os.seteuid(entry.pw_uid)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(0)

@@ -7,14 +7,12 @@ user manager of user edgek, so restarting the agent touches no container.
 from __future__ import annotations
 
 import contextlib
-import os
 import pwd
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 from edgek.install.record import Record
-from edgek.install.system import STATE, USER, InstallError, run
+from edgek.install.system import STATE, USER, InstallError, as_user, run
 from edgek.util import atomic
 
 _SOURCE = Path(__file__).parent / "systemd"
@@ -44,7 +42,7 @@ def installed() -> dict[Path, bytes]:
     """Return what this host has now in the places of those files."""
     found = {}
     for path in files():
-        user = _as_user() if path.is_relative_to(STATE) else contextlib.nullcontext()
+        user = as_user() if path.is_relative_to(STATE) else contextlib.nullcontext()
         with user, contextlib.suppress(OSError):
             found[path] = path.read_bytes()
     return found
@@ -77,7 +75,7 @@ def write(record: Record, contents: dict[Path, bytes]) -> None:
             record.own(path)
         if not here.is_file() or here.read_bytes() != content:
             record.need_restart()
-            with _as_user() if at_home and record.root == Path("/") else contextlib.nullcontext():
+            with as_user() if at_home and record.root == Path("/") else contextlib.nullcontext():
                 here.parent.mkdir(parents=True, exist_ok=True)
                 atomic.write(here, content, mode=0o666)
 
@@ -114,16 +112,3 @@ def stop() -> None:
         uid = pwd.getpwnam(USER).pw_uid
         run("loginctl", "disable-linger", USER)
         run("systemctl", "stop", f"user@{uid}.service", f"user-runtime-dir@{uid}.service")
-
-
-@contextlib.contextmanager
-def _as_user() -> Iterator[None]:
-    """Drop root while working in the user's home, where a link could lead anywhere."""
-    entry = pwd.getpwnam(USER)
-    os.setegid(entry.pw_gid)
-    os.seteuid(entry.pw_uid)
-    try:
-        yield
-    finally:
-        os.seteuid(0)
-        os.setegid(0)
