@@ -197,6 +197,15 @@ def test_a_container_that_is_started_out_of_habit_is_found_and_stopped(site):
     assert_nothing_is_lost(pi)
 
 
+def test_docker_mounts_no_folder_that_has_become_a_link(site):
+    pi, _, _ = site
+    pi.run(f"cd {APPS}/front; mv sites aside; ln -s /etc sites")
+    refused = pi.attempt("edgek adopt --undo --yes front", "y\n")
+    pi.run(f"cd {APPS}/front; rm sites; mv aside sites")
+    assert "is a link to" in refused.stdout
+    assert not in_docker(pi)
+
+
 def test_they_go_back_with_the_data_written_since(site):
     pi, policies, owners = site
     killed_at(pi, "--undo --yes wiki", "into Docker's volume")

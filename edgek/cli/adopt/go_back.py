@@ -24,7 +24,7 @@ from edgek.api.kinds.persistentvolume import NODE
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_CLASS
 from edgek.api.updates import as_run
 from edgek.api.workload import Workload
-from edgek.cli.adopt import cluster, docker
+from edgek.cli.adopt import cluster, docker, links
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.record import ADOPTING, GOING_BACK, IN_DOCKER, STARTING_DOCKER, Record
 from edgek.cli.client import kinds
@@ -57,6 +57,7 @@ def edgek_has_data(record: Record) -> bool:
 def doubts(record: Record) -> Iterator[str]:
     """Yield what a person has to accept first. Raises Failure if the project cannot go back."""
     found = _containers(record)
+    links.refuse_new(record, found)
     for each in (c for c in found if c.folders != record.folders.get(c.service, c.folders)):
         now, before = (
             ", ".join(f) or "nothing" for f in (each.folders, record.folders[each.service])
@@ -170,6 +171,8 @@ def carry_out(record: Record, say: Say, timeout_s: float) -> None:
             _stop_pods(record.namespace, timeout_s)
             _bring_data(record, found, say, timeout_s)
         record.save(STARTING_DOCKER)
+    # No pod of the project writes any more, and no reboot would start its containers yet.
+    links.refuse_new(record, found)
     release(record, say)
     say("starting it in Docker")
     docker.set_policies({c.id: record.policies[c.id] for c in found if c.id in record.policies})

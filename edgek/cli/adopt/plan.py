@@ -18,7 +18,7 @@ from attrs import Factory, define
 from edgek.api.digests import FIRST
 from edgek.api.grant import host_command
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
-from edgek.cli.adopt import cluster, docker, source
+from edgek.cli.adopt import cluster, docker, links, source
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.record import IN_DOCKER, Record
 from edgek.cli.failure import Failure
@@ -96,6 +96,8 @@ def make(
     if old and old.state != IN_DOCKER:  # An interrupted attempt has stopped them.
         record.policies |= {id: old.policies[id] for id in record.policies if id in old.policies}
         running |= {*old.running}
+        links.refuse_new(old, found)
+    record.links = links.present(found)
     record.running, record.token = sorted(running), os.urandom(8).hex()
     newest = max(found, key=lambda container: container.doc["Created"])
     for flag, label in (("-f", "config_files"), ("--env-file", "environment_file")):

@@ -17,7 +17,7 @@ from edgek.install import record
 from edgek.util import atomic
 
 FOLDER = record.FILE.with_name("adopted")
-VERSION = 1
+VERSION = 2  # Version 1 has no `links`.
 TOKEN = "edgek.dev/adoption"  # The Namespace gets it in the same step as the workloads.
 # Each state is stored before its first step. Claims have the current data from the moment that the
 # Namespace has the token until STARTING_DOCKER.
@@ -40,9 +40,13 @@ class Record:
     folders: dict[str, list[str]] = Factory(dict)  # by service, the host's paths that it mounts
     claims: dict[str, list[str]] = Factory(dict)  # a service and a path of each claim's volume
     images: dict[str, list[str]] = Factory(dict)  # by service: Docker's id, edgek's name and id
+    links: dict[str, str] = Factory(dict)  # the target of each link that Docker mounted through
 
     def save(self, state: str) -> None:
         content = {"version": VERSION, **asdict(self), "state": state}
+        if not self.links:  # An older edgek can then still read it.
+            content["version"] = 1
+            del content["links"]
         file = FOLDER / f"{quote(self.project, safe='')}.json"
         atomic.write(file, json.dumps(content, indent=1).encode())
         self.state = state
@@ -58,7 +62,7 @@ def read_all() -> dict[str, Record]:
     for file in sorted(FOLDER.glob("*.json")):
         try:
             content = json.loads(file.read_bytes())
-            if content.pop("version") != VERSION:
+            if content.pop("version") not in (1, VERSION):
                 raise Failure(f"{file} is from a newer edgek", "run this command with that version")
             found[content["project"]] = Record(**content)
         except (ValueError, KeyError, TypeError, AttributeError) as error:

@@ -27,13 +27,14 @@ _PROC = Path("/proc")
 def safe_folder(path: Path) -> Path:
     """Return the path without symbolic links. It need not exist. Raises InstallError."""
     real = Path(plain(os.path.realpath(path)))
-    if reason := _reason(real):
+    if reason := why_not_granted(real):
         leads = "" if real == path else f" leads to {real}, which"
         raise InstallError(f"{path}{leads} {reason}. Name a folder that holds only your own data.")
     return real
 
 
-def _reason(real: Path) -> str:
+def why_not_granted(real: Path) -> str:
+    """Return why this path, which has no links, cannot be granted, or nothing if it can."""
     if any(real.is_relative_to(own) or own.is_relative_to(real) for own in _own()):
         return "holds files of edgek"
     below_shared = any(place in real.parents for place in _real(_SHARED))
@@ -85,7 +86,9 @@ def _mounted() -> Iterator[str]:
     """Yield the devices of the file systems that are mounted at, above or in a refused folder."""
     for line in _lines(_PROC / "self/mountinfo"):
         fields = line.split(" ")
-        if _reason(Path(record.unescaped(fields[4]))):  # btrfs has a number that is no device's.
+        if why_not_granted(
+            Path(record.unescaped(fields[4]))
+        ):  # btrfs has a number that is no device's.
             yield from filter(None, (fields[2], _number(record.unescaped(fields[-2]))))
 
 

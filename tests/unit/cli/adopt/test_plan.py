@@ -6,7 +6,6 @@ import pwd
 from pathlib import Path
 
 import pytest
-from attrs import asdict
 
 from edgek.api import digests
 from edgek.api.codec import structure_lenient
@@ -204,10 +203,13 @@ def test_docker_cannot_restart_what_it_has_stopped_and_dependants_stop_first(sit
 
 def test_a_stored_record_is_read_whole(monkeypatch, tmp_path):
     monkeypatch.setattr(record, "FOLDER", FIXTURE)
-    stored = json.loads((FIXTURE / "wiki.json").read_text())
-    assert {"version": 1, **asdict(record.read_all()["wiki"])} == stored
+    records = record.read_all()
     monkeypatch.setattr(record, "FOLDER", tmp_path)
-    for text, said in (('{"version": 2}', "newer edgek"), ("{", "damaged"), ("[]", "damaged")):
+    for name in ("wiki", "photos"):  # of versions 1 and 2
+        records[name].save(records[name].state)
+        stored = json.loads((FIXTURE / f"{name}.json").read_text())
+        assert json.loads((tmp_path / f"{name}.json").read_text()) == stored
+    for text, said in (('{"version": 3}', "newer edgek"), ("{", "damaged"), ("[]", "damaged")):
         (tmp_path / "wiki.json").write_text(text)
         with pytest.raises(Failure, match=said):
             record.read_all()

@@ -1,0 +1,107 @@
+"""Keeps Docker from mounting a path through a symbolic link that a pod may have made.
+
+Docker resolves the source of a mount as root at each start. A pod that replaced ./data with a link
+to / would so get the whole host when its project goes back.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import stat
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import NamedTuple
+
+from edgek.cli.adopt import docker
+from edgek.cli.adopt.docker import Container
+from edgek.cli.adopt.record import Record
+from edgek.cli.failure import Failure
+from edgek.install.grants.refusals import why_not_granted
+from edgek.util.safe_text import shown
+
+LINKS_MAX = 255  # Docker follows no more than these in one path.
+
+
+class _Source(NamedTuple):
+    service: str
+    path: Path
+    is_writable: bool
+
+
+def present(found: Sequence[Container]) -> dict[str, str]:
+    """Return the target of each link through which these containers mount something."""
+    links = (link for source in _sources(found) for link in _links_in(source.path))
+    return {str(link): os.readlink(link) for link in links}
+
+
+def refuse_new(record: Record, found: Sequence[Container]) -> None:
+    """Raise Failure if a container would mount through a link that is newer than the take-over."""
+    sources = list(_sources(found))
+    writable = [Path(os.path.realpath(each.path)) for each in sources if each.is_writable]
+    for source in sources:
+        for link in _links_in(source.path):
+            target = os.readlink(link)
+            if record.links.get(str(link)) == target:
+                continue
+            # A record of version 1 lists no links.
+            if not record.links and _changed_at(link, writable) < _last_start(record, found):
+                continue
+            create = ["docker", "compose", "-p", record.project, *record.options, "create"]
+            raise Failure(
+                f"Docker would mount {source.path} into {source.service}, but {shown(str(link))} "
+                f"is a link to {shown(target)} that a pod may have made since the take-over",
+                "put back what was there. If the link is yours, write the path that it leads to "
+                "into the project's files, check them for changes by pods, and run: "
+                f"{shlex.join([*create, source.service])}",
+            )
+
+
+def _sources(found: Sequence[Container]) -> Iterator[_Source]:
+    """Yield the host's paths of bind mounts, and of volumes that stand for a path."""
+    for each in found:
+        for mount in each.mounts("bind").values():
+            yield _Source(each.service, Path(mount["Source"]), mount.get("RW", True))
+        names = (mount["Name"] for mount in each.mounts("volume").values())
+        for volume in docker.inspect("volume", names):
+            device = (volume["Options"] or {}).get("device", "")
+            if os.path.isabs(device):
+                yield _Source(each.service, Path(device), is_writable=True)
+
+
+def _links_in(path: Path) -> Iterator[Path]:
+    """Yield each link that is followed to resolve the path, other than the system's own."""
+    reached, rest, followed = Path("/"), list(path.parts), 0
+    while rest:
+        step = Path(os.path.normpath(reached / rest.pop(0)))
+        if not step.is_symlink():
+            reached = step
+            continue
+        followed += 1
+        if followed > LINKS_MAX:
+            raise Failure(f"{path} leads into a loop of links", "put back what was there")
+        if not _is_closed_to_pods(reached):
+            yield step
+        rest = [*step.readlink().parts, *rest]
+
+
+def _is_closed_to_pods(folder: Path) -> bool:
+    """Return whether only root can write to a folder, such as /etc, that cannot be granted."""
+    for each in map(os.stat, (folder, *folder.parents)):
+        if each.st_uid != 0 or each.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+            return False
+    return bool(why_not_granted(folder.resolve()))
+
+
+def _changed_at(link: Path, writable: Sequence[Path]) -> float:
+    """Return the latest time at which the link can have come to its place. No program can set a
+    ctime, but a pod can move an old link together with its folder."""
+    movable = (folder for folder in link.parents if any(top in folder.parents for top in writable))
+    return max(path.lstat().st_ctime for path in (link, *movable))
+
+
+def _last_start(record: Record, found: Sequence[Container]) -> float:
+    """Return when Docker last started one of the containers before the take-over."""
+    times = record.started.values() or [each.doc["State"]["StartedAt"] for each in found]
+    return max(datetime.fromisoformat(time).timestamp() for time in times)

@@ -1,0 +1,118 @@
+"""Going back to Docker when the paths that it mounts have changed."""
+
+import json
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from edgek.cli.adopt import docker, go_back, record
+from edgek.cli.failure import Failure
+from tests.unit.cli.adopt.test_plan import site  # noqa: F401
+
+TICK_S = 0.03  # longer than a step of the clock that files get their times from
+
+
+class Project:
+    """It mounts its own folder, ./conf/site, and ./media, which is its owner's link to a disk."""
+
+    def __init__(self, host, version):
+        self.host, self.version, self.folder, self.commands = host, version, host.folder, []
+        self.disk, self.secret = self.folder.with_name("disk"), self.folder.with_name("secret")
+        for folder in (self.disk, self.secret, self.folder / "conf/site", self.folder / "old"):
+            folder.mkdir(parents=True)
+        (self.folder / "media").symlink_to("../disk")
+        (self.folder / "old/site").symlink_to(self.secret)
+
+    def adopt(self):
+        mounts = {"./": "/app", "./conf/site": "/site", "./media": "/media"}
+        self.host.runs("web", *(self.host.bind(*each) for each in mounts.items()))
+        time.sleep(TICK_S)
+        started = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%f}123Z"
+        self.host.containers[0].doc["State"]["StartedAt"] = started
+        volumes = [":".join(each) for each in mounts.items()]
+        made = self.host.plan(f"services: {{web: {{image: app, volumes: {volumes}}}}}").record
+        made.started = {"shopweb": started}
+        made.save(record.ADOPTED)
+        if self.version == 1:
+            file = record.FOLDER / "shop.json"
+            stored = json.loads(file.read_text()) | {"version": 1}
+            stored.pop("links", None)
+            file.write_text(json.dumps(stored))
+        time.sleep(TICK_S)
+
+    def replace(self, name):
+        path = self.folder / name
+        path.rename(self.folder / "aside")
+        path.symlink_to(self.secret)
+
+    def go_back(self):
+        go_back.carry_out(record.read_all()["shop"], print, 1)
+        assert ("start", "shopweb") in self.commands
+
+    def assert_is_refused(self):
+        for _ in range(2):  # The second attempt resumes the first.
+            with pytest.raises(Failure, match="is a link to"):
+                self.go_back()
+        assert set(self.commands) == {("update", "--restart=no", "shopweb"), ("stop", "shopweb")}
+
+
+@pytest.fixture(params=[1, 2])
+def project(site, request, monkeypatch, tmp_path):  # noqa: F811
+    project = Project(site, request.param)
+    monkeypatch.setattr(record, "FOLDER", tmp_path)
+    monkeypatch.setattr(docker, "of_project", lambda _: site.containers)
+    monkeypatch.setattr(docker, "run", lambda *words: project.commands.append(words))
+    monkeypatch.setattr(go_back, "local_node", lambda: "pi")
+    monkeypatch.setattr(go_back, "_stop_pods", lambda *_: None)
+    project.adopt()
+    return project
+
+
+def test_the_owners_link_keeps_working(project):
+    (project.folder / "new").touch()
+    (project.disk / "new").touch()
+    project.go_back()
+
+
+@pytest.mark.parametrize("project", [2], indirect=True)
+def test_a_recorded_link_may_be_made_again(project):
+    (project.folder / "media").unlink()
+    (project.folder / "media").symlink_to("../disk")
+    project.go_back()
+
+
+@pytest.mark.parametrize("name", ["conf/site", "conf", "media", "../disk"])
+def test_a_link_that_a_pod_makes_as_it_stops_is_not_mounted(project, monkeypatch, name):
+    monkeypatch.setattr(go_back, "_stop_pods", lambda *_: project.replace(name))
+    project.assert_is_refused()
+    (project.folder / name).unlink()
+    (project.folder / name).mkdir()
+    project.go_back()
+
+
+def test_the_plan_refuses_before_anything_stops(project):
+    project.replace("conf")
+    with pytest.raises(Failure, match="is a link to"):
+        list(go_back.doubts(record.read_all()["shop"]))
+
+
+def test_an_old_link_that_was_moved_with_its_folder_is_not_mounted(project):
+    (project.folder / "conf").rename(project.folder / "aside")
+    (project.folder / "old").rename(project.folder / "conf")
+    project.assert_is_refused()
+
+
+def test_a_volume_that_stands_for_a_path_is_checked_too(project):
+    host = project.host
+    host.options = {"type": "none", "o": "bind", "device": str(project.folder / "old")}
+    host.containers[0].doc["Mounts"] += (host.volume("shop_db", "/db"),)
+    project.replace("old")
+    project.assert_is_refused()
+
+
+def test_a_link_of_the_system_need_not_be_recorded(project):
+    assert Path("/var/run").is_symlink()
+    project.host.containers[0].doc["Mounts"] += (project.host.bind("/var/run/dbus", "/bus"),)
+    project.go_back()
