@@ -116,8 +116,8 @@ def test_the_supervisor_and_the_unit_agree():
     assert setting("Restart") == ["always"]
 
 
-def test_no_unit_insists_on_a_priority_that_a_host_may_deny():
+def test_no_unit_insists_on_a_setting_that_a_host_may_deny():
     """systemd fails a unit if it cannot apply one of these."""
-    fatal = r"^(?:CPUScheduling\w+|IOScheduling\w+|CPUAffinity|NUMAPolicy)=.*"
+    fatal = r"^(?:CPUScheduling\w+|IOScheduling\w+|CPUAffinity|NUMAPolicy|PrivateNetwork)=.*"
     for file in filter(Path.is_file, SYSTEMD.rglob("*")):
         assert re.findall(fatal, file.read_text(), re.MULTILINE) == [], file.name
