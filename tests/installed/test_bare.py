@@ -19,6 +19,7 @@ from tests.installed import bare, cache
 from tests.installed.cache import sh
 from tests.installed.host import AS_EDGEK, Host, eventually
 from tests.installed.test_readme import INSTALL, QUICKSTART, SECOND_HOST, tours
+from tests.support.isolation import machine_network
 
 pytestmark = pytest.mark.long
 APT = "DEBIAN_FRONTEND=noninteractive apt-get -y"
@@ -72,7 +73,9 @@ def provide_downloads(host: Host, debian: int) -> None:
     downloads = "/home/pi/.cache/edgek-build"
     host.run(f"mkdir -p {downloads}")
     for arch in runtime.MACHINES:
-        sh("cp", "-a", runtime.runtime(arch, cached=True), host.path(downloads))
+        with machine_network():
+            folder = runtime.runtime(arch, cached=True)
+        sh("cp", "-a", folder, host.path(downloads))
     host.run(f"touch {downloads}/*")
 
 
