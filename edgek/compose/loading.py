@@ -5,18 +5,19 @@ from __future__ import annotations
 import posixpath
 import re
 from collections import ChainMap
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
-from edgek.api.files import documents, yamltext
-from edgek.api.files.documents import FILE_BYTES_MAX
+from edgek.api.files import yamltext
 from edgek.api.files.places import FileSpot, Place, Spot, TextError
 from edgek.api.machinery.fields import did_you_mean
 from edgek.classes import evolve, frozen
 from edgek.compose import keys
+from edgek.compose.inputs import Inputs
 from edgek.compose.parsing import Parser, drop_unused
 from edgek.compose.project import Project, Tree
+from edgek.compose.selection import Request, Selection, select, select_as_before
 from edgek.compose.values import Report, Value, merge
 from edgek.compose.variables import read_env, substitute
 from edgek.errors import FieldError
@@ -43,10 +44,18 @@ def load(
     profiles: Collection[str] = (),
     env_files: Sequence[str] = (),
     without: Collection[str] = (),
+    folder: str = "",
+    selects: bool = True,
+    on_definition: Callable[[str], None] | None = None,
 ) -> Project:
-    """`variables` win over `env_files`, which replace `.env`. Raises Invalid."""
-    given = _Variables(variables)
-    loader, root, name = _merged(files, tree, given, env_files, name, default_name)
+    """Load a project. `variables` win over `env_files`, which replace `.env`. Raises Invalid.
+
+    If a `folder` was named, COMPOSE_FILE replaces `files`. Without `selects`, no variable chooses
+    files. `on_definition` is as in `Inputs`."""
+    given, inputs = _Variables(variables), Inputs(tree, Report(), on_definition)
+    choose = select if selects else select_as_before
+    chosen = choose(Request(files, env_files, folder), inputs, given)
+    loader, root, name = _merged(chosen, inputs, name, default_name)
     report, services = loader.report, root.entries("services")
     built = frozenset(key for key, at in services.items() if at.get("build") is keys.BUILD)
     profiles = profiles or re.split("[, ]+", loader.known.get("COMPOSE_PROFILES", ""))
@@ -56,7 +65,16 @@ def load(
     once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
     doc, place, warnings = root.plain(), root.place(), tuple(once.values())
     return Project(
-        name, loader.folder, files[0], doc, place, warnings, report.passwords, built, given.used
+        name,
+        loader.folder,
+        chosen.files[0],
+        doc,
+        place,
+        warnings,
+        report.passwords,
+        built,
+        given.used,
+        tuple(inputs.paths),
     )
 
 
@@ -64,7 +82,9 @@ def outline(
     files: Sequence[str], tree: Tree, variables: Mapping[str, str], env_files: Sequence[str]
 ) -> tuple[str, dict[str, Outline]]:
     """Return the project's name and all its services, active or not. Raises Invalid."""
-    _, root, name = _merged(files, tree, dict(variables), env_files, "", "")
+    inputs = Inputs(tree, Report())
+    chosen = select(Request(files, env_files), inputs, dict(variables))
+    _, root, name = _merged(chosen, inputs, "", "")
     return name, {
         key: Outline(
             [each.data for each in service.items("profiles")],
@@ -87,21 +107,18 @@ class _Variables(dict[str, str]):
 
 
 def _merged(
-    files: Sequence[str], tree: Tree, variables: dict[str, str], env_files: Sequence[str],
-    name: str, default_name: str,
-) -> tuple[_Loader, Value, str]:  # fmt: skip
-    folder, report = posixpath.dirname(files[0]), Report()
-    # Without a shell's PWD, the common ${PWD}/data would mount the host's /data.
-    loader = _Loader(tree, folder, ChainMap({}, variables, {"PWD": "."}), report)
-    known, root = loader.known, Value({}, FileSpot((1, 1), files[0]))
-    for file in env_files or [loader.path(".env")]:
-        read_env(loader.text(file, required=bool(env_files)), file, known, report)
-    parsed = [each for file in files for each in loader.documents(file)]
+    chosen: Selection, inputs: Inputs, name: str, default_name: str
+) -> tuple[_Loader, Value, str]:
+    files, known, report = chosen.files, chosen.known, inputs.report
+    folder = posixpath.dirname(files[0])
+    loader = _Loader(inputs, folder, known, report)
+    root = Value({}, FileSpot((1, 1), files[0]))
+    parsed = [each for file in files for each in loader.documents(file, chosen.named_at)]
     report.check()
     written = [doc["name"] for _, doc, _ in parsed if isinstance(doc, dict) and doc.get("name")]
     name = name or known.get("COMPOSE_PROJECT_NAME", "")
     name = name or substitute(str(written[-1]) if written else "", known, root, Report())
-    name = name or default_name or posixpath.basename(folder)
+    name = name or default_name or posixpath.basename(posixpath.abspath(folder))
     name = known["COMPOSE_PROJECT_NAME"] = re.sub("[^a-z0-9_-]", "", name.lower()).lstrip("_-")
     for parser, doc, place in parsed:
         for whole in parser.long(keys.PROJECT, parser.value(doc, place, place.spot)):
@@ -115,7 +132,7 @@ def _merged(
 
 @frozen
 class _Loader:
-    tree: Tree
+    inputs: Inputs
     folder: str
     known: ChainMap[str, str]
     report: Report
@@ -123,29 +140,11 @@ class _Loader:
     def path(self, relative: str) -> str:
         return posixpath.normpath(posixpath.join(self.folder, relative))
 
-    def read(self, file: str, at: Value | None, *, required: bool = True) -> bytes:
-        at = at or Value(None, FileSpot((1, 1), file))
-        try:
-            data = self.tree.read(file) if required or self.tree.names(file) is None else None
-        except OSError as error:
-            self.report.refuse(at, f"read {file}: {error.strerror}")
-            return b""
-        if data is None and required:
-            self.report.refuse(at, f"read {file}: there is no such file", "create it")
-        self.report.spend(at, len(data or b""))
-        return data or b""
-
-    def text(self, file: str, at: Value | None = None, *, required: bool = True) -> str:
-        errors: list[FieldError] = []
-        text = documents.decode(self.read(file, at, required=required), FILE_BYTES_MAX, errors)
-        self.report.errors += [evolve(error, file=file) for error in errors]
-        return text or ""
-
-    def documents(self, file: str) -> list[tuple[Parser, Any, Place]]:
+    def documents(self, file: str, at: Value | None) -> list[tuple[Parser, Any, Place]]:
         errors: list[FieldError] = []
         tags: dict[Spot, str] = {}
         try:
-            found = list(yamltext.read(self.text(file), errors, tags=tags))
+            found = list(yamltext.read(self.inputs.definition(file, at), errors, tags=tags))
         except TextError as error:
             found, errors = [], [*errors, error.error]
         self.report.errors += [evolve(error, file=file) for error in errors]
@@ -229,7 +228,7 @@ class _Loader:
         known, read = ChainMap(*self.known.maps, own, {}), dict[str, Value]()
         for each in service.items("env_file"):
             file = self.path(self._host_path(each.get("path", ""), each))
-            text = self.text(file, each, required=each.get("required", True))
+            text = self.inputs.text(file, each, required=each.get("required", True))
             read |= read_env(text, file, known, self.report, raw="format" in each.data)
         if "env_file" in service.data:
             names = [name for name in read if name not in given]
@@ -283,8 +282,8 @@ class _Loader:
         if len(given) != 1:
             self.report.refuse(at, "expected exactly one of file, environment and content")
         elif given == ["file"]:
-            data = self.read(file := self.path(self._host_path(at.data, at)), at)
-            if data and self.tree.executable(file):
+            data = self.inputs.read(file := self.path(self._host_path(at.data, at)), at)
+            if data and self.inputs.tree.executable(file):
                 found.data["executable"] = at.made(True)
         elif (text := at.data if given == ["content"] else self.known.get(at.data)) is None:
             self.report.refuse(at, f"the variable {at.data[:80]} is not set", "set it in .env")

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Collection
 
+VARIABLE_PREFIX = "COMPOSE_"  # of the variables that Compose itself follows
 # Each in Docker's order of preference.
 _FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 OVERRIDES = [f"{p}compose.override.{end}" for p in ("", "docker-") for end in ("yml", "yaml")]

@@ -38,6 +38,7 @@ class Project:
     passwords: dict[tuple[str, int, int], list[str]] = field(factory=dict, repr=False)  # of Report
     built: frozenset[str] = frozenset()  # the services that have `build`
     variables: frozenset[str] = frozenset()  # those of the command's environment that it uses
+    inputs: tuple[str, ...] = ()  # the files that were read for it
 
     def error(self, path: str, message: str, hint: str = "") -> FieldError:
         spot = self.place.find(path)

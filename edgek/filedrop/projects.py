@@ -18,7 +18,7 @@ import trio
 from attrs import define
 
 from edgek.api.manifest import Manifest
-from edgek.compose.names import files_in
+from edgek.compose.names import VARIABLE_PREFIX, files_in
 from edgek.config import Config
 from edgek.errors import Invalid
 from edgek.filedrop import upgrade, watching
@@ -38,7 +38,8 @@ class _Project:
     manifests: tuple[Manifest, ...]  # only until they are applied
     inputs: dict[str, Stamp]
     uses: frozenset[str]  # the real paths of `inputs`
-    as_docker: bool  # as in `compose.host.Host`
+    dialect: process.Dialect
+    unfollowed: str  # the warnings about variables such as COMPOSE_FILE
 
 
 class Projects:
@@ -52,7 +53,7 @@ class Projects:
         self._wall = wall
         self._built: dict[str, _Project] = {}
         self.parts: dict[str, str] = {}  # files that are not applied by themselves -> their head
-        self.unused: dict[str, str] = {}  # those that their project does not use -> a message
+        self.unused: dict[str, str] = {}  # by file, a message about what a project does not use
 
     async def resolve(self, name: str, found: Read, *, applied: bool, parse: bool) -> Read:
         """What a file counts as, given the project that it is or lies beside. `applied` says that
@@ -72,6 +73,8 @@ class Projects:
         if project is None:
             return found
         if head == name:
+            if project.unfollowed:
+                self.unused[name] = project.unfollowed
             return Read(project.seen, manifests=project.manifests)
         path = self._config.manifests_dir / name
         used = await trio.to_thread.run_sync(os.path.realpath, path) in project.uses
@@ -104,23 +107,32 @@ class Projects:
 
     async def _current(self, head: str, *, parse: bool) -> _Project | None:
         """The project as its files are now, or None while they are changing."""
-        project, as_docker = self._built.get(head), self._has_level_4()
+        project, dialect = self._built.get(head), process.Dialect(self._has_level_4())
         if project is not None:
             same, settled = await trio.to_thread.run_sync(self._compare, project)
             if not settled:
                 return None
             if same and (project.manifests or project.seen.error or not parse):
                 return project
-            as_docker = project.as_docker if same else as_docker
-        before, project = project, await self._build(head, project, as_docker)
+            dialect = project.dialect if same else dialect
+        before, project = project, await self._build(head, project, dialect)
         applied = None if before or head.endswith(tuple(KUSTOMIZATIONS)) else self._applied(head)
-        if applied and applied.hash != project.seen.hash:  # An upgrade must change no project.
-            other = await self._build(head, None, not as_docker)
-            project = other if applied.hash and other.seen.hash == applied.hash else project
+        if applied and applied.hash not in ("", project.seen.hash):
+            project = await self._as_applied(head, project, applied.hash)
         self._built[head] = project
         if before is None or (before.seen, before.uses) != (project.seen, project.uses):
             self._follow(head, project.inputs)
         return project if all(await trio.to_thread.run_sync(self._compare, project)) else None
+
+    async def _as_applied(self, head: str, project: _Project, digest: str) -> _Project:
+        """Prefer a dialect that gives what is applied, since an upgrade must change no project."""
+        for dialect in process.DIALECTS:
+            if dialect != project.dialect:
+                other = await self._build(head, None, dialect)
+                if other.seen.hash == digest:
+                    other.inputs = project.inputs | other.inputs
+                    return other
+        return project
 
     def _follow(self, head: str, inputs: Collection[str]) -> None:
         """Watches a project's files. Those beside it are looked at again after the new listing."""
@@ -134,7 +146,9 @@ class Projects:
         ages = (abs(self._wall() - one[0] / 1e9) for one in (*now.values(), *gone) if one)
         return now == project.inputs, all(age >= watching.SETTLE_S for age in ages)
 
-    async def _build(self, head: str, before: _Project | None, as_docker: bool) -> _Project:
+    async def _build(
+        self, head: str, before: _Project | None, dialect: process.Dialect
+    ) -> _Project:
         file = self._config.manifests_dir.absolute() / head
         own, root, path, name = await trio.to_thread.run_sync(_locate, file)
         built = await process.build(
@@ -144,7 +158,7 @@ class Projects:
             node=self._config.node_name,
             bytes_max=self._config.body_bytes_max,
             recursive=False,
-            as_docker=as_docker,
+            dialect=dialect,
         )
         for warning in built.warnings[:ERRORS_SHOWN_MAX]:
             log.warning("filedrop.warning file=%s %s", shown(head), shown(str(warning)))
@@ -168,7 +182,10 @@ class Projects:
                 )
                 seen = ManifestFile("", error=message, mentions=None)
             uses = frozenset(map(os.path.realpath, inputs))
-            return _Project(seen, built.manifests, inputs, uses, as_docker)
+            unfollowed = (
+                shown(str(w)) for w in built.warnings if w.path.startswith(VARIABLE_PREFIX)
+            )
+            return _Project(seen, built.manifests, inputs, uses, dialect, "; ".join(unfollowed))
 
         return await trio.to_thread.run_sync(made)
 

@@ -25,7 +25,7 @@ class Repositories:
 
     async def read(
         self, source: GitSource, secret: Mapping[str, bytes], variables: Mapping[str, bytes],
-        as_docker: bool = True,
+        dialect: process.Dialect = process.NEWEST,
     ) -> tuple[str, process.Built]:  # fmt: skip
         spec, folder = source.spec, self._config.state_dir / ".checkout"
         remove = partial(trio.to_thread.run_sync, shutil.rmtree, folder, True)
@@ -38,7 +38,7 @@ class Repositories:
                     folder / "tree", spec.path or ".", name=source.key.name,
                     namespace=spec.namespace or "default", bytes_max=self._config.body_bytes_max,
                     variables={name: v.decode(errors="replace") for name, v in variables.items()},
-                    as_docker=as_docker,
+                    dialect=dialect,
                 )  # fmt: skip
             except OSError as error:
                 raise Unavailable(f"check out the repository: {error.strerror}") from error

@@ -36,6 +36,7 @@ from edgek.gitsource.applier import Applier, Changes, Commit
 from edgek.gitsource.errors import Refused, Unreachable
 from edgek.gitsource.hiding import hidden
 from edgek.gitsource.repository import Repositories
+from edgek.sources.process import DIALECTS, Dialect
 from edgek.store.api import PutStatus, Store, Write
 from edgek.store.authors import FILE, WRITER
 from edgek.util.backoff import next_backoff_s
@@ -204,15 +205,17 @@ class _Follower:
             version = spec.variables_ref and self._version(spec.secrets()[-1])
             request = source.metadata.annotations.get(kind.SYNC)
 
-            def digest(id_: str, as_docker: bool) -> str:
+            def digest(id_: str, dialect: Dialect) -> str:
                 parts = repr((id_, spec.path, spec.namespace, version, request)).encode()
-                return blake2b(parts + b"4" * as_docker, digest_size=16).hexdigest()
+                parts += b"4" if dialect.as_docker else b""
+                parts += b"s" if dialect.selects else b""
+                return blake2b(parts, digest_size=16).hexdigest()
 
             # The applied commit is read as it was then, so that an upgrade changes no project.
-            applier, ways = self._applier(source), {digest(head, way): way for way in (False, True)}
-            as_docker = ways.get(applier.applied.hash, applier.has_level_4())
+            applier, ways = self._applier(source), {digest(head, way): way for way in DIALECTS}
+            dialect = ways.get(applier.applied.hash, Dialect(applier.has_level_4()))
             try:
-                id_, built = await self._agent.git.read(source, secret, variables, as_docker)
+                id_, built = await self._agent.git.read(source, secret, variables, dialect)
                 if not built.manifests:
                     raise Invalid(f"{spec.path or 'it'} has no objects, so nothing is deleted")
             except EdgekError as error:
@@ -223,7 +226,7 @@ class _Follower:
                 objects = {m.key: m for m in built.manifests}
                 warnings = _listed([self._hidden(str(warning)) for warning in built.warnings])
                 path = spec.path or ""
-                commit = Commit(id_, digest(id_, as_docker), objects, warnings, path, built.units)
+                commit = Commit(id_, digest(id_, dialect), objects, warnings, path, built.units)
                 self._read = (id_, self._inputs), commit
         if isinstance(found := self._read[1], EdgekError):
             raise found.with_traceback(None)

@@ -31,8 +31,11 @@ def main() -> None:
         os.chdir(root)
         tree.check(path)
         whole = recursive and os.path.isdir(path)
-        names = find.units(path, tree, warnings, recursive=True) if whole else [path]
-        found = _read(path, names, tree, warnings, objects.Options(**options), bytes_max)
+        how, names = objects.Options(**options), [path]
+        if whole:
+            environment = find.Environment(how.variables, selects=how.selects)
+            names = find.units(path, tree, warnings, recursive=True, environment=environment)
+        found = _read(path, names, tree, warnings, how, bytes_max)
         manifests = load_written(found, path, namespace=namespace)
         for name in names if whole else ():
             parts = sorted(map(os.path.relpath, find.parts(name, tree)))

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from edgek.api.files.documents import plain, tolerate_duplicates
-from edgek.compose.names import files_in, is_compose, is_compose_name
+from edgek.compose.names import VARIABLE_PREFIX, files_in, is_compose, is_compose_name
 from edgek.errors import FieldError, Invalid
 from edgek.sources.tree import Tree, kustomization_in
 
@@ -15,15 +16,32 @@ SUFFIXES = (".yaml", ".yml", ".json")
 OVERLAY = "overlay.yaml"  # as edgek.api.files.overlay.FILE
 
 
+class Environment(NamedTuple):
+    """What decides whether COMPOSE_FILE makes a folder a project. See `objects.Options`."""
+
+    variables: Mapping[str, str] = {}
+    env_files: Sequence[str] = ()
+    selects: bool = True
+
+
 def compose_files_in(folder: str) -> list[str]:
     return [os.path.normpath(os.path.join(folder, name)) for name in files_in(os.listdir(folder))]
 
 
-def units(folder: str, tree: Tree, warnings: list[FieldError], *, recursive: bool) -> list[str]:
+def units(
+    folder: str,
+    tree: Tree,
+    warnings: list[FieldError],
+    *,
+    recursive: bool,
+    environment: Environment | None = None,
+) -> list[str]:
     """The files to read, and the folders that are a kustomization or a Compose project.
 
     Raises Invalid or OSError."""
-    found = list(_walk(Path(folder), tree, warnings, recursive=recursive))
+    found = list(
+        _walk(Path(folder), tree, warnings, environment or Environment(), recursive=recursive)
+    )
     used = {part for unit in found for part in parts(unit, tree)} if found[1:] else set()
     return [unit for unit in found if os.path.realpath(unit) not in used]
 
@@ -38,7 +56,12 @@ def parts(unit: str, tree: Tree) -> set[str]:
 
 
 def _walk(
-    folder: Path, tree: Tree, warnings: list[FieldError], *, recursive: bool
+    folder: Path,
+    tree: Tree,
+    warnings: list[FieldError],
+    environment: Environment,
+    *,
+    recursive: bool,
 ) -> Iterator[str]:
     def ignore(path: Path, why: str) -> None:
         warnings.append(FieldError("", f"{path} is ignored: {why}"))
@@ -54,8 +77,10 @@ def _walk(
         if tree.root:
             raise Invalid(f"the agent does not read the overlay {folder}", hint="use kustomize")
         raise Invalid(f"-R does not choose between the overlay {folder} and its base", hint=hint)
-    project = [f for f in compose_files_in(str(folder))[:1] if _holds(f, tree) != "manifests"]
-    yield from [str(folder)] * len(project)
+    usual = [f for f in compose_files_in(str(folder))[:1] if _holds(f, tree) != "manifests"]
+    project = bool(usual) or _names_files(folder, tree, warnings, environment, recursive=recursive)
+    if project:
+        yield str(folder)
     for path in sorted(p for p in folder.iterdir() if not p.is_dir()):
         if path.suffix.lower() == ".txt" and Path(path.stem).suffix.lower() in SUFFIXES:
             ignore(path, f"rename it to {path.stem} if it is a manifest")
@@ -70,13 +95,44 @@ def _walk(
             elif not project:
                 ignore(path, "it has no apiVersion and no kind")
     # The folders of a Compose project hold its configuration and its data.
-    for path in sorted(folder.iterdir()) if recursive and not project else ():
+    for path in sorted(folder.iterdir()) if recursive and not usual else ():
         if path.is_dir() and not path.name.startswith("."):
             if path.is_symlink():
                 tree.check(str(path))
                 ignore(path, "it is a link to a folder, so name it with -f")
             else:
-                yield from _walk(path, tree, warnings, recursive=True)
+                yield from _walk(path, tree, warnings, environment, recursive=True)
+
+
+def _names_files(
+    folder: Path,
+    tree: Tree,
+    warnings: list[FieldError],
+    environment: Environment,
+    *,
+    recursive: bool,
+) -> bool:
+    """Return whether COMPOSE_FILE makes a project of a folder without a usual Compose file."""
+    variables, env_files, selects = environment
+    is_given = any(name.startswith(VARIABLE_PREFIX) for name in variables)
+    if not (is_given or env_files or os.path.isfile(folder / ".env")):
+        return False
+    from edgek.compose import selection
+
+    files = selection.files_for(selection.Request((), env_files, str(folder)), tree, variables)
+    if not any(map(os.path.isfile, files)):
+        return False
+    top, home = Path(os.path.abspath(folder)), Path(os.path.abspath(files[0])).parent
+    if selection.FILE in variables and not home.is_relative_to(top):
+        return False  # The shell's variable is about another folder.
+    if recursive and home != top:  # The walk comes to that folder by itself.
+        message = f"is not used for {folder}, because its first file is in another folder"
+        warnings.append(FieldError(selection.FILE, message, f"set it in a .env beside {files[0]}"))
+        return False
+    if not selects:
+        message = f"in {folder}, it {selection.NOT_YET}"
+        warnings.append(FieldError(selection.FILE, message, selection.HOW_TO_FOLLOW))
+    return selects
 
 
 def _holds(file: str, tree: Tree) -> str:

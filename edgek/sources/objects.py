@@ -15,6 +15,7 @@ from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in
 
 if TYPE_CHECKING:
     from edgek.compose.host import Host
+    from edgek.compose.project import Project
 
 
 class Options(NamedTuple):
@@ -30,6 +31,8 @@ class Options(NamedTuple):
     node: str = ""
     survey: Callable[[str], Host] | None = None  # It takes the namespace.
     as_docker: bool = True  # as in Host, if there is no `survey`
+    selects: bool = True  # Variables such as COMPOSE_FILE choose files.
+    on_definition: Callable[[str], None] | None = None  # as in `Inputs`
     warns: bool = True  # of how the services would run, and not only of how the files are read
 
 
@@ -45,7 +48,7 @@ def read(path: str, tree: Tree, warnings: list[FieldError], options: Options) ->
         files = find.compose_files_in(path)
         for override in names.OVERRIDES:
             tree.note(os.path.join(path, override))
-        return compose(files, tree, warnings, options)
+        return compose(files, tree, warnings, options, path)
     data = tree.needed(path)
     if is_compose(path, data):
         return compose([path], tree, warnings, options)
@@ -62,21 +65,40 @@ def is_compose(file: str, data: bytes) -> bool:
 
 
 def compose(
-    files: Sequence[str], tree: Tree, warnings: list[FieldError], options: Options
+    files: Sequence[str], tree: Tree, warnings: list[FieldError], options: Options, folder: str = ""
+) -> list[Written]:
+    return translated(load(files, tree, options, folder), tree, warnings, options)
+
+
+def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Project:
+    """Load a Compose project. If its `folder` was named, `files` are the usual ones in that."""
+    from edgek.compose import loading
+
+    return loading.load(
+        files,
+        tree,
+        options.variables,
+        name=options.name,
+        profiles=options.profiles,
+        default_name=options.default_name,
+        env_files=options.env_files,
+        without=options.without,
+        folder=folder,
+        selects=options.selects,
+        on_definition=options.on_definition,
+    )
+
+
+def translated(
+    project: Project, tree: Tree, warnings: list[FieldError], options: Options
 ) -> list[Written]:
     from edgek.compose.draft import Site, dns_name
     from edgek.compose.host import Host
-    from edgek.compose.loading import load
     from edgek.compose.translate import translate
 
-    folder = os.path.abspath(os.path.dirname(files[0]))
-    project = load(
-        files, tree, options.variables, name=options.name, profiles=options.profiles,
-        default_name=options.default_name or os.path.basename(folder), env_files=options.env_files,
-        without=options.without,
-    )  # fmt: skip
     warnings += project.warnings
     survey = options.survey or (lambda _: Host(as_docker=options.as_docker))
     host = survey(dns_name(project.name))
-    site = Site(tree, folder if options.host_paths else None, options.node, host)
+    folder = os.path.abspath(project.folder) if options.host_paths else None
+    site = Site(tree, folder, options.node, host)
     return translate(project, site, warnings if options.warns else [])

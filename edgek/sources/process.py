@@ -33,6 +33,22 @@ class Built(NamedTuple):
     units: Mapping[str, list[str]] = {}  # what was read of a tree, with a kustomization's parts
 
 
+class Dialect(NamedTuple):
+    """How Compose files are read. A project keeps an earlier version's way until it changes."""
+
+    as_docker: bool = True  # Both are as in `objects.Options`.
+    selects: bool = True
+
+
+NEWEST = Dialect()
+DIALECTS = (
+    NEWEST,
+    Dialect(as_docker=False),
+    Dialect(selects=False),
+    Dialect(as_docker=False, selects=False),
+)
+
+
 def file_of(manifest: Manifest) -> str:
     return getattr(manifest.place.spot, "file", "")
 
@@ -47,7 +63,7 @@ async def build(
     recursive: bool = True,
     variables: Mapping[str, str] | None = None,
     node: str = "",
-    as_docker: bool = True,
+    dialect: Dialect = NEWEST,
 ) -> Built:
     """Reads a file or a tree, and nothing outside `root`. An empty result is an error.
 
@@ -58,7 +74,7 @@ async def build(
     question = [
         os.path.join(os.getcwd(), root),
         path,
-        {**options, "as_docker": as_docker},
+        {**options, **dialect._asdict()},
         namespace,
         bytes_max,
         recursive,

@@ -46,8 +46,8 @@ class FakeGit:
     async def head(self, spec, secret):
         return (await self._tip(spec))[0]
 
-    async def read(self, source, secret, variables, as_docker):
-        self.as_docker = as_docker
+    async def read(self, source, secret, variables, dialect):
+        self.as_docker, self.selects = dialect
         commit, text = await self._tip(source.spec)
         self.fetches, self.secrets = self.fetches + 1, (secret, variables)
         file = "apps/web.yaml"

@@ -13,7 +13,7 @@ from edgek.classes import frozen
 from edgek.cli.adopt import compare
 from edgek.cli.adopt.docker import Container
 from edgek.cli.failure import Failure
-from edgek.compose import loading
+from edgek.compose import loading, selection
 from edgek.compose.project import Project
 from edgek.document import Doc
 from edgek.sources import find
@@ -96,8 +96,9 @@ def _read(
     ]
     differences += (f"{each}: it is not in the files" for each in {*running} - {*defined, *without})
     folder = os.path.dirname(files[0])
+    request = selection.Request(find.compose_files_in(folder), env_files, folder)
     flags = {
-        "-f": [folder] if files == find.compose_files_in(folder) else files,
+        "-f": [folder] if files == selection.files_for(request, Tree(), variables) else files,
         "-p": [name] * (name != usual), "--profile": profiles, "--without": left_out,
         "--env-file": [file for file in env_files if env_files != [f"{folder}/.env"]],
     }  # fmt: skip

@@ -87,14 +87,15 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
         host_paths=bool(node) or ctx.command.name in _WITHOUT_AGENT,
         survey=partial(_survey, node) if asks else None, warns=verb != "delete",
     )  # fmt: skip
-    found = objects.compose(files, tree, warnings, options)
+    project = objects.load(files, tree, options, file if os.path.isdir(file) else "")
+    found = objects.translated(project, tree, warnings, options)
     if asks and node:
         _check_home(found)
     if verb == "apply" and node and os.access(_DOCKER, os.W_OK):
         from edgek.cli.adopt import docker
 
         host = surveyed()[found[0].value["metadata"]["name"]]
-        docker.refuse_its_data(os.path.dirname(files[0]), is_new=not (host.claims or host.runs))
+        docker.refuse_its_data(project.folder, is_new=not (host.claims or host.runs))
     return found
 
 

@@ -80,8 +80,11 @@ def inside(folder: Path, *, recursive: bool = False) -> list[str]:
     from edgek.sources.tree import Tree
 
     warnings: list[FieldError] = []
+    environment = find.Environment(os.environ, _of_command().get("edgek.env_file", ()))
     try:
-        found = find.units(str(folder), Tree(), warnings, recursive=recursive)
+        found = find.units(
+            str(folder), Tree(), warnings, recursive=recursive, environment=environment
+        )
     except Invalid as invalid:
         raise Failure(
             "\n".join(map(str, invalid.errors)) or invalid.message, invalid.hint

@@ -192,3 +192,25 @@ async def test_an_upgrade_changes_a_project_only_when_it_is_saved(world, monkeyp
         assert not marks()
         (world.directory / "blog.yaml").touch()
         await world.until(lambda: "edgek.dev/restart" in marks())
+
+
+async def test_an_upgrade_tells_of_compose_file_and_follows_it_at_the_next_change(world, tmp_path):
+    def image():
+        (doc,) = world.store.list("Deployment").docs
+        return doc["spec"]["template"]["spec"]["containers"][0]["image"]
+
+    project = tmp_path / "blog"
+    write(project, {"compose.yaml": "services: {web: {image: plain}}"})
+    (world.directory / "blog").symlink_to(project)
+    async with world.agent(DEADLINE_S):  # An earlier version leaves the same record.
+        await world.state_is("blog/compose.yaml", "Applied")
+    write(project, {".env": "COMPOSE_FILE=compose.yaml:prod.yaml"})
+    write(project, {"prod.yaml": "services: {web: {image: prod}}"})
+    async with world.agent(DEADLINE_S):
+        await world.drop.level()
+        assert "COMPOSE_FILE: is not followed yet" in str(world.drop.status())
+        assert image() == "plain"
+        (project / "compose.yaml").touch()
+        await world.until(lambda: image() == "prod" and len(world.drop.status()) == 1)
+        write(project, {"prod.yaml": "services: {web: {image: newer}}"})
+        await world.until(lambda: image() == "newer")

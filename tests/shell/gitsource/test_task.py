@@ -21,6 +21,7 @@ from edgek.filedrop.commits import Committer
 from edgek.gitsource.errors import Refused, Unreachable
 from edgek.gitsource.hiding import hidden
 from edgek.gitsource.task import Sources
+from edgek.sources.process import Dialect
 from edgek.store.api import Allocate, Apply, Delete, Replace, Scale
 from tests.fakes.store import MemoryStore
 from tests.support.controllerkit import deployment_yaml, service_yaml
@@ -469,3 +470,16 @@ async def test_the_wait_for_a_home_node_is_as_old_as_its_absence():
         it.cache.present(NodeLiveness(away={"n": Away(trio.current_time() - 20)}))
         assert "waiting for its home node n" in it.verdict().reason
         assert it.verdict().since_s == pytest.approx(20)
+
+
+async def test_a_commit_from_before_compose_file_was_followed_is_read_as_it_was(monkeypatch):
+    with monkeypatch.context() as older:
+        older.setattr("edgek.gitsource.task.Dialect", lambda _: Dialect(selects=False))
+        async with following(maps("a")) as it:
+            assert not it.git.selects
+    before = it.store.revision()
+    async with it.agent():
+        assert await it.rests()
+        assert (it.git.selects, it.store.revision()) == (False, before)
+        await it.push(maps("b"))
+        assert it.git.selects

@@ -1,0 +1,50 @@
+"""Reads the files of one Compose project, and lists those that were read."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from edgek.api.files import documents
+from edgek.api.files.places import FileSpot
+from edgek.classes import Factory, evolve, frozen
+from edgek.compose.project import Tree
+from edgek.compose.values import Report, Value
+from edgek.errors import FieldError
+
+
+@frozen
+class Inputs:
+    """All that loads a project reads through this. Errors go to the report."""
+
+    tree: Tree
+    report: Report
+    on_definition: Callable[[str], None] | None = None  # It is told each file of `definition`.
+    paths: list[str] = Factory(list)
+
+    def read(self, file: str, at: Value | None, *, required: bool = True) -> bytes:
+        at = at or Value(None, FileSpot((1, 1), file))
+        try:
+            data = self.tree.read(file) if required or self.tree.names(file) is None else None
+        except OSError as error:
+            self.report.refuse(at, f"read {file}: {error.strerror}")
+            return b""
+        if data is None and required:
+            self.report.refuse(at, f"read {file}: there is no such file", "create it")
+        if data is not None and file not in self.paths:
+            self.paths.append(file)
+        self.report.spend(at, len(data or b""))
+        return data or b""
+
+    def text(self, file: str, at: Value | None = None, *, required: bool = True) -> str:
+        errors: list[FieldError] = []
+        data = self.read(file, at, required=required)
+        text = documents.decode(data, documents.FILE_BYTES_MAX, errors)
+        self.report.errors += [evolve(error, file=file) for error in errors]
+        return text or ""
+
+    def definition(self, file: str, at: Value | None = None, *, required: bool = True) -> str:
+        """Read a file that decides what else is read and mounted: a Compose file, or `.env`."""
+        text = self.text(file, at, required=required)
+        if self.on_definition and "\0" not in file:
+            self.on_definition(file)
+        return text
