@@ -7,12 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import saved
+from edgek.api import config_references, saved
 from edgek.api.codec import unstructure
 from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
-from edgek.api.kinds.certificate import Certificate, implied_secret
-from edgek.api.kinds.gateway import Gateway
+from edgek.api.kinds.certificate import Certificate
 from edgek.api.kinds.gitsource import SECRETS_NAMESPACE, GitSource
 from edgek.api.kinds.ingress import Ingress
 from edgek.api.kinds.issuer import CLUSTER_NAMESPACE, ClusterIssuer, Issuer
@@ -75,25 +74,9 @@ def lost_with(obj: Object, snapshot: Snapshot) -> Iterator[str]:
 def named_by(obj: Object) -> Iterator[ObjectKey]:
     """Yield the Secrets that an object names, if it has no pods."""
     doc = unstructure(obj)
-    names = [*_names("", doc.get("spec")), *_names("secrets", doc.get("imagePullSecrets"))]
-    if isinstance(obj, Gateway):
-        yield from obj.secrets()
-    elif isinstance(obj, Ingress):
-        names += (implied_secret(obj) for tls in obj.spec.tls if not tls.secret_name)
-        marks = obj.metadata.annotations
-        names += (marks[k].rpartition("/")[2].strip() for k in marks if k.endswith("/auth-secret"))
-    yield from (ObjectKey(Secret.KIND, obj.key.namespace, name) for name in names if name)
-
-
-def _names(field: str, value: object) -> Iterator[str]:
-    """It goes by the form of a reference, so that it also covers the kinds that are added later."""
-    if isinstance(value, str) and field in ("secret", "secretName"):
-        yield value
-    elif isinstance(value, list | tuple):
-        for item in value:
-            yield from _names(field, item)
-    elif isinstance(value, dict):
-        if "secret" in field.lower() or "key" in value or value.get("kind") == Secret.KIND:
-            yield str(value.get("name", ""))
-        for name, item in value.items():
-            yield from _names(name, item)
+    if isinstance(obj, Ingress):
+        found = config_references.of_document(doc)
+    else:  # The field `secrets` of a ServiceAccount gives no access to them.
+        fields = {name: doc.get(name) for name in ("spec", "imagePullSecrets")}
+        found = config_references.of_field(fields, obj.key.namespace)
+    yield from (ObjectKey(*named) for named in found if named.kind == Secret.KIND)

@@ -8,10 +8,11 @@ new of the agent.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cache
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from edgek.api import config_references
 from edgek.document import Document
 
 CLAIM, VOLUME = "PersistentVolumeClaim", "PersistentVolume"
@@ -34,12 +35,6 @@ _NEVER_BY_COMMAND = {
     "Node": "it is a host",
 }
 _OF_PROJECT = {"Secret": "the password for", "VolumeReplica": "a copy of"}
-# Owners come before what they own.
-_USERS = ("CronJob", "Deployment", "StatefulSet", "DaemonSet", "Job", "ReplicaSet", "Pod")
-_REFERENCES = {
-    **dict.fromkeys(("configMap", "configMapRef", "configMapKeyRef"), "ConfigMap"),
-    **dict.fromkeys(("secret", "secretRef", "secretKeyRef", "imagePullSecrets"), "Secret"),
-}
 
 
 class Kept(NamedTuple):
@@ -172,26 +167,52 @@ def _users(
     docs: Callable[[str, str], Sequence[Document]], namespace: str, going: set[str]
 ) -> dict[tuple[str, str], str]:
     """Map the kind and name of each ConfigMap and Secret that is in use to its first user."""
-    found: list[tuple[str, Any]] = []
-    for doc in (doc for kind in _USERS for doc in docs(kind, namespace)):
-        meta, user = doc["metadata"], f"{doc['kind']} {doc['metadata']['name']}"
+    found: dict[tuple[str, str], str] = {}
+    for doc in _possible_users(docs, namespace):
+        meta = doc["metadata"]
         if meta.get("uid") in going or any(ref["uid"] in going for ref in _owners(doc)):
             going.add(meta.get("uid", ""))
         elif not _has_ended(doc):
-            found += [(user, doc["spec"]), (f"the last good template of {user}", _good(meta))]
-    return {used: user for user, spec in reversed(found) for used in _named(spec)}
+            for used, user in _uses(doc, namespace).items():
+                if used.namespace == namespace:
+                    found.setdefault((used.kind, used.name), user)
+    return found
+
+
+def _possible_users(
+    docs: Callable[[str, str], Sequence[Document]], namespace: str
+) -> Iterator[Document]:
+    for kind in config_references.USERS:
+        # A command's user may be allowed to list this namespace alone.
+        everywhere = docs(kind, "") if kind in config_references.ACROSS_NAMESPACES else ()
+        yield from everywhere or docs(kind, namespace)
+
+
+def _uses(doc: Document, namespace: str) -> dict[config_references.Named, str]:
+    """Map all that an object uses to the name of the user, as seen from `namespace`."""
+    meta = doc["metadata"]
+    where = "" if meta.get("namespace") in (None, "", namespace) else f"{meta['namespace']}/"
+    user = f"{doc['kind']} {where}{meta['name']}"
+    found = dict.fromkeys(config_references.of_document(doc), user)
+    for record in _updates(meta) if "template" in doc.get("spec", {}) else ():
+        for field, which in (("good", "last good"), ("new", "pending")):
+            for used in config_references.of_field(record.get(field), namespace):
+                found.setdefault(used, f"the {which} template of {user}")
+    return found
 
 
 def _has_ended(doc: Document) -> bool:
     """Whether it is a finished pod or Job, or a ReplicaSet that is only a Deployment's history."""
+    if doc["kind"] not in ("Pod", "Job", "ReplicaSet"):
+        return False  # A BackupSchedule has the phase of its last run.
     status = doc.get("status") or {}
     true = {c["type"] for c in status.get("conditions") or () if c["status"] == "True"}
     is_history = doc["kind"] == "ReplicaSet" and _owners(doc) and doc["spec"].get("replicas") == 0
     return bool(is_history or {status.get("phase"), *true} & {"Succeeded", "Failed", "Complete"})
 
 
-def _good(meta: Document) -> list[Any]:
-    """The templates that a rollback may return to. Until the latest update has passed, that of any
+def _updates(meta: Document) -> list[Document]:
+    """Return the records whose templates may still run. Until the latest update has passed, any
     node's record may be chosen (`updates.merged`)."""
     notes = meta.get("annotations") or {}
     records = [json.loads(text) for key, text in notes.items() if key.startswith(UPDATE)]
@@ -199,15 +220,4 @@ def _good(meta: Document) -> list[Any]:
     ended = [
         one for one in records if one["number"] == latest and one["state"] in ("Passed", "Off")
     ]
-    return [one["good"] for one in ended or records]
-
-
-def _named(value: Any, field: str = "") -> Iterator[tuple[str, str]]:
-    if isinstance(value, list | tuple):
-        for each in value:
-            yield from _named(each, field)
-    elif isinstance(value, Mapping):
-        if field in _REFERENCES:
-            yield _REFERENCES[field], value.get("name") or value.get("secretName", "")
-        for key, each in value.items():
-            yield from _named(each, key)
+    return ended or records

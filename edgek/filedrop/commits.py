@@ -7,7 +7,7 @@ error that the caller retries, and never deletes the wrong object.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 
 from attrs import evolve
 
@@ -15,15 +15,16 @@ from edgek.admission import gate
 from edgek.admission.batch import Batch
 from edgek.admission.request import field_errors
 from edgek.admission.reserved import RECORDS_NAMESPACE, is_ensured
-from edgek.api import levels, pruning
+from edgek.api import config_references, levels, pruning
 from edgek.api.cluster import Member
-from edgek.api.codec import structure_lenient
+from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
 from edgek.cache.cache import Cache
 from edgek.config import Config
 from edgek.controllers.lifecycle.namespace import content_kinds
 from edgek.controllers.runtime import writes
+from edgek.document import Document
 from edgek.errors import Conflict, EdgekError, FieldError, Invalid, Unavailable
 from edgek.filedrop import core, records
 from edgek.filedrop.core import Applied, Elsewhere, Keyed
@@ -157,9 +158,12 @@ class Committer:
         going = {write.key for write in found}
         return [*(w for w in self._disown(owners) if w.key not in going), *found]
 
-    def awaited(self, listed: Iterable[ObjectKey] = ()) -> Callable[[ObjectKey], str]:
+    def awaited(
+        self, listed: Iterable[ObjectKey] = (), arriving: Collection[Manifest] = ()
+    ) -> Callable[[ObjectKey], str]:
         """A function that completes "It is kept until ..." as things are now, or returns "" if the
-        object may be deleted. The `listed` objects count as content of their Namespaces."""
+        object may be deleted. The `listed` objects count as content of their Namespaces. Those
+        `arriving` in the same commit count as users of ConfigMaps and Secrets."""
         store, presence = self._store, self._cache.snapshot.presence
         filled = {key.namespace for key in listed}
 
@@ -167,10 +171,13 @@ class Committer:
             stored = (store.list(cls.KIND, name, limit=1).docs for cls in content_kinds())
             return name not in filled and not any(stored)
 
-        cluster = pruning.Cluster(
-            lambda kind, namespace: store.list(kind, namespace).docs, is_empty=is_empty,
-            behind={*presence.away, *presence.back}, unheard=presence.unheard,
-        )  # fmt: skip
+        def docs(kind: str, namespace: str) -> list[Document]:
+            users = arriving if kind in config_references.USERS else ()
+            new = (m for m in users if m.key.kind == kind and namespace in ("", m.key.namespace))
+            return [*store.list(kind, namespace).docs, *(unstructure(m.obj) for m in new)]
+
+        behind = {*presence.away, *presence.back}
+        cluster = pruning.Cluster(docs, is_empty=is_empty, behind=behind, unheard=presence.unheard)
 
         def until(key: ObjectKey) -> str:
             doc = None if is_ensured(key) else store.get(key)

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
+from edgek.api.config_references import ACROSS_NAMESPACES
 from edgek.api.meta import ObjectKey
 from edgek.classes import field, frozen
 
@@ -163,7 +164,8 @@ def location(name: str, directory: str, linked: Mapping[str, str] | None) -> str
 
 def may_release(changed: ObjectKey, kept: Iterable[ObjectKey]) -> bool:
     """Whether a change of one object can end the reason why one of the others is kept."""
-    anywhere = not changed.namespace or changed.kind in ("PersistentVolumeClaim", "StatefulSet")
+    far_reaching = ("PersistentVolumeClaim", "StatefulSet", *ACROSS_NAMESPACES)
+    anywhere = not changed.namespace or changed.kind in far_reaching
     return any(anywhere or changed.namespace == (key.namespace or key.name) for key in kept)
 
 

@@ -100,7 +100,7 @@ class Applier:
         (action,) = core.plan(
             {before.file: core.ManifestFile(commit.digest, tuple(wanted))},
             {before.file: before}, before.directory, again={before.file},
-            is_kept=self._awaited(wanted),
+            is_kept=self._awaited(wanted, wanted.values() if only is None else ()),
         )  # fmt: skip
         assert isinstance(action, core.Apply)  # A source has fewer objects than the plan's limit.
         # The record of an earlier release omits the kustomizations, so it is written again.
@@ -159,11 +159,13 @@ class Applier:
         is_needed = manifest.key in due or await self.drift(manifest) == _FIXED
         return old["metadata"]["uid"] if is_needed else ""
 
-    def _awaited(self, listed: Collection[ObjectKey]) -> Callable[[ObjectKey], str]:
+    def _awaited(
+        self, listed: Collection[ObjectKey], arriving: Collection[Manifest] = ()
+    ) -> Callable[[ObjectKey], str]:
         """As `Committer.awaited`, with the reasons that only a GitSource has."""
         if not self._source.spec.prune:
             return lambda _: "spec.prune is true"
-        rule, others = self._committer.awaited(listed), self.elsewhere
+        rule, others = self._committer.awaited(listed, arriving), self.elsewhere
         return lambda key: f"it has also left {others[key]}" if key in others else rule(key)
 
     def kept(self) -> list[str]:

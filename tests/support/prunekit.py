@@ -35,6 +35,18 @@ def deployment(name, config):
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta, "spec": spec}
 
 
+def gateway(certificate, namespace="default"):
+    """A Gateway that names a Secret of the namespace default."""
+    tls = {"certificateRefs": [{"name": certificate, "namespace": "default"}]}
+    listener = {"name": "https", "port": 443, "protocol": "HTTPS", "tls": tls}
+    return {
+        "apiVersion": "gateway.networking.k8s.io/v1",
+        "kind": "Gateway",
+        "metadata": {"name": "door", "namespace": namespace},
+        "spec": {"gatewayClassName": "edgek", "listeners": [listener]},
+    }
+
+
 def record(number, state, config, node="a"):
     """The annotation of an update whose last good template uses that ConfigMap."""
     stated = {"number": number, "state": state, "since": 0, "undone": [], "good": template(config)}

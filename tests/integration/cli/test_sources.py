@@ -196,6 +196,17 @@ async def test_a_prune_keeps_what_is_marked_or_used(edgek, folder):
     assert "shop" in names(edgek, "Namespace", "")
 
 
+async def test_a_prune_keeps_a_certificate_until_its_gateway_goes_too(edgek, folder):
+    file, gateway = folder / "a.yaml", prunekit.gateway("tls", "shop")
+    file.write_text(prunekit.text(prunekit.SHOP, gateway, prunekit.secret("tls")) + config_map("a"))
+    await edgek("apply", "-f", file, "--prune")
+    file.write_text(prunekit.text(prunekit.SHOP, gateway) + config_map("a"))
+    out = await edgek("apply", "-f", file, "--prune")
+    assert "secret/tls kept: Gateway shop/door still uses it" in out
+    file.write_text(config_map("a"))
+    assert "secret/tls pruned" in await edgek("apply", "-f", file, "--prune")
+
+
 async def test_a_project_keeps_what_is_marked_or_used(edgek, folder):
     configs = "configs: {page: {content: hello}}\n"
     services = "services: {web: {image: web, configs: [page]}, old: {image: old}}"

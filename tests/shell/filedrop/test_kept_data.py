@@ -9,7 +9,7 @@ from edgek.filedrop import task
 from edgek.store.api import Allocate, Create, Delete, Replace
 from tests.shell.filedrop.test_task import directory, manifest, quick, world  # noqa: F401
 from tests.support import storagekit
-from tests.support.prunekit import MARKED, SHOP, pod, secret, text
+from tests.support.prunekit import MARKED, SHOP, gateway, pod, secret, text
 
 pytestmark = pytest.mark.slow
 
@@ -210,6 +210,20 @@ async def test_marked_and_used_objects_stay_until_their_reasons_end(world):  # n
         await world.store.commit([Replace(flux, secret("flux"))])
         await world.until(lambda: not lives(world, flux))
         assert len(world.store.list("Secret").docs) == len(MARKED) - 1
+
+
+async def test_a_certificate_stays_for_a_gateway_that_arrives_as_it_leaves(world):  # noqa: F811
+    certificate = ObjectKey("Secret", "default", "tls")
+    async with world.agent():
+        world.write("a.yaml", text(SHOP, secret("tls")))
+        await world.state_is("a.yaml", "Applied")
+    world.write("a.yaml", text(SHOP, gateway("tls", "shop")))
+    async with world.agent():
+        await world.rest()
+        assert lives(world, certificate)
+        assert "until Gateway shop/door no longer uses it" in world.state("a.yaml").message
+        await world.store.commit([Delete(ObjectKey("Gateway", "shop", "door"))])
+        await world.until(lambda: not lives(world, certificate))
 
 
 async def finish(place, key):

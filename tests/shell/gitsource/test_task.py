@@ -28,7 +28,7 @@ from tests.support.controllerkit import deployment_yaml, service_yaml
 from tests.support.gatewaykit import gateway_class
 from tests.support.gitkit import FakeGit, gitsource, maps
 from tests.support.jobkit import job_doc
-from tests.support.prunekit import MARKED, deployment, pod, record
+from tests.support.prunekit import MARKED, deployment, gateway, pod, record, secret
 from tests.support.prunekit import text as text_of
 
 POLL_S = 11
@@ -228,6 +228,17 @@ async def test_marked_objects_stay():
         assert len(it.store.list("Secret").docs) == len(it.status().kept) == len(MARKED)
         assert "remove its mark argocd.argoproj.io/sync-options" in it.status().kept[0]
         assert await it.rests()
+
+
+async def test_a_certificate_stays_for_a_gateway_that_arrives_as_it_leaves():
+    async with following(SHOP + text_of(secret("tls"))) as it:
+        await it.push(SHOP + text_of(gateway("tls", "shop")))
+        assert it.status().kept == (
+            "Secret default/tls is kept until Gateway shop/door no longer uses it",
+        )
+        assert await it.rests()
+        await it.push(SHOP)
+        assert not it.store.list("Secret").docs
 
 
 async def test_configuration_stays_for_a_rollback_and_goes_without_a_poll():

@@ -135,6 +135,19 @@ def test_every_way_to_name_configuration_counts():
     assert cluster.users("default").keys() == read | {("Secret", "pull")}
 
 
+@pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
+def test_a_schedule_keeps_its_password_between_runs(phase):
+    schedule = doc("BackupSchedule", "offsite", "", secretRef={"name": "x"})
+    schedule["status"] = {"phase": phase}
+    assert "BackupSchedule offsite" in kept(secret("x", "kube-system"), [schedule], agent=True)
+
+
+def test_the_template_that_a_group_is_trying_keeps_its_configuration():
+    ((key, text),) = record(2, updates.PROBATION, "old").items()
+    web = updated({key: json.dumps(json.loads(text) | {"new": template("x")})})
+    assert "the pending template of Deployment web" in kept(MAP, [web], agent=True)
+
+
 def test_it_repeats_constants_so_that_the_cli_need_not_import_attrs():
     made = {persistentvolume.PROVISIONED_BY, persistentvolume.EPOCH}
     repeated = pruning.HOME, pruning.PROJECT, pruning.UPDATE, pruning.PROVISIONED
