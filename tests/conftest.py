@@ -7,8 +7,10 @@ EDGEK_EXAMPLES=N gives every property test N percent of its examples; a large N 
 import gc
 import math
 import os
+import shutil
 import signal
 import subprocess
+import traceback
 import zlib
 from collections import Counter
 from pathlib import Path
@@ -96,6 +98,31 @@ def pytest_runtest_protocol(item, nextitem):
     finally:
         if nextitem is None or nextitem.path != item.path:
             isolation.unlock()
+
+
+def missing_program(error: BaseException) -> str:
+    """Return the program that could not be started, if that is the only cause of `error`."""
+    if isinstance(error, BaseExceptionGroup):
+        programs = [missing_program(each) for each in error.exceptions]
+        return programs[0] if all(programs) else ""
+    if not isinstance(error, FileNotFoundError):
+        return ""
+    name = str(error.filename)
+    raised_in = traceback.extract_tb(error.__traceback__)[-1].filename
+    is_missing = raised_in == subprocess.__file__ and "/" not in name and not shutil.which(name)
+    return name if is_missing else ""
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item, call):
+    """Skip a test that lacks a program, but only if scripts/test could not install everything."""
+    report = yield
+    if report.failed and call.excinfo and os.environ.get("EDGEK_SKIP_MISSING"):
+        program = missing_program(call.excinfo.value)
+        if program:
+            report.outcome = "skipped"
+            report.longrepr = (str(item.path), item.location[1] + 1, f"needs {program}")
+    return report
 
 
 def listed_as_long() -> set[str]:

@@ -2,15 +2,12 @@
 
 CLIENTS="kubernetes-helm=4 kubernetes-client=1.34 rclone prometheus k9s=0.50"
 
-# clients_ensure: without micromamba, or if it fails, the tests use what is on PATH or skip.
+# clients_ensure: without micromamba, the tests use what is on PATH or skip.
 clients_ensure() {
   [ "$(cat .clients/wanted 2>/dev/null)" != "$CLIENTS" ] || return 0
   command -v micromamba >/dev/null || return 0
   echo "installing from conda-forge: $CLIENTS" >&2
   rm -rf .clients
-  if timeout 300 micromamba create -q -y -p "$PWD/.clients" -c conda-forge $CLIENTS >&2; then
-    echo "$CLIENTS" >.clients/wanted
-  else
-    echo "micromamba failed: tests that need these programs may be skipped" >&2
-  fi
+  timeout 300 micromamba create -q -y -p "$PWD/.clients" -c conda-forge $CLIENTS >&2 || return 1
+  echo "$CLIENTS" >.clients/wanted
 }

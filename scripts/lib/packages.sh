@@ -13,6 +13,10 @@ packages_ensure() {
     dpkg-query -W -f '${db:Status-Abbrev}' "$p" 2>/dev/null | grep -q '^ii' || missing+=("$p")
   done
   [ ${#missing[@]} -eq 0 ] && return 0
+  if ! command -v apt-get >/dev/null; then
+    echo "there is no apt-get to install these Debian packages: ${missing[*]}" >&2
+    return 1
+  fi
   if [ "$(id -u)" != 0 ]; then
     echo "missing Debian packages: ${missing[*]} (run as root, or: sudo apt-get install ${missing[*]})" >&2
     return 1
@@ -22,6 +26,18 @@ packages_ensure() {
   apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null 2>&1 && return 0
   apt-get update -qq >&2
   apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+}
+
+# if_possible COMMAND…: an installation that the tests can do without. If it fails for root with
+# CI=true, the script ends, because a run that skips tests must not pass there.
+if_possible() {
+  "$@" && return 0
+  if [ "${CI:-}" = true ] && [ "$(id -u)" = 0 ]; then
+    echo "an installation failed, and CI=true does not allow skipping the tests that need it" >&2
+    exit 1
+  fi
+  echo "going on without it: the tests that need it will be skipped" >&2
+  export EDGEK_SKIP_MISSING=yes
 }
 
 # server_ensure NAME [PACKAGE [SERVICE]]: install the server NAME without leaving its service running.

@@ -5,6 +5,7 @@
 readable_or_rerun() {
   [ "$(id -u)" = 0 ] || return 0
   setpriv --reuid=65534 --regid=65534 --clear-groups test -r "$PWD/pyproject.toml" && return 0
+  unshare --mount true 2>/dev/null || return 0  # Without mounts, the tests with agents are skipped.
   local place code=0
   place="/srv/edgek-checkout-$(printf %s "$PWD" | cksum | cut -d' ' -f1)"
   echo "other users cannot read $PWD: running from a bind mount at $place" >&2

@@ -7,11 +7,21 @@ stages_begin() {
   mkdir -p "$stages_folder"
 }
 
+# timed NAME COMMAND…: in a whole run, notes for the report when the command began and how long it took.
+timed() {
+  local began=$SECONDS
+  "${@:2}"
+  local code=$?
+  [ -z "${stages_folder:-}" ] ||
+    printf '%5d s %s, from second %d\n' $((SECONDS - began)) "$1" "$began" >> "$stages_folder/steps.txt"
+  return "$code"
+}
+
 # stage NAME PYTEST ARGUMENTS…: a failure does not keep the next stage from running.
 stage() {
   local code=0
   echo "=== $1, after $((SECONDS / 60)) min $((SECONDS % 60)) s"
-  .venv/bin/python -m pytest -q -o faulthandler_timeout=1200 \
+  timed "stage $1" .venv/bin/python -m pytest -q -rfE -o faulthandler_timeout=1200 \
     "--record=$stages_folder/$1.jsonl" "${@:2}" 9>&- || code=$?
   [ "$code" != 2 ] || exit 2  # It was interrupted.
   # Only a failed test can get a second try, and pytest says 1 for some other troubles too.
@@ -27,6 +37,7 @@ stages_end() {
     mapfile -t again <<< "$again"
     stage second-try "${again[@]}"
   fi
+  .venv/bin/python scripts/lib/report.py "$stages_folder" --times > "$stages_folder/times.txt"
   .venv/bin/python scripts/lib/report.py "$stages_folder"
   echo "=== $([ "$stages_code" = 0 ] && echo passed || echo FAILED) in $((SECONDS / 60)) min $((SECONDS % 60)) s"
   return "$stages_code"

@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.support import isolation, release
+from tests.support import isolation, privileges, release
 
 ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("EDGEK_RIG_CACHE", "/var/cache/edgek-rig"))
@@ -401,8 +401,12 @@ def one_file(arch: str = "") -> Path:
 
 
 def fill() -> None:
-    """Build every part, two at a time. Built by a test, one would starve other tests' hosts."""
-    parts = (go_client, haproxy, images, postgres, redis, dnsmasq, dependencies)
+    """Build this run's parts, two at a time. Built by a test, one would starve other hosts."""
+    if privileges.lacking() or not shutil.which("debootstrap"):
+        return  # The tests that need them are skipped.
+    parts = [system, dependencies, redis, images, postgres]
+    if os.environ.get("EDGEK_LONG"):
+        parts += [go_client, haproxy, dnsmasq, system_with_docker, mariadb]
     with ThreadPoolExecutor(2) as pool:
         for built in [pool.submit(part) for part in parts]:
             if error := built.exception():

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.conftest import listed_as_long, missing_program
 from tests.support import starvation
 
 ROOT = Path(__file__).parents[2]
@@ -93,6 +94,8 @@ def test_only_a_starved_host_earns_a_second_try(tmp_path, failing, code, said):
     )
     assert done.returncode == code, done.stdout + done.stderr
     assert said in done.stdout
+    assert " s stage first, from second " in done.stdout
+    assert " s test_a.py\n" in next(tmp_path.glob(".test-runs/*/times.txt")).read_text()
     (record,) = tmp_path.glob(".test-runs/*/first.jsonl")
     assert len([json.loads(line)["seconds"] for line in record.read_text().splitlines()]) == 4
 
@@ -178,3 +181,32 @@ def test_every_folder_of_tests_is_a_package():
     """Otherwise pytest takes two files of one name for the same module."""
     folders = {file.parent for file in (ROOT / "tests").glob("*/*/**/test_*.py")}
     assert [folder for folder in folders if not (folder / "__init__.py").exists()] == []
+
+
+def test_the_list_of_long_tests_names_only_what_exists():
+    for name in listed_as_long():
+        file, _, function = name.partition("::")
+        text = (ROOT / file).read_text()
+        assert not function or f"def {function}(" in text
+
+
+@pytest.mark.parametrize(("uid", "ci", "code"), [(0, "true", 1), (0, "", 0), (1000, "true", 0)])
+def test_a_failed_installation_stops_only_root_in_ci(uid, ci, code):
+    script = f"""set -euo pipefail; . scripts/lib/packages.sh; CI={ci} EDGEK_SKIP_MISSING=
+    id() {{ echo {uid}; }}
+    apt-get() {{ return 100; }}
+    if_possible packages_ensure no-such-package
+    echo $EDGEK_SKIP_MISSING"""
+    done = subprocess.run(["bash", "-c", script], cwd=ROOT, capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == (code, "" if code else "yes\n")
+    assert "no-such-package" in done.stderr
+
+
+def test_only_a_missing_program_excuses_a_test():
+    with pytest.raises(FileNotFoundError) as program:
+        subprocess.run(["no-such-program"])
+    with pytest.raises(FileNotFoundError) as file:
+        Path("no-such-file").read_text()
+    assert missing_program(ExceptionGroup("", [program.value])) == "no-such-program"
+    assert missing_program(ExceptionGroup("", [program.value, AssertionError()])) == ""
+    assert missing_program(file.value) == ""
