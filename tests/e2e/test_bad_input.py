@@ -28,7 +28,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import CLUSTER, ROOT, Node, missing
+from tests.e2e.conftest import CLUSTER, ROOT, Node, cluster, missing
 from tests.support.disks import mount_disk
 from tests.support.polling import pause
 
@@ -129,7 +129,7 @@ def host(clock_file: Path) -> Iterator[Host]:
 
 
 def down() -> None:
-    subprocess.run([CLUSTER, "down", "--name", NAME], check=True, capture_output=True)
+    cluster("down", name=NAME)
     if (HOME / "node1").is_mount():
         subprocess.run(["umount", HOME / "node1"], check=True)
     shutil.rmtree(HOME, ignore_errors=True)

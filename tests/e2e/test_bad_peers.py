@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import CLUSTER, ROOT, Node, cluster, missing
+from tests.e2e.conftest import ROOT, Node, cluster, missing
 from tests.e2e.test_many_hosts import Trio, config, data, everywhere, members, until
 from tests.support.disks import mount_disk
 
@@ -71,7 +71,7 @@ def three() -> Iterator[Trio]:
 
 def down() -> None:
     hostkit.supervised.kill_host(guest("clone", "node2"))
-    subprocess.run([CLUSTER, "down", "--name", NAME], check=True, capture_output=True)
+    cluster("down", name=NAME)
     if (HOME / "node3").is_mount():
         subprocess.run(["umount", HOME / "node3"], check=True)
     shutil.rmtree(HOME, ignore_errors=True)

@@ -362,11 +362,20 @@ def dependencies(python: str = PYTHON) -> Path:
     return _cached("dependencies", (python, wanted), build)
 
 
+def _tree_files(*paths: str) -> list[str]:
+    """List the files that git does not ignore. An unpacked archive borrows an empty repository."""
+    listing = ("ls-files", "-z", "-co", "--exclude-standard", *paths)
+    if (ROOT / ".git").exists():
+        return sh("git", "-C", ROOT, *listing).split("\0")
+    with tempfile.TemporaryDirectory() as empty:
+        sh("git", "init", "--bare", empty)
+        return sh("git", "-C", ROOT, f"--git-dir={empty}", "--work-tree=.", *listing).split("\0")
+
+
 def pack_working_tree(archive: Path) -> None:
     """Write a tar file of what `git add -A` would leave in the index."""
-    names = sh("git", "-C", ROOT, "ls-files", "-z", "-co", "--exclude-standard").split("\0")
     with tarfile.open(archive, "w") as tar:
-        for name in names:
+        for name in _tree_files():
             if name and os.path.lexists(ROOT / name):
                 tar.add(ROOT / name, name, recursive=False)
 
@@ -386,9 +395,8 @@ def one_file(arch: str = "") -> Path:
     """The working tree's one file, by default for this machine. It is built once for each tree."""
     arch = arch or sh("dpkg", "--print-architecture").strip()
     sources = ("edgek", "systemd", "scripts/build", "scripts/lib", "pyproject.toml")
-    names = sh("git", "-C", ROOT, "ls-files", "-z", "-co", "--exclude-standard", *sources)
     digest = hashlib.sha256()
-    for name in sorted(name for name in names.split("\0") if (ROOT / name).is_file()):
+    for name in sorted(name for name in _tree_files(*sources) if (ROOT / name).is_file()):
         digest.update(name.encode() + (ROOT / name).read_bytes())
 
     def build(into: Path) -> None:

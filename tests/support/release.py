@@ -6,6 +6,7 @@ Its code comes from git. Its `.venv` borrows the libraries of the running enviro
 from __future__ import annotations
 
 import compileall
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -18,7 +19,9 @@ ROOT = Path(__file__).parents[2]
 
 
 def is_available() -> bool:
-    """False in a source archive or a shallow clone."""
+    """False in a source archive or a shallow clone, and without git."""
+    if not shutil.which("git"):
+        return False
     asked = ["git", "-C", ROOT, "rev-list", "--no-walk", *COMMITS, "--"]
     return subprocess.run(asked, capture_output=True).returncode == 0
 
