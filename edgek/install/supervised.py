@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import pwd
 import shutil
 import signal
 import subprocess
@@ -18,6 +19,7 @@ from pathlib import Path
 
 from edgek.install import storage_driver
 from edgek.install.system import USER, VENV, InstallError, run
+from edgek.util import atomic
 
 ENV_TOOL = Path(__file__).parent / "rootless-env"
 STARTS_MAX = 5  # An agent that died this often before it was ready will not become ready.
@@ -88,13 +90,18 @@ def launch(host: Host) -> None:
 
 def _spawn(host: Host, pid_file: str, log: Path, *argv: str | Path) -> subprocess.Popen[bytes]:
     tool = (ENV_TOOL, "--user", USER, "--home", host.state_dir, "--runtime", host.runtime)
-    with log.open("ab") as output:
-        shutil.chown(log, USER, USER)
+    # The user edgek owns these folders, and could get any file of root's through a link.
+    if log.is_symlink():
+        raise InstallError(f"{log} is a link, which root does not follow. Remove it.")
+    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW
+    with open(os.open(log, flags, 0o666), "ab") as output:
+        user = pwd.getpwnam(USER)
+        os.fchown(output.fileno(), user.pw_uid, user.pw_gid)
         process = subprocess.Popen(
             [*tool, *argv], stdin=subprocess.DEVNULL, stdout=output, stderr=output,
             start_new_session=True, env=clean_environment(),
         )  # fmt: skip
-    (host.run_dir / pid_file).write_text(f"{process.pid}\n")
+    atomic.write(host.run_dir / pid_file, f"{process.pid}\n".encode(), mode=0o644, synced=False)
     prefer(process.pid)
     return process
 
