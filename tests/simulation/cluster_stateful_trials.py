@@ -11,6 +11,7 @@ from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.controllers.partition.home import home_of
+from edgek.controllers.storage import losses
 from edgek.controllers.storage.problems import why_lost
 from edgek.store.api import Allocate, Scale
 from tests.simulation import cluster_manifests as manifests
@@ -18,7 +19,8 @@ from tests.simulation.cluster_agent import Agent
 from tests.simulation.cluster_operators import AT_MOST_ONCE
 from tests.simulation.cluster_world import ClusterWorld, small_limits
 from tests.simulation.host import Broken
-from tests.simulation.storage.keepers import orphans
+from tests.simulation.storage import terminal
+from tests.simulation.storage.keepers import advice, orphans
 
 SEEN_S = 20.0  # A partition is noticed and a pod has started by then.
 QUEUE = ObjectKey(StatefulSet.KIND, "default", "queue")
@@ -107,6 +109,38 @@ def claim_on_both_sides(seed: int) -> None:
     expect(len(n1.snapshot.list(PersistentVolume)) == _directories(world) == 2, "one is gone")
     world.calm()
     expect(_directories(world) == 2, "the volume that a person did not choose is gone")
+
+
+def static_volume_on_both_sides(seed: int) -> None:
+    """Each side puts one static volume on a node of its own. The pod follows the node that wins,
+    the other node's files are reported, and a person can choose those instead."""
+    world, (n1, n2, _) = fair(seed)
+    isolate(world, n1)
+    world.net.run(SEEN_S)
+    disk = manifests.static_volume("disk", "media")
+    films = manifests.claim("films", "media", storageClassName="manual")
+    for agent in (n1, n2):
+        world.operators.apply(agent, disk, films, manifests.deployment("films", "media"))
+        world.net.run(SEEN_S)
+    used = {machine.name for machine in world.staying if machine.containers}
+    world.heal_links()
+    world.net.run(3 * SEEN_S)
+
+    (volume,) = n2.snapshot.list(PersistentVolume)
+    (other,) = used - {volume.node()}
+    running = [machine.name for machine in world.staying if machine.containers]
+    expect(running == [volume.node()], f"the pod runs on {running}, not beside its volume")
+    choose = f"edgek annotate pv/disk edgek.dev/node={other} --overwrite"
+    expect(choose in advice(n2), f"the files on {other} are not offered: {advice(n2)}")
+
+    terminal.run(n2, choose)
+    world.net.run(3 * SEEN_S)
+    running = [machine.name for machine in world.staying if machine.containers]
+    expect(running == [other], f"the pod runs on {running}, not on the chosen node")
+    (claim,) = n2.snapshot.list(PersistentVolumeClaim)
+    lacking = [loss.node for loss in losses.of(claim)]
+    expect(lacking == [volume.node()], f"the claim is said to lack the writes of {lacking}")
+    world.calm()
 
 
 def claim_outlives_a_deletion(seed: int) -> None:
@@ -201,6 +235,7 @@ TRIALS = (
     created_on_a_minority,
     created_everywhere,
     claim_on_both_sides,
+    static_volume_on_both_sides,
     claim_outlives_a_deletion,
     store_lost,
     claim_lost_with_a_store,

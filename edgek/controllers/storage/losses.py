@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 
-from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolume import NODE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
@@ -48,9 +48,14 @@ def marks(*losses: Loss) -> dict[str, str | None]:
     return {f"{LOSS_PREFIX}{zlib.crc32(text.encode()):08x}": text for text in texts}
 
 
-def regained(claim: PersistentVolumeClaim, copy: str) -> dict[str, str | None]:
-    """Return the changes of annotations when the claim goes on from this volume or entry."""
-    return {name: None for name, loss in _read(claim) if copy and loss.copy == copy}
+def regained(claim: PersistentVolumeClaim, copy: str, node: str = "") -> dict[str, str | None]:
+    """Return the changes of annotations when the claim goes on from this volume or entry. With
+    `node`, only the writes on that node are regained."""
+    return {
+        name: None
+        for name, loss in _read(claim)
+        if copy and loss.copy == copy and node in ("", loss.node)
+    }
 
 
 def report(claim: PersistentVolumeClaim, loss: Loss) -> tuple[Write, ...]:
@@ -88,6 +93,10 @@ def _place(loss: Loss, snapshot: Snapshot) -> str:
     volume = snapshot.get(PersistentVolume, "", loss.copy)
     if not loss.copy:
         return "of which no copy is known"
+    if volume is not None and volume.is_folder() and volume.node() != loss.node:
+        choose = f"edgek annotate pv/{loss.copy} {NODE}={loss.node} --overwrite"
+        where = f"{volume.data_path()} on node {loss.node}"
+        return f"which are only in {where}; `{choose}` goes on from those files instead"
     if volume is not None and problem_of(volume, snapshot):
         return f"which were only in pv/{loss.copy} on node {loss.node}, and that is unusable"
     if volume is not None:

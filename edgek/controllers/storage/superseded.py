@@ -97,6 +97,21 @@ def account_deleted(
     return _report(claim, volume, max((known, *told)), written_at)
 
 
+def account_reassigned(
+    volume: PersistentVolume, former: str, snapshot: Snapshot, now: float
+) -> tuple[Write, ...]:
+    """Report the writes that stay on the node `former`, which used a static volume that now belongs
+    to another node. This replaces an earlier report about the files of that other node."""
+    claim = claims.claim_of(volume, snapshot)
+    if claim is None:
+        return ()
+    name = volume.metadata.name
+    cause = f"its volume was used on node {former} but now belongs to node {volume.node()}"
+    loss = Loss(cause, losses.BEGINNING, int(now), former, name)
+    changes = losses.regained(claim, name, volume.node()) | losses.marks(loss)
+    return edit(claim, with_annotations(claim, changes))
+
+
 def _report(
     claim: PersistentVolumeClaim, volume: PersistentVolume, known: float, written_at: float
 ) -> tuple[Write, ...]:

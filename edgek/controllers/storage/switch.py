@@ -37,7 +37,7 @@ from edgek.api.pod import Pod, PodStatus
 from edgek.api.podspec import state as podstate
 from edgek.api.volume import HostPathVolumeSource
 from edgek.cache import claims
-from edgek.cache.snapshot import Snapshot
+from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.writes import create, delete, edit, with_annotations, with_finalizer
 from edgek.controllers.storage import folders, losses
@@ -231,18 +231,30 @@ def release(
 
 
 def stranded(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[Pod]:
-    """Return the pods that a switch left on another node than the claim's volume.
+    """Return the pods that were placed on another node than the one that has the claim's volume.
 
-    They were placed by a node that did not know of the switch yet.
+    The scheduler did not know of a switch yet, or each side of a partition chose its own node for
+    one static volume.
     """
     volume = claims.volume_of(claim, snapshot)
-    if volume is None or volume.epoch() < 2 or not volume.node():
+    if volume is None or not volume.node():
         return []
-    return [
+    elsewhere = [
         pod
         for pod in claims.users_of(claim, snapshot)
         if pod.spec.node_name not in (None, "", volume.node())
     ]
+    if volume.epoch() > 1:
+        return elsewhere
+    if volume.is_folder():
+        return [pod for pod in elsewhere if _would_be_rescheduled(pod, snapshot)]
+    return []
+
+
+def _would_be_rescheduled(pod: Pod, snapshot: Snapshot) -> bool:
+    """Return whether a workload would replace the pod and let the scheduler choose its node."""
+    owner = workload_of(pod, snapshot)
+    return owner is not None and not owner.template().spec.node_name
 
 
 def replace(pods: Iterable[Pod]) -> Iterator[Write]:

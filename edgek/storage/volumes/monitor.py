@@ -37,6 +37,7 @@ from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_finalizer
+from edgek.controllers.storage import superseded
 from edgek.errors import EdgekError, Unavailable
 from edgek.mounts.usage import DiskScan, is_due
 from edgek.storage.context import KINDS, Context
@@ -149,6 +150,8 @@ class Monitor:
         for volume in volumes.here():
             if not directory_of(volume):
                 self._start(self._check_static, volume.metadata.name)
+        for volume in filter(self._is_reassigned, self._context.snapshot.list(PersistentVolume)):
+            self._start(self._report_reassigned, volume.metadata.name)
         for grant in self._context.shares():
             self._start(self._check_share, grant.name)
 
@@ -279,6 +282,24 @@ class Monitor:
             self._report(volume, path, await self._volumes.inspect_static(volume, path), "")
         except Unavailable as error:
             self._report(volume, path, None, error.message)
+
+    def _is_reassigned(self, volume: PersistentVolume) -> bool:
+        """Return whether pods wrote to this static volume here, and it now has another node."""
+        was_used = volume.metadata.uid in self._volumes.state.static and is_writable(volume)
+        return was_used and volume.node() not in ("", self._context.config.node_name)
+
+    async def _report_reassigned(self, name: str) -> None:
+        """Tell the volume's claim, once, that it lacks the files which stay on this node."""
+        context, state = self._context, self._volumes.state
+        volume = context.snapshot.get(PersistentVolume, "", name)
+        if volume is None or not self._is_reassigned(volume):
+            return
+        me = context.config.node_name
+        writes = superseded.account_reassigned(volume, me, context.snapshot, time.time())
+        if writes:
+            await context.store.commit(writes)
+            state.static.pop(volume.metadata.uid or "", None)
+            await state.save()
 
     def _report(
         self, volume: PersistentVolume, path: str, found: Inspection | None, problem: str

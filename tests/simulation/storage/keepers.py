@@ -85,6 +85,7 @@ class Keepers:
             "edgek volume delete-snapshot": lambda a, _: self._use_snapshot(a, "delete-snapshot"),
             "edgek patch pv ": self._last_resort, "edgek delete pv ": self._last_resort,
             "edgek annotate pv ": self._last_resort,
+            "edgek annotate pv/": self._choose_other_node,
             "edgek annotate statefulset/": lambda *_: None,  # It is for a host that stays off.
         }  # fmt: skip
 
@@ -150,6 +151,11 @@ class Keepers:
             if command.endswith(f"{PLACING}-"):
                 self.world.data.checked_by_hand()
             terminal.run(agent, command + " --wait=false" * ("delete" in command))
+
+    def _choose_other_node(self, agent: Agent, command: str) -> None:
+        """Either node's files lack the other's writes, so in the end the person accepts one."""
+        if not self.world.is_calm:
+            terminal.run(agent, command)
 
     def _prepare_disks(self, _: Agent, command: str) -> None:
         """It is advised if the disk was replaced, and the person knows where that is so."""
