@@ -39,7 +39,7 @@ _RESUME = """-p '{"spec": {"suspend": false}}'"""
 _KEEP_STATUS = ("Namespace", "Service")  # A Service's status has its external address.
 _DROPPED_MARKS = (
     *HOME_KEYS, pv.HOLD, pv.MOVE, pv.MOVE_CANCELLED, pv.MOVE_FAILED, pv.INTO_PARTS, pv.PLACING,
-    RESTORED_WITHOUT, pv.RESTORED_AT, pv.GRANT_AT,
+    RESTORED_WITHOUT, pv.RESTORED_AT, pv.GRANT_AT, pv.PLACED,
 )  # fmt: skip
 _DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX)  # They are about the old cluster's volumes.
 _KEPT_META = ("name", "namespace", "generateName", "labels", "finalizers", "ownerReferences")

@@ -161,7 +161,9 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     began = time.time()
     pi.run("echo edited > /srv/shop/motd.txt")
     attic.run(re.search(r"`(edgek volume move .*?)`", attic.attempt("edgek status").stdout)[1])
-    assert pi.run("cat /srv/shop/motd.txt") == "edited\n"
+    assert pi.run("cat /srv/shop/motd.txt") == "hi\n"
+    assert "changed meanwhile ('motd.txt')" in pi.attempt("edgek status").stdout
+    pi.run("edgek dismiss pvc/folder-motd-txt -n shop")
     assert lost(attic) == missing
     print(f"move: no more rows lost, {longest_pause(attic, began)} s")
     assert pi.run(OWNERS) == owners

@@ -49,6 +49,7 @@ ONLY = "edgek.dev/only"  # the one file in a static volume's directory that belo
 INTO_FOLDER = "edgek.dev/into-folder"  # the path at which its node still has to put its data
 INTO_PARTS = "edgek.dev/into-parts"  # the only paths there that it replaces, as JSON
 PLACING = "edgek.dev/placing"  # the path that its node has begun to overwrite
+PLACED = "edgek.dev/placed"  # for people: the differing files that this spared or replaced
 IN_DIRECTORY = "in-directory"  # the FROM_COPY of such a volume if its directory is filled already
 UPDATES_PREFIX = "edgek.dev/updates-"  # and a workload's uid: see `cache/update_marks.py`
 RESTORED_WITHOUT_DATA = "edgek.dev/restored-without-data"  # "true" if its backup lacked its files

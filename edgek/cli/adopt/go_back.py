@@ -244,9 +244,11 @@ def _bring_data(record: Record, found: Sequence[Container], say: Say, timeout_s:
 
     _check_hosts(namespace)
     for held in elsewhere():
+        if held not in elsewhere():
+            continue  # It came with another claim of its pod.
         say(f"bringing {held.folder} back from node {held.node}")
         with closing(Client()) as client:
-            asked = move.ask(client, "POST", namespace, [held.name], node=node)
+            asked = move.ask(client, "POST", namespace, [held.name], node=node, companions="true")
             move.finish(client, namespace, asked, Deadline(0))
     hint = f"see `edgek data -n {namespace}`"
     cluster.wait(lambda: not elsewhere(), timeout_s, "a folder is not back in its place", hint)

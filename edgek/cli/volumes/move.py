@@ -108,6 +108,8 @@ def finish(client: Client, namespace: str, asked: State, deadline: Deadline) -> 
             f"the data and the pods stay on node {state['node']}",
         )
     report(state, f"moved to node {target}")
+    for note in state.get("notes", ()):
+        output.write(f"{places.one_line(note)}\n")
 
 
 def report(state: State, what: str) -> None:

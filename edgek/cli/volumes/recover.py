@@ -201,6 +201,8 @@ def _report(done: Item, place: Place, form: str) -> None:
             output.write(f"Its pods wait: {stalled}\n")
         elif folder := one_line(done.get("folder", "")):
             output.write(f"The data goes into {folder}. Any files there are kept in the trash.\n")
+        if note := one_line(done.get("note", "")):
+            output.write(f"{note}\n")
         for kept in done["kept"]:
             output.write(f"Its former volume pv/{kept['volume']} on node {kept['node']} is kept.\n")
             if folder := one_line(kept.get("folder", "")):

@@ -100,10 +100,11 @@ def left_by(volume: PersistentVolume, snapshot: Snapshot) -> list[PersistentVolu
 
 
 def aimed(
-    new: PersistentVolume, claim: PersistentVolumeClaim, snapshot: Snapshot
+    new: PersistentVolume, claim: PersistentVolumeClaim, snapshot: Snapshot, *, whole: bool
 ) -> PersistentVolume:
     """Mark a successor whose data belongs in the claim's folder: one that replaces that folder on
-    its node, or one that is moved back to it. A failover never writes into a stale folder."""
+    its node, or one that is moved back to it. A failover never writes into a stale folder.
+    Unless it replaces the `whole` folder, it is a rewind."""
     marks = new.metadata.annotations
     here = (v for v in claims.every_volume_of(claim, snapshot) if v.node() == new.node())
     home = max(filter(PersistentVolume.is_folder, here), key=PersistentVolume.epoch, default=None)
@@ -113,8 +114,7 @@ def aimed(
     report = report_on(node, home) if node is not None else None
     if not is_bound and (not is_moved(new) or report is None or report.problem):
         return new
-    parts = written_parts(claim, snapshot)  # Only a restore replaces a folder that is only read.
-    parts = [""] if (home.only() if parts else is_bound) else parts
+    parts = [home.only() or "."] if whole else rewound_parts(home, claim, snapshot)
     made: PersistentVolume = with_annotations(new, {
         pv.INTO_FOLDER: home.path(), pv.ONLY: home.only() or None,
         pv.INTO_PARTS: None if parts == [""] else json.dumps(parts),
@@ -128,19 +128,34 @@ def is_moved(volume: PersistentVolume) -> bool:
     return volume.metadata.annotations.get(pv.MOVED, "").endswith(f"-{volume.epoch()}")
 
 
-def written_parts(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[str]:
-    """Return the topmost paths that the claim's pods and workloads mount writable. It is [""],
-    for all of it, if nothing mounts the claim."""
-    found, is_mounted = set[PurePosixPath](), False
+def is_rewind(volume: PersistentVolume) -> bool:
+    """Return whether an `aimed` volume has the data of a snapshot, a backup or an archive. Any
+    other is moved, or names all of its folder as its one part."""
+    marks = volume.metadata.annotations
+    everything = json.dumps([marks.get(pv.ONLY, ".")])
+    return not is_moved(volume) and marks.get(pv.INTO_PARTS) != everything
+
+
+def rewound_parts(
+    folder: PersistentVolume, claim: PersistentVolumeClaim, snapshot: Snapshot
+) -> list[str]:
+    """Return the topmost paths that are mounted writable. It is [""], for all of the volume, if
+    there are none or the volume is one file."""
+    found = written_paths(claim, snapshot)
+    tops = sorted(str(path) for path in found if found.isdisjoint(path.parents))
+    return [""] if tops in ([], ["."]) or folder.only() else tops
+
+
+def written_paths(claim: PersistentVolumeClaim, snapshot: Snapshot) -> set[PurePosixPath]:
+    """Return the paths in the claim that its pods and workloads mount writable."""
+    found = set[PurePosixPath]()
     for spec in _users(claim, snapshot):
         sources = ((v.name, v.persistent_volume_claim) for v in spec.volumes)
         own = {name: s for name, s in sources if s and s.claim_name == claim.key.name}
         for mount in (m for c in spec.every_container for m in c.volume_mounts if m.name in own):
-            is_mounted = True
             if not mount.read_only and not own[mount.name].read_only:
                 found.add(PurePosixPath(mount.sub_path or ""))
-    tops = sorted(str(path) for path in found if found.isdisjoint(path.parents))
-    return [""] if tops == ["."] or not is_mounted else tops
+    return found
 
 
 def _users(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[PodSpec]:
@@ -158,6 +173,8 @@ def _users(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[PodSpec
 def parts_of(volume: PersistentVolume) -> list[str]:
     """Return the paths in the folder that an `aimed` volume replaces."""
     marks = volume.metadata.annotations
+    if not is_rewind(volume):  # An older member that moves it names only the writable paths.
+        return [marks.get(pv.ONLY, "")]
     with suppress(KeyError, TypeError, ValueError):
         parts = [*map(PurePosixPath, json.loads(marks[pv.INTO_PARTS]))]
         return [str(p) for p in parts if not p.is_absolute() and ".." not in p.parts]
@@ -180,6 +197,14 @@ def former_of(volume: PersistentVolume, snapshot: Snapshot) -> PersistentVolume 
 def entry_name(former: PersistentVolume) -> str:
     """Return the name that a folder's replaced files have in the trash."""
     return f"{former.key.name[:200]}-e{former.epoch()}-replaced"
+
+
+def placed_note(volume: PersistentVolume, snapshot: Snapshot) -> str:
+    """Say which differing files were spared or replaced when the claim of this volume, which may
+    be a former one, got its present data. Return "" if there were none."""
+    claim = claims.claim_named_by(volume, snapshot)
+    bound = claims.volume_of(claim, snapshot) if claim else None
+    return bound.metadata.annotations.get(pv.PLACED, "") if bound else ""
 
 
 def why_unfinished(volume: PersistentVolume, snapshot: Snapshot) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from attrs import evolve
 
 from edgek.api.kinds import persistentvolume as pv
@@ -12,10 +14,27 @@ from edgek.api.volume import HostPathVolumeSource
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.cache.update_marks import marks_of
+from edgek.classes import frozen
 from edgek.controllers.runtime.writes import create, delete, edit, with_annotations
 from edgek.controllers.storage import folders, losses, switch
 from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.store.api import Allocate, Write
+
+
+@frozen(kw_only=True)
+class Findings:
+    """How a folder differs from the data that is to replace it."""
+
+    note: str = ""  # see `pv.PLACED`
+    edited: str = ""  # the names of a stale folder's files that are not merely out of date
+    edited_at: float = 0
+    is_equal: bool = False
+
+
+def left_at(folder: PersistentVolume) -> float:
+    """Return the time up to which a stale folder's changes are accounted for, or infinity."""
+    known = (folder.time(pv.WRITTEN_AT), folder.time(pv.ACCOUNTED_UNTIL))
+    return max(filter(None, known), default=math.inf)
 
 
 def has_begun(volume: PersistentVolume) -> bool:
@@ -23,21 +42,30 @@ def has_begun(volume: PersistentVolume) -> bool:
 
 
 def begin(
-    volume: PersistentVolume, snapshot: Snapshot, *, trashed: bool, written_at: float = 0
+    volume: PersistentVolume,
+    snapshot: Snapshot,
+    *,
+    trashed: bool,
+    written_at: float = 0,
+    found: Findings | None = None,
 ) -> tuple[Write, ...]:
     """With `trashed`, the writes that only the folder had are now in its entry of the trash. It is
-    a loss if a stale folder was last written after the data had left it."""
+    a loss if a stale folder was last written after the data had left it, or has edited files."""
+    found = found or Findings()
     former = folders.former_of(volume, snapshot)
-    mark: dict[str, str | None] = {pv.PLACING: folders.target_of(volume)}
+    mark = {pv.PLACING: folders.target_of(volume), pv.PLACED: found.note or None}
     marked = filter(None, (volume, former))
     writes = [w for v in marked for w in edit(v, with_annotations(v, mark), expected=True)]
     if former and (claim := claims.claim_named_by(volume, snapshot)):
         name, entry = former.key.name, folders.entry_name(former) if trashed else ""
         moved = [evolve(loss, copy=entry) for loss in losses.of(claim) if loss.copy == name]
         left = former.time(pv.WRITTEN_AT) or former.time(pv.ACCOUNTED_UNTIL) or written_at
-        if int(written_at) > left:
+        until = int(max(written_at, found.edited_at))
+        if until > left or found.edited:
             cause = f"its data came back into {former.data_path()}, which had changed meanwhile"
-            moved.append(losses.Loss(cause, left, int(written_at), former.node(), entry))
+            cause += f" ({found.edited})" if found.edited else ""
+            since = left if until > left else losses.BEGINNING
+            moved.append(losses.Loss(cause, since, until, former.node(), entry))
         changes = losses.regained(claim, name) | losses.marks(*moved)
         writes += edit(claim, with_annotations(claim, changes))
     return tuple(writes)
@@ -51,7 +79,7 @@ def end(volume: PersistentVolume, target: str, snapshot: Snapshot) -> tuple[Writ
     if claim is None or pv.INTO_FOLDER not in marks or claims.volume_of(claim, snapshot) != volume:
         here = snapshot.indexed(PersistentVolume, "node", volume.node())
         marked = (v for v in here if v.metadata.annotations.get(pv.PLACING) == target)
-        done = dict.fromkeys((pv.PLACING, pv.INTO_FOLDER))
+        done = dict.fromkeys((pv.PLACING, pv.PLACED, pv.INTO_FOLDER))
         return tuple(w for v in marked for w in edit(v, with_annotations(v, done)))
     former, epoch = folders.former_of(volume, snapshot), volume.epoch() + 1
     former = former if former and not former.metadata.deletion_timestamp else None
@@ -65,6 +93,7 @@ def end(volume: PersistentVolume, target: str, snapshot: Snapshot) -> tuple[Writ
         **switch.ENDS_WITH_SWITCH, **updates, pv.EPOCH: str(epoch), pv.CREATED: "true",
         pv.PLACING: None, pv.RESTORED_WITHOUT_DATA: None, pv.MOVED: f"{volume.epoch()}-{epoch}",
         pv.REPLACED: marks.get(pv.REPLACED, began),
+        pv.PLACED: marks.get(pv.PLACED),
     })  # fmt: skip
     return (
         *(edit(former, new, expected=True) if former else [create(new)]),

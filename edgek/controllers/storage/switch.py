@@ -51,7 +51,7 @@ from edgek.store.api import Allocate, Delete, Write
 INTERRUPTED = "edgek.dev/interrupted"
 ENDS_WITH_SWITCH: dict[str, str | None] = dict.fromkeys((
     pv.HOLD, pv.MOVE, pv.MOVE_CANCELLED, pv.MOVE_FAILED, pv.DISCARD, pv.ACCOUNTED_UNTIL,
-    pv.WRITTEN_AT, pv.STOPPED, pv.STOP_ASKED, pv.INTO_FOLDER, pv.INTO_PARTS,
+    pv.WRITTEN_AT, pv.STOPPED, pv.STOP_ASKED, pv.INTO_FOLDER, pv.INTO_PARTS, pv.PLACED,
 ))  # fmt: skip
 _INHERITED = (pv.UPDATES_PREFIX, pv.ONLY, *HOME_KEYS)
 
@@ -121,9 +121,11 @@ def switch(
         claim = claims.claim_named_by(new, snapshot)
         if claim is None or claims.epoch_of(claim, snapshot) >= new.epoch():
             raise Conflict(f"switch {new.claim_key()}: it was deleted or switched meanwhile")
-        new = folders.aimed(new, claim, snapshot)
         stored = snapshot.get(PersistentVolume, "", new.metadata.name)
         is_reinstated = stored is not None and stored.metadata.uid == new.metadata.uid
+        # Such data is used up by the switch, so whatever the folder did not take would be lost.
+        is_whole = is_reinstated or bool(entry) or pv.FROM_COPY in new.metadata.annotations
+        new = folders.aimed(new, claim, snapshot, whole=is_whole)
         writes += edit(stored, new, expected=True) if stored and is_reinstated else [create(new)]
         writes += _rebind(claim, new, snapshot, keep, gap, entry or new.metadata.name)
         pods |= {pod.key: pod for pod in claims.users_of(claim, snapshot) if pod.spec.node_name}

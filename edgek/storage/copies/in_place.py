@@ -1,32 +1,42 @@
 """The worker that puts a volume's data into a person's folder. It can be repeated after a crash.
 
 `parts` are paths in the folder, and "" is all of it. Nothing outside them is touched, and neither
-is a project's own file at the top of a part. Such a file is only added if the folder lacks it.
+are the `spared` names at the top of the folder. Those are only added if the folder lacks them.
 """
 
 from __future__ import annotations
 
 import filecmp
 import os
-import re
 import stat
-from collections.abc import Iterator, Sequence
+import zlib
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 
 from edgek.storage.copies import host
-from edgek.storage.copies.listing import lstat
+from edgek.storage.copies.listing import chunks_of, lstat
 from edgek.storage.copies.wire import Failed
 
-_OWN = re.compile(r"\.git|.*\.env|\.env\..+|lost\+found|(docker-)?compose(\..+)?\.ya?ml")
+_LOST = "lost+found"  # At the top of a part, it may belong to the file system.
 _DRAFT = ".edgek-draft"
 _NOBODY = 65534  # is also shown for an owner that the user namespace does not have
 _NAMES_MAX = 2000  # in one command
 DENIED = "denied"  # the hint of a failure that a grant would mend
 
 
-def check(folder: str, parts: Sequence[str], source: str, replaces: bool) -> None:
+def check(
+    folder: str,
+    parts: Sequence[str],
+    source: str,
+    replaces: bool,
+    spared: Sequence[str] = (),
+    unsaved: Sequence[str] = (),
+) -> None:
     """Raise Failed unless `put` can do all its work.
-    Without `replaces`, the folder may hold only files that the source has too."""
+
+    Without `replaces`, the folder may hold only files that the source has too. The same goes for
+    the `unsaved` names at its top, except that an earlier `put` may have left them incomplete.
+    """
     nearest = folder
     while not os.path.lexists(nearest):
         nearest = os.path.dirname(nearest)
@@ -37,26 +47,50 @@ def check(folder: str, parts: Sequence[str], source: str, replaces: bool) -> Non
     tops = [path for part in parts if _is_directory(path := f"{folder}/{part}")]
     if not all(os.access(top, os.W_OK | os.X_OK) for top in tops or [nearest]):
         raise Failed("edgek may not write there", DENIED)
-    for name, found in _walk(folder, parts):
+    for name, found in walk(folder, parts, spared):
         if found.st_dev != device:
             raise Failed(f"{name!r} is on another file system", "unmount it")
         if not _may_replace(f"{folder}/{name}", found):
             raise Failed(f"edgek may not replace {name!r}", DENIED)
-        if not replaces and not _is_same(f"{folder}/{name}", f"{source}/{name}"):
+        old, new = f"{folder}/{name}", f"{source}/{name}"
+        if name.partition("/")[0] in unsaved:
+            may_go = is_same(old, new) or _is_start_of(old, new)
+        else:
+            may_go = replaces or is_same(old, new)
+        if not may_go:
             raise Failed(f"it holds other files, such as {name!r}", "move that one away")
         room += found.st_blocks * 512
-    if disk.f_blocks and room < sum(f.st_blocks * 512 for _, f in _walk(source, parts)):
+    if disk.f_blocks and room < sum(f.st_blocks * 512 for _, f in walk(source, parts, spared)):
         raise Failed("its disk lacks the room", "free some space there")
 
 
-def put(folder: str, parts: Sequence[str], source: str) -> None:
+def put(
+    folder: str,
+    parts: Sequence[str],
+    source: str,
+    spared: Sequence[str] = (),
+    own: Sequence[str] = (),
+) -> None:
+    """Replace the parts. The project's `own` files at the top are replaced atomically, because a
+    project that is applied automatically must never be read without them."""
     os.umask(0o022)
     os.makedirs(folder, exist_ok=True)
     host.confine(new=source, old=folder)
     for part in parts:
         new, old = (os.path.normpath(f"{host.SCRATCH}/{tree}/{part}") for tree in ("new", "old"))
-        if _is_directory(old) and (_is_directory(new) or not lstat(new)):
-            _replace(new, old, {*_names(new), *_names(old)})
+        if part in spared:
+            _add(new, old)
+        elif part in own and _are_files(new, old):
+            _copy_atomically(new, old)
+        elif _is_directory(old) and (_is_directory(new) or not lstat(new)):
+            names = {*names_in(new), *names_in(old)}
+            kept = {_LOST} if part else {_LOST, *spared}
+            atomic = set() if part else {n for n in own if _are_files(f"{new}/{n}", f"{old}/{n}")}
+            _replace(new, old, names - kept - atomic)
+            for name in atomic - kept:
+                _copy_atomically(f"{new}/{name}", f"{old}/{name}")
+            for name in kept:
+                _add(f"{new}/{name}", f"{old}/{name}")
             if found := lstat(new):
                 with suppress(PermissionError):  # The folder itself may be another user's.
                     os.chown(old, found.st_uid, found.st_gid)
@@ -69,40 +103,56 @@ def put(folder: str, parts: Sequence[str], source: str) -> None:
 
 
 def _replace(new: str, old: str, names: set[str]) -> None:
-    own = {name for name in names if _OWN.fullmatch(name)}
-    others = sorted(names - own)
-    batches = [others[at : at + _NAMES_MAX] for at in range(0, len(others), _NAMES_MAX)]
+    ordered = sorted(names)
+    batches = [ordered[at : at + _NAMES_MAX] for at in range(0, len(ordered), _NAMES_MAX)]
     for batch in batches:
         host.remove(*(f"{old}/{name}" for name in batch))
     for batch in batches:
         if paths := [path for name in batch if lstat(path := f"{new}/{name}")]:
             host.run("cp", "--archive", "--reflink=auto", "-t", old, "--", *paths)
-    for name in own:
-        if lstat(f"{new}/{name}") and not lstat(f"{old}/{name}"):  # It must appear whole.
-            host.remove(draft := f"{old}/{_DRAFT}")
-            host.run("cp", "--archive", "--reflink=auto", "-T", "--", f"{new}/{name}", draft)
-            host.sync_file_system(old)
-            os.rename(draft, f"{old}/{name}")
 
 
-def _walk(top: str, parts: Sequence[str]) -> Iterator[tuple[str, os.stat_result]]:
+def _add(new: str, old: str) -> None:
+    if lstat(new) and not lstat(old):
+        _copy_atomically(new, old)
+
+
+def _copy_atomically(new: str, old: str) -> None:
+    """Copy through a draft with a name of its own, as several claims may share the directory."""
+    directory, name = os.path.split(old)
+    draft = f"{directory}/{_DRAFT}-{zlib.crc32(os.fsencode(name)):08x}"
+    host.remove(draft)
+    host.run("cp", "--archive", "--reflink=auto", "-T", "--", new, draft)
+    host.sync_file_system(directory)
+    os.rename(draft, old)
+
+
+def walk(
+    top: str, parts: Sequence[str], spared: Collection[str] = ()
+) -> Iterator[tuple[str, os.stat_result]]:
     """Yield what `put` replaces, with paths relative to `top`."""
     waiting = list[str]()
     for part in parts:
-        is_whole = _is_directory(f"{top}/{part}")
-        names = [os.path.join(part, n) for n in _names(f"{top}/{part}")] if is_whole else [part]
-        waiting += (name for name in names if not _OWN.fullmatch(os.path.basename(name)))
+        if part not in spared and _is_directory(f"{top}/{part}"):
+            waiting += (os.path.join(part, n) for n in names_in(f"{top}/{part}") if n != _LOST)
+        else:
+            waiting.append(part)
+    waiting = [name for name in waiting if name not in spared]
     while waiting:
         if found := lstat(f"{top}/{(name := waiting.pop())}"):
             yield name, found
-            waiting += (f"{name}/{child}" for child in _names(f"{top}/{name}"))
+            waiting += (f"{name}/{child}" for child in names_in(f"{top}/{name}"))
 
 
 def _is_directory(path: str) -> bool:
     return bool((found := lstat(path)) and stat.S_ISDIR(found.st_mode))
 
 
-def _names(path: str) -> list[str]:
+def _are_files(*paths: str) -> bool:
+    return all(lstat(path) and not _is_directory(path) for path in paths)
+
+
+def names_in(path: str) -> list[str]:
     return os.listdir(path) if _is_directory(path) else []
 
 
@@ -117,7 +167,14 @@ def _may_replace(path: str, found: os.stat_result) -> bool:
     return not is_directory or os.access(path, os.R_OK | os.W_OK | os.X_OK)
 
 
-def _is_same(one: str, other: str) -> bool:
+def _is_start_of(short: str, whole: str) -> bool:
+    if not all(found and stat.S_ISREG(found.st_mode) for found in map(lstat, (short, whole))):
+        return False
+    with open(short, "rb") as one, open(whole, "rb") as other:
+        return all(chunk == other.read(len(chunk)) for chunk in chunks_of(one))
+
+
+def is_same(one: str, other: str) -> bool:
     kinds = {found and stat.S_IFMT(found.st_mode) for found in (lstat(one), lstat(other))}
     if kinds == {stat.S_IFLNK}:
         return os.readlink(one) == os.readlink(other)

@@ -319,6 +319,16 @@ class NodeCopies:
         finally:
             self._volumes.recheck()
 
+    async def query(self, what: str, do: str, **job: Any) -> Any:
+        """Return a worker's answer to one of `worker.QUERIES`."""
+        async with await self._start(do, **job) as session:
+            worker, answer = relay.Worker(session), b""
+            while chunk := await worker.receive():
+                answer += chunk
+            if failure := await worker.failure(f"{what} on node {self._me}"):
+                raise failure
+        return json.loads(answer)
+
     def _not_found(self, name: str) -> NotFound:
         return NotFound(f"node {self._me} has no complete copy {name}")
 

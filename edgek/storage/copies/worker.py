@@ -9,9 +9,17 @@ from __future__ import annotations
 import json
 import os
 import sys
+from collections.abc import Callable
 
-from edgek.storage.copies import host, in_place, receiver, sender, stored
+from edgek.storage.copies import differences, host, in_place, receiver, sender, stored
 from edgek.storage.copies.wire import Failed, Wire
+
+# The jobs that change nothing, and answer in JSON on stdout.
+QUERIES: dict[str, Callable[..., object]] = {
+    "find": differences.find,
+    "differing": differences.differing,
+    "compare": differences.compare,
+}
 
 
 def main() -> None:
@@ -31,6 +39,8 @@ def main() -> None:
             in_place.check(**job)
         elif do == "put":
             in_place.put(**job)
+        elif do in QUERIES:
+            sys.stdout.write(json.dumps(QUERIES[do](**job)))
         elif do == "discard":
             stored.discard(**job)
         else:
@@ -39,6 +49,8 @@ def main() -> None:
         if isinstance(error, OSError):
             place = f"{os.fsdecode(error.filename)!r}: " if error.filename else ""
             message, hint = f"{place}{error.strerror or error}", ""
+            if do in QUERIES and isinstance(error, PermissionError):
+                hint = in_place.DENIED
         else:
             message, hint = error.args
         if do == "receive":

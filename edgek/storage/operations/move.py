@@ -120,4 +120,5 @@ def _state(volumes: list[PersistentVolume], snapshot: Snapshot) -> Document:
         "node": volumes[0].node(),
         "progress": next(filter(None, (move.state(v, snapshot)[0] for v in volumes)), ""),
         "failure": failed.failure if failed is not None else "",
+        "notes": [*filter(None, (folders.placed_note(v, snapshot) for v in volumes))],
     }

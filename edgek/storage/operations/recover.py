@@ -451,4 +451,5 @@ async def _outcome(
         "from": _described(copy), "volume": name, "kept": kept, "risk": risk, "majority": told,
         "changed": True, "folder": next((v.data_path() for v in rewritten), ""),
         "elsewhere": apart, "stalled": next(stalls, ""),
+        "note": folders.placed_note(rewritten[0], snapshot) if rewritten else "",
     }  # fmt: skip

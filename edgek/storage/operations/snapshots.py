@@ -14,7 +14,7 @@ from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.classes import field, frozen
-from edgek.controllers.storage.folders import entry_name
+from edgek.controllers.storage.folders import entry_name, placed_note
 from edgek.controllers.storage.known_copies import TRASH, KnownCopy
 from edgek.controllers.storage.recovery import short_name
 from edgek.errors import BadRequest, Unavailable
@@ -72,7 +72,13 @@ def replaced(context: Context, volume: PersistentVolume) -> Document:
     if volume.is_folder():
         name = entry_name(volume)
         copy = short_name(KnownCopy(kind=TRASH, name=name, node=volume.node(), time=None, epoch=0))
-        return {"oldVolume": name, "spareName": spare, "folder": volume.data_path(), "copy": copy}
+        return {
+            "oldVolume": name,
+            "spareName": spare,
+            "folder": volume.data_path(),
+            "copy": copy,
+            "note": placed_note(volume, snapshot),
+        }
     return {"oldVolume": volume.metadata.name, "spareName": spare}
 
 

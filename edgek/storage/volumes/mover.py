@@ -22,8 +22,8 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import put_status
+from edgek.controllers.storage import folders, move_checks, stops, superseded, switch
 from edgek.controllers.storage import move as steps
-from edgek.controllers.storage import move_checks, stops, superseded, switch
 from edgek.controllers.storage.move import Move
 from edgek.controllers.storage.problems import is_removed
 from edgek.errors import Conflict, EdgekError, Unavailable
@@ -177,10 +177,12 @@ class Mover:
             self._check(move)
             for volume in volumes:
                 await self._volumes.ensure(volume)
+                await self._check_way_home(volume, move.node)
             for volume in volumes[1:]:  # These must be copied ahead before the first one stops.
                 await send(volume, None)
             for volume in volumes:
                 await send(volume, stopped)
+                await self._check_way_home(volume, move.node)  # It is final now.
             if not all(map(steps.is_held, steps.members(move, context.snapshot))):
                 return "the hold on its pods was removed"
             await self._commit(partial(checked, steps.finish))
@@ -200,6 +202,10 @@ class Mover:
             or move_checks.why_unfit(volumes, move.node, snapshot)
         ):
             raise Unavailable(problem)
+
+    async def _check_way_home(self, volume: PersistentVolume, node: str) -> None:
+        if any(left.node() == node for left in folders.left_by(volume, self._context.snapshot)):
+            await self._volumes.placing.check_target(volume, node)
 
     async def _release(self, names: Sequence[str]) -> None:
         def writes() -> Sequence[Write]:

@@ -6,18 +6,24 @@ ordinary volume stays until the folder is complete, so it goes on after a power 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
+from edgek.api import levels
+from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cache import claims
-from edgek.controllers.storage import folders, placing
+from edgek.classes import asdict
+from edgek.controllers.storage import folders, placing, project_files
+from edgek.controllers.storage.placing import Findings
+from edgek.controllers.storage.project_files import Scope
 from edgek.errors import Conflict, EdgekError, Unavailable
 from edgek.mounts.folders import command, to_grant
 from edgek.storage.context import Context
+from edgek.storage.copies.differences import Differences, listed, shortened
 from edgek.storage.copies.in_place import DENIED
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import Snapshots
@@ -36,13 +42,29 @@ class Placing:
 
     async def prepare(self, folder: PersistentVolume, source: str) -> None:
         """Check that the folder's files can be replaced, and copy them ahead while its pods run."""
-        claim = claims.claim_of(folder, self._context.snapshot)
-        parts = folders.written_parts(claim, self._context.snapshot) if claim else []
-        parts = parts if parts and not folder.only() else [folder.only()]
-        await self._check(folder, folder.path(), parts, source, folder)
+        snapshot, path, parts = self._context.snapshot, folder.path(), [folder.only()]
+        claim = claims.claim_of(folder, snapshot)
+        if claim and not folder.only():
+            parts = folders.rewound_parts(folder, claim, snapshot)
+        await self._check_disk(folder, path, folder)
+        scope = await self._scope(folder, path, parts, source, is_rewind=True)
+        await self._check_files(folder, path, scope, source, replaces=True)
         if await self._exists(folder):
             await self._snapshots.note(_copy_name(folder), "")
             await self._copy(folder)
+
+    async def check_target(self, volume: PersistentVolume, node: str) -> None:
+        """Raise Unavailable if an older member would drop files of a volume that moves home."""
+        snapshot = self._context.snapshot
+        if node not in levels.lacking(project_files.LEVEL, snapshot.list(Member)):
+            return
+        source = str(await self._volumes.ensure(volume))
+        if names := await self._find(project_files.USUAL_NAMES, source):
+            raise Unavailable(
+                f"node {node} runs an older version of edgek, which would not put "
+                f"{listed(shortened(names))} into the folder",
+                hint="upgrade that node first",
+            )
 
     async def run(self, volume: PersistentVolume) -> None:
         """Raises an EdgekError with the remedies."""
@@ -67,27 +89,41 @@ class Placing:
                 raise Conflict(f"the volume {name} was deleted meanwhile")
             return found
 
-        def begin(trashed: bool, written_at: float) -> Sequence[Write]:
+        def begin(trashed: bool, written_at: float, found: Findings) -> Sequence[Write]:
             if latest().metadata.annotations.get(pv.INTO_FOLDER) != path:
                 raise Conflict("its folder was changed meanwhile")
-            return placing.begin(latest(), snapshot, trashed=trashed, written_at=written_at)
+            return placing.begin(
+                latest(), snapshot, trashed=trashed, written_at=written_at, found=found
+            )
 
         await volumes.wait_stopped(volume)
         has_begun, is_moved = placing.has_begun(volume), folders.is_moved(volume)
-        if not parts and (has_begun or not former or not await self._exists(former)):
-            parts = [volume.metadata.annotations.get(pv.ONLY, "")]
-        await self._check(volume, path, parts, source, used, replaces=has_begun)
-        if parts and not has_begun:
-            trashed, written_at = False, 0.0
-            if used and await self._exists(used) and pv.PLACING not in used.metadata.annotations:
+        await self._check_disk(volume, path, used)
+        folder, claim = await volumes.as_pods_see(path), claims.claim_named_by(volume, snapshot)
+        scope = await self._scope(volume, path, parts, source, is_rewind=folders.is_rewind(volume))
+        is_intact = used is not None and pv.PLACING not in used.metadata.annotations
+        saved = used if used and is_intact and await self._exists(used) else None
+        found = Findings() if has_begun else await self._compare(volume, scope, source, saved)
+        if is_moved and found.is_equal and claim and not folders.written_paths(claim, snapshot):
+            scope = Scope([])  # This needs neither room in the trash nor the right to its files.
+        unsaved = []
+        is_in_trash = used is not None and (has_begun or is_intact)
+        if not is_in_trash and (has_begun or used):  # An earlier attempt may have spared these.
+            unsaved = await self._find(project_files.USUAL_NAMES, folder)
+        replaces = has_begun or used is not None
+        await self._check_files(volume, path, scope, source, replaces=replaces, unsaved=unsaved)
+        if scope.parts and not has_begun:
+            written_at = 0.0
+            if saved:
                 if is_moved:
-                    written_at = await volumes.disks.written_at(await volumes.data_of(used))
-                await self._trash(used, written_at)
-                trashed = True
-            await self._snapshots.commit(partial(begin, trashed, written_at))
-        folder = await volumes.as_pods_see(path)
-        await self._copies.run("write", "put", folder=folder, parts=parts, source=source)
+                    written_at = await volumes.disks.written_at(await volumes.data_of(saved))
+                await self._trash(saved, written_at)
+            await self._snapshots.commit(partial(begin, saved is not None, written_at, found))
+        await self._copies.run("write", "put", folder=folder, source=source, **asdict(scope))
         await self._snapshots.commit(lambda: placing.end(latest(), target, snapshot))
+        note = folders.placed_note(volume, snapshot)
+        if claim and note:
+            self._context.emit(claim, "Normal", "FilesDiffered", note)
         if _is_replaced(volume, self._context):
             with suppress(Unavailable):  # It then stays as an orphan.
                 await volumes.disks.change(
@@ -96,12 +132,72 @@ class Placing:
         volumes.problems.pop(former.key.name if former else "", None)
         volumes.recheck()
 
-    async def _check(
-        self, volume: PersistentVolume, path: str, parts: Sequence[str], source: str,
-        used: PersistentVolume | None, *, replaces: bool = False,
-    ) -> None:  # fmt: skip
-        volumes, top = self._volumes, to_grant(volume, Path(path))
-        grant = f"run `{command(top, keep_owners=True)}`"
+    async def _find(self, pattern: str, *directories: str) -> list[str]:
+        names: list[str] = await self._copies.query(
+            "list the folder", "find", directories=directories, pattern=pattern
+        )
+        return names
+
+    async def _scope(
+        self,
+        volume: PersistentVolume,
+        path: str,
+        parts: Sequence[str],
+        source: str,
+        *,
+        is_rewind: bool,
+    ) -> Scope:
+        snapshot = self._context.snapshot
+        claim = claims.claim_named_by(volume, snapshot)
+        # If the claim was deleted meanwhile, any folder may be the root of a project.
+        pattern = project_files.pattern(claim) if claim else project_files.USUAL_NAMES
+        if not pattern:
+            return Scope(parts)
+        with _advising_grant(volume, path):
+            own = await self._find(pattern, await self._volumes.as_pods_see(path), source)
+        if not is_rewind:
+            return Scope(parts, own)
+        written = folders.written_paths(claim, snapshot) if claim else set()
+        return project_files.rewound(parts, own, written)
+
+    async def _compare(
+        self, volume: PersistentVolume, scope: Scope, source: str, saved: PersistentVolume | None
+    ) -> Findings:
+        """Find the differing files that are spared, or that go to the trash with `saved`."""
+        path = volume.metadata.annotations[pv.INTO_FOLDER]
+        folder = await self._volumes.as_pods_see(path)
+        query = partial(self._copies.query, f"compare {path}", folder=folder, source=source)
+        if scope.spared:
+            names = listed(shortened(await query("differing", names=scope.spared)))
+            note = (
+                f"The project's own files in {path} were not restored, and these differ: {names}."
+            )
+            return Findings(note=note if names else "")
+        if saved is None or folders.is_rewind(volume):
+            return Findings()
+        with _advising_grant(volume, path):
+            found: Differences = await query(
+                "compare", part=saved.only(), since=placing.left_at(saved), own=scope.own
+            )
+        note = ""
+        if names := listed(found["replaced"]):
+            note = (
+                f"Files in {path} that differed went to the trash of node {saved.node()}, "
+                f"in the entry {folders.entry_name(saved)}: {names}."
+            )
+        if not folders.is_moved(volume):  # A recovery has reported its loss already.
+            return Findings(note=note)
+        return Findings(
+            note=note,
+            edited=listed(found["edited"]),
+            edited_at=found["edited_at"],
+            is_equal=found["is_equal"],
+        )
+
+    async def _check_disk(
+        self, volume: PersistentVolume, path: str, used: PersistentVolume | None
+    ) -> None:
+        volumes, grant = self._volumes, _grant_hint(volume, path)
         try:
             found = await volumes.disks.inspect(volumes.reach(path))
         except Unavailable as error:
@@ -112,15 +208,28 @@ class Placing:
             raise Unavailable(problem)
         if point is not None and not mounts.is_mounted(found.tables.host, point):
             raise Unavailable(f"the disk of {path} is not mounted at {point}", hint="mount it")
-        what = f"restore into {Path(path, *parts) if len(parts) == 1 else path}"
-        try:
+
+    async def _check_files(
+        self,
+        volume: PersistentVolume,
+        path: str,
+        scope: Scope,
+        source: str,
+        *,
+        replaces: bool,
+        unsaved: Sequence[str] = (),
+    ) -> None:
+        with _advising_grant(volume, path):
             await self._copies.run(
-                what, "check", folder=await volumes.as_pods_see(path),
-                parts=parts, source=source, replaces=replaces or used is not None,
-            )  # fmt: skip
-        except EdgekError as error:
-            hint = grant if error.hint == DENIED else error.hint
-            raise Unavailable(error.message, hint=hint) from error
+                f"restore into {Path(path, *scope.parts) if len(scope.parts) == 1 else path}",
+                "check",
+                folder=await self._volumes.as_pods_see(path),
+                parts=scope.parts,
+                source=source,
+                replaces=replaces,
+                spared=scope.spared,
+                unsaved=unsaved,
+            )
 
     async def _trash(self, folder: PersistentVolume, stale_since: float) -> None:
         """Put a copy of the folder into the trash. It stays there until it is dismissed, but that
@@ -145,6 +254,20 @@ class Placing:
     async def _exists(self, folder: PersistentVolume) -> bool:
         found = await self._volumes.disks.inspect(self._volumes.reach(folder.data_path()))
         return found.mode is not None
+
+
+def _grant_hint(volume: PersistentVolume, path: str) -> str:
+    return f"run `{command(to_grant(volume, Path(path)), keep_owners=True)}`"
+
+
+@contextmanager
+def _advising_grant(volume: PersistentVolume, path: str) -> Iterator[None]:
+    """Name the grant in the failure of a worker that was denied access."""
+    try:
+        yield
+    except EdgekError as error:
+        hint = _grant_hint(volume, path) if error.hint == DENIED else error.hint
+        raise Unavailable(error.message, hint=hint) from error
 
 
 def _is_replaced(volume: PersistentVolume, context: Context) -> bool:

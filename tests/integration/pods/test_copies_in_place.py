@@ -36,8 +36,9 @@ def test_a_projects_own_files_stay_and_the_rest_is_replaced_with_its_owners(tmp_
     folder = tree(tmp_path / "folder", {**own, "db/later": "new", "db/rows": "new"})
     old = {**dict.fromkeys(own, "old"), "compose.override.yml": "old", "db/rows": "old"}
     os.chown(tree(tmp_path / "source", old) / "db/rows", 999, 998)
+    spared = [".env", ".git", "compose.yaml", "compose.override.yml"]
     for _ in range(2):  # as after a power cut
-        assert work("put", folder, tmp_path / "source") == ""
+        assert work("put", folder, tmp_path / "source", spared=spared) == ""
         assert files(folder) == {**own, "compose.override.yml": "old", "db/rows": "old"}
     found = (folder / "db/rows").stat()
     assert (found.st_uid, found.st_gid) == (999, 998)
@@ -56,10 +57,21 @@ def test_only_the_parts_change_and_a_link_leads_nowhere_else(tmp_path):
 def test_a_folder_that_is_not_the_claims_may_hold_only_the_same_files(tmp_path):
     source = tree(tmp_path / "source", {"config": "a", "rows": "1"})
     folder = tree(tmp_path / "folder", {"config": "a", "compose.yaml": "mine"})
-    assert work("check", folder, source, replaces=False) == ""
+    assert "such as 'compose.yaml'" in work("check", folder, source, replaces=False)
+    assert work("check", folder, source, replaces=False, spared=["compose.yaml"]) == ""
+    (folder / "compose.yaml").unlink()
     tree(folder, {"rows": "2"})
     assert "other files, such as 'rows'" in work("check", folder, source, replaces=False)
     assert work("check", folder, source, replaces=True) == ""
+
+
+def test_the_compose_file_is_whole_when_a_move_fails_halfway(tmp_path):
+    source = tree(tmp_path / "source", {"a": "x" * 2**23, "compose.yaml": "new"})
+    with mounted(tmp_path / "disk", "ext4", "8M") as disk:
+        tree(disk, {"compose.yaml": "old"})
+        assert "No space" in work("put", disk, source, own=["compose.yaml"])
+        assert (disk / "compose.yaml").read_text() == "old"
+        assert (disk / "lost+found").is_dir()
 
 
 def test_a_disk_that_is_too_small_or_mounted_inside_is_refused(tmp_path):

@@ -14,7 +14,7 @@ from typing import Any
 import trio
 
 from edgek.runtime.exec.nsexec import STDERR, STDOUT
-from edgek.storage.copies import in_place, stored, wire
+from edgek.storage.copies import differences, in_place, stored, wire
 from edgek.storage.copies.wire import Failed
 from edgek.storage.layout import on_disk
 from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
@@ -42,6 +42,17 @@ class Workers:
                 nursery.cancel_scope.cancel()
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
+
+
+def _compare(folder: str, source: str, **_: Any) -> differences.Differences:
+    """As `differences.compare`, with a write for a file. Nobody edits a folder by hand here."""
+    old, new = read(folder), read(source)
+    return differences.Differences(
+        replaced=differences.shortened([str(write) for write in old - new]),
+        edited=differences.shortened([]),
+        edited_at=0,
+        is_equal=old == new,
+    )
 
 
 class _Worker:
@@ -77,6 +88,9 @@ class _Worker:
                 await (self._send if do == "send" else self._take)(**job)
             elif do == "put":
                 await self._put(**job)
+            elif do in ("find", "compare"):
+                answer = differences.find(**job) if do == "find" else _compare(**job)
+                self._stdout.send_nowait(json.dumps(answer).encode())
             else:
                 getattr(in_place if do == "check" else stored, do)(**job)
         except (Failed, OSError) as error:
@@ -101,7 +115,7 @@ class _Worker:
         message, self._unread = self._unread[head.size : end], self._unread[end:]
         return json.loads(message)
 
-    async def _put(self, folder: str, parts: list[str], source: str) -> None:
+    async def _put(self, folder: str, parts: list[str], source: str, **_: Any) -> None:
         """As `in_place.put`, which removes the folder's files and then copies the new ones."""
         drive, data = self._drive, self._drive.world.data
         os.stat(source)

@@ -102,9 +102,9 @@ def test_a_move_home_reports_what_was_changed_in_the_stale_folder(written_at, sp
     assert found == [(*span, "disk-e1-replaced") for span in spans]
 
 
-def test_a_move_home_leaves_a_folder_that_is_only_read_as_it_is():
+def test_a_move_home_and_a_restore_replace_a_folder_that_is_only_read():
     reader = user("app", {"persistentVolumeClaim": {"claimName": "data"}}, {"readOnly": True})
-    assert folders.parts_of(moved_home(site(reader))) == []
+    assert folders.parts_of(moved_home(site(reader))) == [""]
     assert folders.parts_of(switched(site(reader), "n1")) == [""]
 
 

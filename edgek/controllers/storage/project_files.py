@@ -1,0 +1,43 @@
+"""Decides which files of a folder are its Compose project's own. The functions are pure.
+
+Only a rewind spares them: a restore from a snapshot, a backup or an archive, or a rollback.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import PurePosixPath
+
+from edgek.api.kinds.persistentvolume import ONLY
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.classes import frozen
+from edgek.compose.host import SOURCE
+
+# Below this feature level, an agent never replaces the usual names at the top of any folder.
+LEVEL = 5
+USUAL_NAMES = r"\.git|.*\.env|\.env\..+|(docker-)?compose(\..+)?\.ya?ml"
+
+
+@frozen
+class Scope:
+    """What is replaced in a folder."""
+
+    parts: Sequence[str]  # paths in the folder; "" is all of it
+    own: Sequence[str] = ()  # the names of the project's own files at its top
+    spared: Sequence[str] = ()  # those of them that stay as they are
+
+
+def pattern(claim: PersistentVolumeClaim) -> str:
+    """Return a regular expression for the names of the project's own files at the top of the
+    claim's directory, or "" if that directory is not the root of a project."""
+    marks = claim.metadata.annotations
+    is_root = marks.get(SOURCE) == marks.get(ONLY, ".")
+    return USUAL_NAMES if is_root else ""
+
+
+def rewound(parts: Sequence[str], own: Sequence[str], written: set[PurePosixPath]) -> Scope:
+    """Return the scope of a rewind. A path that is mounted writable by name is data."""
+    reached = [name for name in own if "" in parts or name in parts]
+    spared = [name for name in reached if PurePosixPath(name) not in written]
+    inside = sorted(str(path) for path in written if path.parts and path.parts[0] in spared)
+    return Scope([*parts, *inside], own, spared)

@@ -1,0 +1,92 @@
+"""A project's git repository moves to another real host, gets commits there, and comes home."""
+
+import re
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.conftest import Node, hosts
+from tests.e2e.test_apps import until
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+
+COMPOSE = """\
+name: wiki
+services:
+  web:
+    image: localhost/edgek-hello:1
+    entrypoint: [sh, -c, "trap exit TERM; while :; do sleep 0.2; done"]
+    restart: always
+    volumes: ["./data:/data", "./app.env:/app.env:ro"]
+    x-edgek: {data: {/data: true, /app.env: true}}
+"""
+DATA, SETTINGS = "wiki/folder-data", "wiki/folder-app-env"
+COMMIT = "echo {0} | tee page > .env; git add .; git -c user.name=a -c user.email=a@b commit -m {0}"
+
+
+def shell(node: Node, directory: Path | str, script: str) -> str:
+    """Run a script as the node's user, who is root in its containers."""
+    owner = node.state_dir.stat()
+    return subprocess.check_output(
+        ["sh", "-ec", script],
+        cwd=directory,
+        user=owner.st_uid,
+        group=owner.st_gid,
+        env={"PATH": "/usr/bin:/bin"},
+        text=True,
+    )
+
+
+def test_a_repository_comes_home_whole_and_is_restored_whole() -> None:
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as top, hosts(2, "e2ehome") as (one, two):
+        project, data = Path(top, "wiki"), Path(top, "wiki/data")
+
+        def pod_reads(*words: str) -> None:
+            command = ("exec", "-n", "wiki", "deploy/web", "--", "cat", "/data/.env", "/app.env")
+            until(lambda: one.edgek(*command, check=False).split(), [*words])
+
+        def history() -> list[str]:
+            assert shell(one, data, "git fsck --strict; git status --short") == ""
+            return shell(one, data, "git log --format=%s").split()
+
+        Path(top).chmod(0o777)
+        shell(one, top, "git init -q wiki/data; echo first > wiki/app.env")
+        shell(one, data, COMMIT.format("home"))
+        (project / "compose.yaml").write_text(COMPOSE)
+        one.edgek("apply", "-f", str(project / "compose.yaml"))
+        pod_reads("home", "first")
+        one.edgek("volume", "snapshot", DATA, "before")
+
+        one.edgek("volume", "move", DATA, SETTINGS, "node2")
+        pod_reads("home", "first")
+        name = two.json("get", "-n", "wiki", "pvc/folder-data")["spec"]["volumeName"]
+        away = two.json("get", f"pv/{name}")["spec"]["hostPath"]["path"]
+        shell(two, away, COMMIT.format("away") + "; git gc -q")
+        time.sleep(1)  # The time of a move is recorded in whole seconds.
+        shell(one, project, "echo edited > app.env")
+
+        said = two.edgek("volume", "move", DATA, SETTINGS, "node1")
+        assert history() == ["away", "home"]
+        pod_reads("away", "first")
+        assert "'app.env'" in said
+        assert "changed meanwhile ('app.env')" in one.edgek("status", check=False)
+        assert "changed meanwhile" not in one.edgek("why", "-n", "wiki", "pvc/folder-data")
+
+        copies = one.json("volume", "recover", SETTINGS)["items"]
+        (edited,) = (copy["id"] for copy in copies if copy["lostWrites"])
+        one.edgek("volume", "recover", SETTINGS, "--from", edited)
+        pod_reads("away", "edited")
+
+        said = one.edgek("volume", "restore", DATA, "before")
+        assert history() == ["home"]
+        one.run(*re.findall(r"edgek volume recover .*", said)[0].split())
+        pod_reads("away", "edited")
+        assert history() == ["away", "home"]
+
+        one.edgek("volume", "snapshot", SETTINGS, "before")
+        shell(one, project, "echo last > app.env")
+        assert "these differ: 'app.env'" in two.edgek("volume", "restore", SETTINGS, "before")
+        pod_reads("away", "last")
