@@ -12,6 +12,7 @@ KUBECTL, HELM = shutil.which("kubectl", path=_PATH), shutil.which("helm", path=_
 PROMETHEUS = shutil.which("prometheus", path=_PATH)
 RCLONE = shutil.which("rclone", path=_PATH)
 K9S = shutil.which("k9s", path=_PATH)
+needs_busybox = pytest.mark.skipif(not shutil.which("busybox"), reason="needs busybox")
 
 
 def needs(program):

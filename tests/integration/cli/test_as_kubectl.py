@@ -8,6 +8,7 @@ import yaml
 from edgek.api.machinery.decode import admit
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.server.test_kubectl_api import KUBECTL, Kubectl
+from tests.support.clients import needs_busybox
 from tests.support.serverkit import BusyboxPodIO, serving
 
 pytestmark = pytest.mark.skipif(KUBECTL is None, reason="kubectl is not installed")
@@ -152,6 +153,7 @@ async def test_the_same_manifest_from_the_same_words(both, tmp_path, words):
     assert meant(await edgek(*words)) == meant(await kubectl(*words))
 
 
+@needs_busybox
 async def test_kubectl_copies_and_attaches(both, tmp_path):
     kubectl, _ = both
     (tmp_path / "file").write_text("some")

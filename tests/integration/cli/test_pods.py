@@ -20,6 +20,7 @@ from edgek.cli.failure import Failure
 from edgek.errors import PeerUnavailable
 from edgek.store.api import Bind, Delete, PutStatus
 from tests.integration.cli.test_verbs import COMMAND, POD, Edgek
+from tests.support.clients import needs_busybox
 from tests.support.memberkit import node
 from tests.support.serverkit import BusyboxPodIO, serving
 
@@ -42,6 +43,7 @@ def tree(folder):
     return {str(p.relative_to(folder)): p.read_bytes() for p in folder.rglob("*") if p.is_file()}
 
 
+@needs_busybox
 async def test_folders_and_files_go_in_and_out(edgek):
     site, inside, out = (edgek.home / name for name in ("site", "inside", "out"))
     files = {"index.html": b"x" * 300_000, "a/b.txt": b"b", "a/empty": b""}
@@ -86,6 +88,7 @@ def test_cp_gets_the_result_of_a_program_that_ends_before_its_input(code, monkey
         assert remote.finish() == code
 
 
+@needs_busybox
 async def test_a_large_file_goes_through_a_program_that_answers_while_it_reads(edgek):
     """A plain file is always ready to be read: sent whole first, it and the answer would block each
     other."""

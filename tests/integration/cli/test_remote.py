@@ -20,6 +20,7 @@ from edgek.security import api_certificates, authority
 from tests.integration.cli.test_pods import forwarded
 from tests.integration.cli.test_verbs import COMMAND, Edgek
 from tests.support.accesskit import serving_tls
+from tests.support.clients import needs_busybox
 from tests.support.serverkit import BusyboxPodIO
 
 CONFIG = """
@@ -85,6 +86,7 @@ async def test_an_editor_runs_a_compose_project_from_another_machine(edgek):
     assert "namespace/shop" in await edgek("get", "namespaces", "-l", "team=a", "-o", "name")
 
 
+@needs_busybox
 async def test_sessions_work_over_tls(edgek):
     ann = f"--kubeconfig={await create(edgek, 'ann', '--role=admin')}"
     text = os.urandom(2 << 20).hex()
