@@ -76,6 +76,7 @@ class ImageCollector:
         self._refused: set[str] = set()  # the ids that `discard` could not remove
         self.sharing: Spares | None = None
         self.removed: Callable[[set[str]], Awaitable[None]] | None = None  # gets the ids
+        self.listed: Callable[[tuple[StoredImage, ...]], None] = lambda _: None
         self.images: tuple[StoredImage, ...] | None = None  # the last listing
         self._listing = trio.Lock()
         self._listed = False  # the reported image list is current
@@ -169,6 +170,7 @@ class ImageCollector:
         async with self._listing:
             before, images = self.images or (), await self._list()
             self.images = images
+        self.listed(images)
         if self.removed and (gone := {i.id for i in before} - {i.id for i in images}):
             await self.removed(gone)
         if self.sharing:

@@ -100,6 +100,8 @@ class Images:
 
     def __init__(self, runtime: Runtime, pulls_max: int, imported: Imported) -> None:
         self.imported = imported
+        # the imported names whose images were removed because they were damaged
+        self.lost = Imported(imported.state_dir, "lost-images")
         self.access = Access(imported.state_dir, runtime)
         self.sharing: Callable[[], Shared | None] = lambda: None  # None on a lone host
         self.failed: set[str] = set()  # the references that `ensure` last failed for
@@ -157,6 +159,14 @@ class Images:
         if sharing and (shared := await sharing.imported_image(reference, event)):
             return shared
         name, found = await self._find(reference)
+        if found is None and not set(self.lost.names).isdisjoint(image_names.meanings(reference)):
+            # A registry may have somebody else's image under this name.
+            message = (
+                f'the imported image "{reference}" was damaged and removed (hint: run '
+                f"`edgek image push {reference}` or `edgek image import FILE` again)"
+            )
+            event("Warning", "Failed", f"Failed to find image: {message}")
+            raise ImageUnavailable("ErrImagePull", message)
         before = found.id if found else ""
         if (
             found

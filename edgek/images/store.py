@@ -46,6 +46,7 @@ class ImageStore:
         self._node = node
         self._sharing = sharing
         self._images = images
+        self.before_import: Callable[[Sequence[str]], Awaitable[None]] | None = None
 
     async def volumes(self, reference: str, *, pull: bool) -> Sequence[str] | None:
         """The VOLUMEs of an image, or None if this host cannot get it."""
@@ -104,6 +105,8 @@ class ImageStore:
             return await anext(chunks, b"")
 
         async def record(found: Sequence[str]) -> None:
+            if self.before_import is not None:
+                await self.before_import(found)
             names.extend(found)
             new.update(set(found) - set(self._imported.names))
             await self._imported.change(add=found)
@@ -144,7 +147,10 @@ class ImageStore:
         if sharing and (found := listing.named(reference, sharing.snapshot)):
             _refuse_if_used(reference, listing.users(found, sharing.snapshot))
             await sharing.delete(found)
+            await self._forget_lost(reference)
             return sorted({image.spec.name for image in found})
+        if lost := await self._forget_lost(reference):
+            return lost
         image, names = self._find(reference, await self.runtime.images())
         if len(names) >= len(image.names):
             _refuse_if_used(reference, self._pods(image))
@@ -155,6 +161,19 @@ class ImageStore:
         finally:
             self._changed(names)
         return [architectures.parse(name)[0] for name in names]
+
+    async def _forget_lost(self, reference: str) -> Sequence[str]:
+        """Forget the imported names of a damaged image that is gone, and return them."""
+        if self._images is None:
+            return []
+        meanings, lost = image_names.meanings(reference), self._images.lost
+        meant = [n for n in lost.names if n in meanings or architectures.parse(n)[0] in meanings]
+        names = [name for name in meant if await self.runtime.image(name) is None]
+        if meant:
+            await self._imported.change(remove=names)
+            await lost.change(remove=meant)
+            self._changed(names)
+        return names
 
     def _find(
         self, reference: str, images: Sequence[StoredImage]

@@ -71,6 +71,18 @@ class RootWork:
             ) from None
         return list(answers)
 
+    async def run_module(self, module: str, request: Request, timeout_s: float) -> Answer:
+        """Run a module of edgek as a program that reads and writes JSON. Raises Unavailable."""
+        argv = [sys.executable, "-I", "-m", module]
+        done = await self._run(argv, json.dumps(request).encode(), timeout_s)
+        try:
+            return dict(json.loads(done.output))
+        except ValueError:
+            message = done.output.decode(errors="replace").strip()[-500:]
+            raise Unavailable(
+                f"{module} ended with exit code {done.exit_code}: {message}"
+            ) from None
+
     async def sizes(self, places: Sequence[Path]) -> bytes:
         """Return the output of `du`: a "<bytes>\\t<path>" line for each path, mixed with errors for
         missing paths. Raises Unavailable."""

@@ -52,6 +52,7 @@ from edgek.runtime.podman import payload as payloads
 from edgek.runtime.podman import responses
 from edgek.runtime.podman.exits import Exits
 from edgek.runtime.podman.responses import MESSAGE_CHARS_MAX
+from edgek.util import atomic
 
 if TYPE_CHECKING:
     from edgek.runtime.podman.loopback import Registry
@@ -69,6 +70,7 @@ INSTALL_TIMEOUT_S = 3600.0  # for gigabytes on an SD card
 LOCKED_TIMEOUT_S = 120.0  # Podman's storage is locked while it unpacks a layer
 PING_TIMEOUT_S = 3.0  # a running service responds in 2 ms, and a starting one in 300 ms
 ANSWER_BYTES_MAX = 32 << 20  # a listing takes 1 kB for each container
+STOP_S = 30  # Kubernetes' default grace period
 _GONE = 404
 
 
@@ -92,6 +94,7 @@ class Client:
         self._in_progress: dict[trio.CancelScope, float] = {}
         self._calling = trio.Event()
         self._exits = Exits()
+        self._pause: trio.Event | None = None  # is set when containers may be created again
         self._sessions: list[Any] = []  # idle ones; taken and given back by worker threads
         self._paths: responses.StoragePaths | None = None
         self._digests: dict[str, tuple[str, ...]] = {}  # by image id
@@ -134,7 +137,7 @@ class Client:
         listed = await self._call(
             "list containers", lambda api: tuple(responses.listed(c) for c in api.get(path))
         )
-        paths = await self._storage_paths()
+        paths = await self.storage_paths()
         for c in listed:
             if c.phase is Phase.RUNNING:
                 self._exits.learn_directory(paths.run(c.id, "conmon.pid"))
@@ -151,18 +154,20 @@ class Client:
         return await self._change(f"create pod {payload.get('name')}", create)
 
     async def create_container(self, payload: Mapping[str, Any]) -> str:
+        if self._pause is not None:
+            await self._pause.wait()
         return await self._change(
             f"create container {payload.get('name')}",
             lambda api: str(api.post("/containers/create", payload)["Id"]),
         )
 
     async def init(self, id: str) -> int:
-        paths, path = await self._storage_paths(), f"/containers/{id}/init"
+        paths, path = await self.storage_paths(), f"/containers/{id}/init"
         await self._change(f"start container {id[:12]}", lambda api: api.post(path, ok=(304,)))
         return _read_pid(paths.run(id, "pidfile"))
 
     async def start(self, id: str) -> int:
-        paths = await self._storage_paths()
+        paths = await self.storage_paths()
         self._exits.expect(id)
 
         def start(api: _Api) -> int:
@@ -237,6 +242,8 @@ class Client:
         verb = f"pull image {reference}"
         with self._guarded(verb, math.inf):
             await pullstream.pull(self._path, reference, progress, credentials)
+        progress(False)
+        await self._sync(verb)
         image = await self.image(reference)
         if image is None:
             raise RuntimeFailed(f"{verb}: Podman reported success, but the image is missing")
@@ -247,10 +254,23 @@ class Client:
             return tuple(responses.stored(image) for image in api.get("/images/json") or ())
 
         before = set(self._digests)
-        stored = await self._call("list images", list_)
+        try:
+            stored = await self._call("list images", list_)
+        except RuntimeFailed as error:  # One broken image makes Podman refuse the whole list.
+            stored = await self._recorded_images(error)
         for id in before - {image.id for image in stored}:
             self._digests.pop(id, None)
         return stored
+
+    async def _recorded_images(self, refusal: RuntimeFailed) -> tuple[StoredImage, ...]:
+        from edgek.runtime.podman.store import listing
+
+        log.warning("podman.images_read_from_files error=%s", refusal)
+        paths = await self.storage_paths()
+        try:
+            return await trio.to_thread.run_sync(listing.images, paths.graph_root, paths.driver)
+        except (OSError, ValueError):
+            raise refusal from None
 
     async def load(self, tar: Iterable[bytes], names: Sequence[str]) -> Sequence[tuple[str, str]]:
         def load(api: _Api) -> Sequence[tuple[str, str]]:
@@ -263,7 +283,10 @@ class Client:
                 api.post(f"/images/{loaded[0]['Id']}/tag?{_tag_query(name)}")
             return [(i["Id"], i.get("Architecture", "")) for i in map(inspect, names)]
 
-        return await self._call("import image", load, timeout_s=LOAD_TIMEOUT_S, limiter=self._loads)
+        verb = "import image"
+        loaded = await self._call(verb, load, timeout_s=LOAD_TIMEOUT_S, limiter=self._loads)
+        await self._sync(verb)
+        return loaded
 
     async def save(self, id: str, send: Send) -> None:
         try:
@@ -315,10 +338,12 @@ class Client:
             self._copy, "store image", "/images/pull?quiet=true&reference=", INSTALL_TIMEOUT_S
         )
         await blobs.install(pull, manifest_type, config, layers)
+        await self._sync("store image")
 
     async def tag(self, id: str, name: str) -> None:
         path = f"/images/{id}/tag?{_tag_query(name)}"
         await self._change(f"name image {name}", lambda api: api.post(path))
+        await self._sync(f"name image {name}")
 
     async def untag(self, name: str) -> None:
         path = f"/images/{quote(name, safe='')}/untag?{_tag_query(name)}"
@@ -350,15 +375,50 @@ class Client:
             await self._health_changed.wait()
         return self._health
 
+    # --- for the repair of the store ---------------------------------------------------------
+
+    @contextmanager
+    def creations_paused(self) -> Iterator[None]:
+        """Make `create_container` wait, so that an image stays unused until it is removed."""
+        self._pause = pause = trio.Event()
+        try:
+            yield
+        finally:
+            self._pause = None
+            pause.set()
+
+    async def stop(self, id: str) -> None:
+        path = f"/containers/{id}/stop?timeout={STOP_S}"
+        await self._change(f"stop container {id[:12]}", lambda api: api.post(path, ok=(304, _GONE)))
+
+    async def unused_volumes(self) -> Sequence[Path]:
+        """Return the folders of the anonymous volumes that no container has."""
+        path = f"/volumes/json?filters={quote(json.dumps({'dangling': ['true']}))}"
+        return await self._inspect(path, responses.anonymous_volumes, "list volumes")
+
+    async def remove_volume(self, name: str) -> None:
+        path = f"/volumes/{name}"
+        await self._change(f"remove volume {name[:12]}", lambda api: api.delete(path, ok=(_GONE,)))
+
     # --- calls -------------------------------------------------------------------------------
+
+    async def _sync(self, verb: str) -> None:
+        """Make the store durable. Podman syncs the record of an image, but not its files."""
+        root = (await self.storage_paths()).graph_root
+        try:
+            await trio.to_thread.run_sync(
+                atomic.sync_file_system, root, abandon_on_cancel=True, limiter=self._transfers
+            )
+        except OSError as error:
+            raise RuntimeFailed(f"{verb}: sync {root}: {error.strerror}") from error
 
     async def _change(self, verb: str, ask: Callable[[_Api], T]) -> T:
         """A call that creates, starts or removes."""
         return await self._call(verb, ask, timeout_s=self._change_timeout_s)
 
-    async def _inspect(self, path: str, read: Callable[[Any], T]) -> T:
+    async def _inspect(self, path: str, read: Callable[[Any], T], verb: str = "inspect image") -> T:
         return await self._transfer(
-            "inspect image", lambda api: read(api.get(path, ok=(_GONE,))), LOCKED_TIMEOUT_S
+            verb, lambda api: read(api.get(path, ok=(_GONE,))), LOCKED_TIMEOUT_S
         )
 
     async def _copy(self, verb: str, path: str, timeout_s: float, registry: Registry) -> None:
@@ -490,7 +550,7 @@ class Client:
             else:
                 session.close()
 
-    async def _storage_paths(self) -> responses.StoragePaths:
+    async def storage_paths(self) -> responses.StoragePaths:
         if self._paths is None:
             await self.info()
         assert self._paths is not None

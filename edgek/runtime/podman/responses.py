@@ -143,6 +143,10 @@ def stored(found: Any) -> StoredImage:
     )
 
 
+def anonymous_volumes(found: Any) -> list[Path]:
+    return [Path(each["Mountpoint"]).parent for each in found or () if each.get("Anonymous")]
+
+
 def stop_signal(text: str) -> int:
     """A STOPSIGNAL ("SIGQUIT", "QUIT", "3", "RTMIN+3") as a number; SIGTERM when unknown."""
     if text.isdigit():

@@ -145,3 +145,30 @@ async def test_dead_service_is_told_at_once_and_found_again(host, config, nurser
             assert (await client.wait_health(down)).ok
             assert await client.image(IMAGE) is not None
         nursery.cancel_scope.cancel()
+
+
+async def test_anonymous_volumes_go_with_their_container_or_pod(runtime, host):
+    host.podman("import", "--change=VOLUME=/cache", str(host.home / "root.tar"), "localhost/vol:1")
+    found = await runtime.image("localhost/vol:1")
+    made = await runtime.create_pod(pod_payload("leak"))
+    for attempt in range(2):
+        payload = container_payload("leak", made.id, found.id, command=["true"], attempt=attempt)
+        last = await runtime.create_container(payload)
+    await runtime.remove_container(last)
+    assert len(host.podman("volume", "ls", "-q").split()) == 1
+    await runtime.remove_pod(made.id)
+    assert host.podman("volume", "ls", "-q") == ""
+
+
+async def test_one_broken_image_does_not_hide_the_others(runtime, host):
+    host.podman("import", "--change=USER=7", str(host.home / "root.tar"), "localhost/broken:1")
+    before, broken = await runtime.images(), await runtime.image("localhost/broken:1")
+    (folder,) = host.home.glob(f".local/share/containers/storage/*-images/{broken.id}")
+    aside = folder.rename(host.home / "aside")
+    try:
+        after = await runtime.images()
+    finally:
+        aside.rename(folder)
+    assert {(i.id, i.names, i.digests) for i in after} == {
+        (i.id, i.names, i.digests) for i in before
+    }
