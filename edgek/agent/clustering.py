@@ -27,12 +27,13 @@ import trio
 
 from edgek import __version__
 from edgek.agent import differences
+from edgek.agent.catching_up import CatchingUp
 from edgek.api.cluster import Member
 from edgek.api.levels import LEVEL
 from edgek.api.meta import Object, ObjectKey
 from edgek.cache.cache import Cache
 from edgek.cache.node_liveness import START_GRACE_S
-from edgek.classes import asdict, define, evolve, frozen
+from edgek.classes import define, evolve, field, frozen
 from edgek.config import Config
 from edgek.controllers.ipam.delegation import is_leaving
 from edgek.controllers.runtime import conflict_events
@@ -117,6 +118,7 @@ class ClusterTasks:
 
     gossip: Gossip | None = None
     replication: Replication | None = None
+    started: trio.Event = field(factory=trio.Event)  # set once both run
 
     def is_recovering(self) -> bool:
         """Whether this node is still recovering its own writes from peers."""
@@ -150,11 +152,15 @@ class Cluster:
             task_status = trio.TASK_STATUS_IGNORED
         await has_peer.wait()
         async with trio.open_nursery() as nursery:
+            follower = CatchingUp(self.config.state_dir, self.store, self.cache)
+            nursery.start_soon(follower.run)
             await nursery.start(self._gossip)
-            self.parts.replication = await nursery.start(self._replicate)
+            self.parts.replication = await nursery.start(self._replicate, follower)
+            self.cache.observe(self._note_member)
             self.cache.snapshot.copies = self.parts.replication.copies
             name, repair = self.config.node_name, self.parts.replication.repair
             nursery.start_soon(differences.repair_on_request, self.cache, self.store, name, repair)
+            self.parts.started.set()
             task_status.started()
 
     @property
@@ -164,7 +170,11 @@ class Cluster:
 
     def statistics(self) -> dict[str, Any]:
         """Return the data for `edgek status`, omitting tasks that have not started."""
-        parts = {"listener": self.peers.listener, **asdict(self.parts, recurse=False)}
+        parts = {
+            "listener": self.peers.listener,
+            "gossip": self.parts.gossip,
+            "replication": self.parts.replication,
+        }
         return {name: part.statistics() for name, part in parts.items() if part is not None}
 
     async def serve_sync(self, stream: TLSStream, peer: PeerIdentity) -> None:
@@ -270,7 +280,10 @@ class Cluster:
     # --- replication -----------------------------------------------------------------------
 
     async def _replicate(
-        self, *, task_status: trio.TaskStatus[Replication] = trio.TASK_STATUS_IGNORED
+        self,
+        follower: CatchingUp,
+        *,
+        task_status: trio.TaskStatus[Replication] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         await replication.run(
             self.store,
@@ -284,6 +297,7 @@ class Cluster:
             ),
             on_stall=self._drift,
             on_difference=partial(differences.report, self.health, self.config.node_name),
+            follower=follower,
             task_status=task_status,
         )
 
@@ -300,6 +314,10 @@ class Cluster:
             f"{self.config.peer_port} is open between the hosts. Each side keeps working on its own"
         )
         self.health.report(EXCHANGE, ok=False, reason="Adrift", message=message, blocking=False)
+
+    def _note_member(self, obj: Object, _: Object | None) -> None:
+        if isinstance(obj, Member) and self.parts.replication is not None:
+            self.parts.replication.note_members()
 
     def _member_ids(self) -> Collection[str]:
         members = self.cache.snapshot.list(Member)

@@ -268,7 +268,7 @@ class _Agent:
             config, trust, store, membership,
             roster=MemberAdmission(config, self.me, cache, store, self.allocations),
             address=lambda: self.address.address, now=time.time,
-            interfaces=device_addresses, on_chosen=self.address.check,
+            interfaces=device_addresses, on_chosen=self.address.check, joined=self._wait_joined,
         )  # fmt: skip
         peers.dialer.listen_removed(membership.hear_removed)
         self.cluster = cluster = Cluster(
@@ -320,6 +320,10 @@ class _Agent:
 
             await infra.start(discovery.run, config, trust.cluster_id)
 
+    async def _wait_joined(self) -> None:
+        await self.tasks.started.wait()
+        await self.cache.wait_joined()
+
     def _api_addresses(self) -> tuple[str, ...]:
         """Includes the default route's, which a kubeconfig from before a join may name."""
         found = self.address.address, self.ipv6.address, node_address(self.config.node_ip)
@@ -349,7 +353,7 @@ class _Agent:
         host_ports = http.initial_host_ports(config, cache)
         wireguard = wireguard_config(config, self.trust, self.advertised_key)
         current = self.cluster.current
-        wait = None if current is None else partial(catch_up, current, membership, config.settle_s)
+        wait = None if current is None else partial(self._may_announce, current)
         self.report.dataplane = await workers.start(
             run_dataplane, config, cache, self.health, membership, wireguard, host_ports,
             partial(self._wake, store), wait,
@@ -359,6 +363,11 @@ class _Agent:
             dns.run, config, cache, self.fdstore, membership, prefix, self.health
         )
         await workers.start(http.run, config, cache, self.health, host_ports, prefix)
+
+    async def _may_announce(self, current: trio.Event) -> None:
+        """Wait until the store is recent enough to say which addresses this host carries."""
+        await self.cache.wait_joined()
+        await catch_up(current, self.membership, self.config.settle_s)
 
     async def start_pods(self, workers: trio.Nursery, store: LmdbStore, zygote: Zygote) -> None:
         config, report, images = self.config, self.report, self.image_transfers
@@ -380,6 +389,7 @@ class _Agent:
         self.on_stop.append(partial(_end_pods, pods, self.notifier, config))
 
     async def run_notifiers(self, store: LmdbStore) -> None:
+        await self.cache.wait_joined()
         part = OnDemand(partial(self._build_sender, store, trio.current_time()))
         sender = await part.wait(self.cache.wait_for_any, (KINDS.by_name["Notifier"].cls,))
         self.monitor.listen(sender.turned)
@@ -468,7 +478,8 @@ class _Agent:
         return self.report.pods.images
 
     async def _volumes(self) -> NodeVolumes:
-        """This node's persistent volumes. It waits, as `_images` does."""
+        """This node's persistent volumes. It waits, as `_images` does, and for a join to end."""
+        await self.cache.wait_joined()
         await self.pods_started.wait()
         assert self.report.pods is not None
         return self.report.pods.storage.volumes.get()

@@ -26,7 +26,24 @@ from edgek.filedrop.task import FileDrop
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.node.health import HealthRegistry
 from edgek.pods.interface import Pods
+from edgek.replication.backlog import Behind
 from edgek.store.api import Store
+
+_BEHIND = {
+    Behind.JOINING: (
+        "this host is catching up after joining, and runs nothing until a member has sent it all "
+        "objects. If that does not end, check with `edgek members` that one is reachable"
+    ),
+    Behind.REPLAYING: (
+        "this host is catching up with the changes that it missed. Its pods keep running, and "
+        "it begins nothing until it has them all"
+    ),
+    Behind.INTERRUPTED: (
+        "this host was interrupted while catching up. It runs the pods that it ran before, and "
+        "carries out no change until it has the rest. Bring another member back, or run "
+        "`edgek node remove HOST` for each that is gone for good"
+    ),
+}
 
 
 @define
@@ -83,7 +100,7 @@ class Report:
 
     async def level(self) -> None:
         """Wait until earlier changes to the manifests directory have been processed."""
-        if self.filedrop is not None:
+        if self.filedrop is not None and not self.cache.presence.behind:
             await self.filedrop.level()
 
     def _health(self) -> dict[str, Any]:
@@ -91,6 +108,9 @@ class Report:
             part: {"ok": h.ok, "reason": h.reason, "message": h.message}
             for part, h in self.health_registry.parts.items()
         }
+        behind = self.cache.presence.behind
+        if behind is not None:
+            health["objects"] = {"ok": False, "reason": "CatchingUp", "message": _BEHIND[behind]}
         if not self.witness:
             from edgek.doctor import rootless  # Imported late to keep the idle agent small.
 

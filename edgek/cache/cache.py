@@ -12,6 +12,9 @@ interfaces:
 Nodes of unreachable hosts are marked as they enter the cache (`node_liveness.py`). When liveness
 changes, `present` notifies readers as if the Nodes had been written.
 
+While the store catches up with its peers, the cache shows history. `presence.behind` says so, and
+every task that acts on what it reads waits in `wait_current` before it begins anything.
+
 A document that cannot be decoded is reported in the statistics, and the object's last good state is
 kept, so that a Service survives a bad write.
 """
@@ -32,8 +35,9 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS
 from edgek.cache.index import Index
 from edgek.cache.node_liveness import NodeLiveness, present_node
-from edgek.classes import frozen
+from edgek.classes import evolve, frozen
 from edgek.errors import Compacted
+from edgek.replication.backlog import Behind
 from edgek.store.api import Document, Event, EventType, Listing, Revision, Store, Watcher
 from edgek.store.layout import REVISION_BITS
 from edgek.util.timeslice import TimeSlice
@@ -92,6 +96,7 @@ class Cache:
         self._listings = 0
         self._nodes: dict[ObjectKey, Document] = {}  # as stored, before liveness is applied
         self._liveness_listeners: list[LivenessListener] = []
+        self._current = trio.Event()  # set and replaced when the store has caught up
         self.event: Event | None = None  # the one being applied, for observers
 
     @property
@@ -160,6 +165,27 @@ class Cache:
 
     def present(self, presence: NodeLiveness) -> None:
         """Apply `presence` to the Nodes, and notify readers of those that changed."""
+        self._present(evolve(presence, behind=self.presence.behind))
+
+    def set_behind(self, behind: Behind | None) -> None:
+        """Say why the snapshot shows history, or with None that it shows the present again."""
+        self._present(evolve(self.presence, behind=behind))
+        if behind is None:
+            self.remind((Node,))  # Verdicts have changed, although no object has.
+            self._current.set()
+            self._current = trio.Event()
+
+    async def wait_current(self) -> None:
+        """Return once the store is not catching up. That holds until the caller's next await."""
+        while self.presence.behind:
+            await self._current.wait()
+
+    async def wait_joined(self) -> None:
+        """Return once the store has been complete, even if it is catching up again."""
+        while self.presence.behind is Behind.JOINING:
+            await self._current.wait()
+
+    def _present(self, presence: NodeLiveness) -> None:
         before, self._index.presence = self._index.presence, presence
         changed = presence.differing(before)
         otherwise = presence.is_other_for_pods(before)
@@ -176,7 +202,7 @@ class Cache:
         """Call `listener(names)` when those nodes become unreachable or return.
 
         It is also called, possibly with no names, when this node becomes or stops being cut off
-        from most others.
+        from most others, and when its store begins or ends catching up.
         """
         self._liveness_listeners.append(listener)
         try:

@@ -24,6 +24,7 @@ from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
 from edgek.classes import evolve, field, frozen
 from edgek.membership import State, View
+from edgek.replication.backlog import Behind
 from edgek.store.api import Document
 
 # Joining takes one or two round trips, but after a power cut some hosts boot more slowly than
@@ -74,6 +75,7 @@ class NodeLiveness:
     removed: bool = False  # a member has said that this host was removed
     clock_set: float = field(default=0.0, eq=False)  # when the wall clock was last set, or 0
     stalls: bool = field(default=False, eq=False)  # membership expects a link to stall
+    behind: Behind | None = None  # set by the cache while this node's store catches up
 
     def stable_in_s(self, wait_s: float, now: float) -> float:
         """Return the seconds until the reachable members have been the same for `wait_s`."""
@@ -87,8 +89,8 @@ class NodeLiveness:
 
     def is_other_for_pods(self, other: NodeLiveness) -> bool:
         """Return whether a pod's evaluation may have changed although no Node did."""
-        was = (other.cut_off is None, other.unheard)
-        return (self.cut_off is None, self.unheard) != was
+        was = (other.cut_off is None, other.unheard, other.behind)
+        return (self.cut_off is None, self.unheard, self.behind) != was
 
     def _of(self, name: str) -> tuple[Away | None, Back | None, bool]:
         return self.away.get(name), self.back.get(name), name in self.restarting

@@ -30,7 +30,10 @@ def summary_of(answers: Iterable[tuple[ObjectKey, Settled]], snapshot: Snapshot)
     verdicts = {key: v for key, v in answers if v.state != SETTLED or v.warnings}
     graph = _Graph(verdicts, snapshot)
     causes = sorted((*graph.causes(), *graph.warnings()), key=lambda c: _ORDER.index(c.state))
-    return evolve(summarise(verdicts.items()), causes=tuple(causes))
+    summary = evolve(summarise(verdicts.items()), causes=tuple(causes))
+    if snapshot.presence.behind and summary.state == SETTLED:
+        return evolve(summary, state=SETTLING, reason="this host is catching up")
+    return summary
 
 
 class _Graph:

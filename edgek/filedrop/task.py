@@ -155,7 +155,9 @@ class FileDrop:
             nursery.start_soon(self._follow_the_store)
             task_status.started(self)
             while True:
-                for name, saved in await self._watching.wait_due():
+                due = await self._watching.wait_due()
+                await self._cache.wait_current()
+                for name, saved in due:
                     await self._look(name, saved)
                 await self._round()
 

@@ -327,6 +327,7 @@ class Sharing:
         await platforms.run(self._cache, self.me, self._platforms, self._report)
 
     async def _round(self) -> None:
+        await self._cache.wait_current()
         if not self.is_on():
             self._wanted, self._missing = [], []
             self._health.report_image_store(None)

@@ -9,7 +9,7 @@ event-driven, so it is idle on a single node.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -52,10 +52,12 @@ class Peers:
         now: Callable[[], float],
         interfaces: Callable[[], tuple[str, ...]] = tuple,
         on_chosen: Callable[[], None] = lambda: None,
+        joined: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
     ) -> None:
         """`roster` creates and removes Members, `address` returns this host's IP address or "", and
         `now` returns seconds since the epoch. `interfaces` returns the addresses among which a join
-        may choose, and `on_chosen` makes `address` follow a choice."""
+        may choose, and `on_chosen` makes `address` follow a choice. `joined` returns once the
+        store has caught up after a join."""
         self._config = config
         self._trust = trust
         self._store = store
@@ -63,6 +65,7 @@ class Peers:
         self._address = address
         self.interfaces = interfaces
         self._on_chosen = on_chosen
+        self._joined = joined
         self._now = now
         self._contexts = Contexts(trust, now)
         self._port = config.peer_port
@@ -212,13 +215,14 @@ class Peers:
         return (pin.node_id, pin.public_key) == (peer.node_id, peer.public_key)
 
     async def _import(self) -> None:
-        """Imports this host's saved objects once its own Member has replicated. By then, everything
-        that the issuer wrote earlier has arrived too."""
+        """Imports this host's saved objects once it has its own Member and has caught up. Earlier,
+        an object that was deleted long ago could keep one of them out."""
         state_dir, key = self._trust.key_path.parent, ObjectKey(MEMBER, "", self._trust.node_name)
         while imports.waiting(state_dir):
             with self._store.watch([MEMBER]) as watcher, suppress(Compacted):
                 while self._store.get(key) is None:
                     await watcher.batch()
+                await self._joined()
                 await self._import_now(state_dir)
         self.imported.set()
 

@@ -4,6 +4,8 @@ At startup the manager reports itself started at once and lists Podman's contain
 background, because Podman's service may not be running yet. Every pod found is adopted by a worker:
 it keeps running if it is in the store, is removed if it has a tombstone, and is quarantined
 otherwise. Cancelling the manager leaves all containers running.
+
+While the store catches up, no further pod gets a worker (see also `catching_up.py`).
 """
 
 from __future__ import annotations
@@ -207,6 +209,7 @@ class _PodManager:
             imported=imported,
         )  # fmt: skip
         self._image_peers = peers
+        self._has_skipped = False  # A pod got no worker because the store was catching up.
         self._kept_images: Callable[[], Iterable[str]] = tuple  # the ids that rollbacks need
         pods.images = ImageStore(
             deps.runtime, imported, self._image_users, self._images_changed,
@@ -243,10 +246,9 @@ class _PodManager:
             ServiceAccount, Job, *ROUTING, *_REVISIONED.values(),
         )  # fmt: skip
         cache = self._deps.cache
-        with cache.changes(kinds) as changes, cache.attending(self.wake_all):
+        with cache.changes(kinds) as changes, cache.attending(self._presence_changed):
             self._adopt(await self._list())
-            for pod in self._deps.snapshot.on_node(self._deps.config.node_name):
-                self._ensure(pod)
+            self._ensure_all()
             self._adopt_leases()
             self._deps.grants.listen(self._grants_changed)
             self._pods.adopted.set()
@@ -388,14 +390,27 @@ class _PodManager:
                 elif _uses(worker.state.pod, key):
                     worker.retry_blocked(volumes=True)
 
-    def wake_all(self, _: frozenset[str] = frozenset()) -> None:
+    def _presence_changed(self, _: frozenset[str]) -> None:
+        if self._has_skipped:
+            self._ensure_all()
+        self.wake_all()
+
+    def wake_all(self) -> None:
         """Wake all workers: node liveness or a policy changed, which can stop or start pods."""
         for worker in self._pods.workers.values():
             worker.wake()
 
+    def _ensure_all(self) -> None:
+        self._has_skipped = False
+        for pod in self._deps.snapshot.on_node(self._deps.config.node_name):
+            self._ensure(pod)
+
     def _ensure(self, pod: Pod) -> None:
         uid = pod.metadata.uid or ""
         if not uid or uid in self._pods.workers:
+            return
+        if self._deps.snapshot.presence.behind:
+            self._has_skipped = True
             return
         ends = pod.metadata.deletion_timestamp is not None
         if not ends and pod.status.phase in ("Succeeded", "Failed"):

@@ -56,7 +56,7 @@ from edgek.mounts.contents import has_downward_api
 from edgek.mounts.pinned import Pinned
 from edgek.mounts.usage import StorageLimits, limits_of
 from edgek.pods import adopt as adopting
-from edgek.pods import lease
+from edgek.pods import catching_up, lease
 from edgek.pods.actions import ActionRunner
 from edgek.pods.dependencies import Dependencies, addresses_of
 from edgek.pods.eviction.state import Eviction
@@ -246,10 +246,11 @@ class PodWorker:
         if state.quarantined:
             return float("inf")
         self._find_obstacle()
-        self._find_saved_values()
         self.no_port = self.port_refusal()
-        self._fetch_next_images()
-        self._find_moved_peers()
+        if not self._deps.snapshot.presence.behind:
+            self._find_saved_values()
+            self._fetch_next_images()
+            self._find_moved_peers()
         if self.devices.look() and self.devices.message:
             self._event("Warning", "Failed", self.devices.message)
         now = trio.current_time()
@@ -257,10 +258,9 @@ class PodWorker:
         inputs = self._with_lan(self._plan_inputs(now))
         planned = plan(state.pod, state.observed, inputs, self._deps.backoff)
         wake_at = float("inf") if planned.wake_at is None else planned.wake_at
+        only_stops = state.needs_listing or self._awaits_store()
         for action in planned.actions:
-            if not state.needs_listing or isinstance(
-                action, Signal | RunPreStop
-            ):  # these need no Podman
+            if not only_stops or isinstance(action, Signal | RunPreStop):  # these need no Podman
                 self._begin(action, now)
         if state.needs_listing:
             wake_at = min(wake_at, self._resync(now))
@@ -269,6 +269,12 @@ class PodWorker:
             wake_at = min(wake_at, now + RECHECK_S)
         self._publish(planned)
         return wake_at
+
+    def _awaits_store(self) -> bool:
+        """Return whether nothing may be prepared or started, because the store is catching up."""
+        has_run = any(c.started_at or c.attempt for c in self.state.observed.containers)
+        may_start = catching_up.may_start(self._deps.snapshot, has_run=has_run)
+        return not (may_start or self.state.is_ending())
 
     def _confirm_ends(self, now: float) -> float:
         if RESTART not in self.state.pod.metadata.annotations:
@@ -339,6 +345,10 @@ class PodWorker:
     def _read_pod(self) -> None:
         """Read the pod from the cache. If it is absent, mark it as gone or quarantined."""
         state = self.state
+        is_kept = self._was_wanted and not state.fenced
+        if is_kept and catching_up.ignores_changes(state.pod, self._deps.snapshot):
+            state.pod = self.eviction.apply(state.pod)
+            return
         found = self._deps.snapshot.find(state.key)
         if isinstance(found, Pod) and found.metadata.uid == state.uid:
             if has_downward_api(found) and _downward_fields(found) != _downward_fields(state.pod):
@@ -394,8 +404,9 @@ class PodWorker:
         hold_s = None if state.gone else stop_in_s(state.pod, self._deps.snapshot, wall)
         held = cut_off_message(state.pod, self._deps.snapshot, wall) if hold_s == 0 else None
         blocked, obstacle = {**state.blocked, **self.devices.blocked}, self._obstacle
-        if obstacle.message:
-            blocked = {**blocked, "prepare": WaitingReason("ContainerCreating", obstacle.message)}
+        why = catching_up.WAITING if self._awaits_store() else obstacle.message
+        if why:
+            blocked = {**blocked, "prepare": WaitingReason("ContainerCreating", why)}
         return PlanInputs(
             now=now,
             busy=frozenset(state.busy),

@@ -5,6 +5,7 @@
 
 This module tracks the connected peers and their log positions. Other modules handle the rest:
 
+    backlog.py          whether this store is catching up, and so does not show the present
     feeds.py            which log is sent to which peer, so that a write arrives about once
     snapshots.py        snapshots and reseeding, for a node too far behind to use the logs
     forks.py            a third node's log that differs between this node and a peer
@@ -24,6 +25,7 @@ from collections.abc import Callable, Collection, Iterable
 
 from edgek.classes import frozen
 from edgek.errors import PeerError
+from edgek.replication.backlog import Backlog, Behind
 from edgek.replication.comparisons import Comparisons
 from edgek.replication.feeds import Feeds
 from edgek.replication.foreign import (
@@ -85,7 +87,15 @@ class PeerStatistics:
 class Exchange:
     """One node's side of all streams. `version` is edgek's, and `rng` picks among equal peers."""
 
-    def __init__(self, source: Source, cluster: str, rng: Rng, *, version: str = "") -> None:
+    def __init__(
+        self,
+        source: Source,
+        cluster: str,
+        rng: Rng,
+        *,
+        version: str = "",
+        behind: Behind | None = None,
+    ) -> None:
         self.source = source
         self.cluster = cluster
         self.version = version
@@ -103,6 +113,7 @@ class Exchange:
         self._own = OwnLog(streams)
         self._statuses = Statuses(streams)
         self.comparisons = Comparisons(streams, self._snapshots)
+        self.backlog = Backlog(streams, behind)
         self._handlers: dict[type, Handler] = {
             Have: self._on_have,
             Want: self._feeds.want,
@@ -118,7 +129,7 @@ class Exchange:
             Compared: self.comparisons.take,
             Repair: self.comparisons.merge,
             Ping: self._on_ping,
-            Pong: _on_pong,
+            Pong: self.backlog.pong,
         }
 
     @property
@@ -163,6 +174,7 @@ class Exchange:
         self._own.lose(peer)
         self._feeds.lose(peer)
         self.comparisons.lose(peer)
+        self.backlog.look(now)
         self._announce_links()
         self._resume(now)
 
@@ -211,6 +223,7 @@ class Exchange:
             self._announce_floor(self.source.floor())
         if progress.origins or progress.statuses:
             self.woken.update(self.sessions)
+        self.backlog.look(now)
         self._look_current()
 
     def hold(self, held: bool) -> None:
@@ -229,6 +242,8 @@ class Exchange:
         session = self.sessions.get(peer)
         if isinstance(write, ShowStatus):
             self._statuses.shown(write.key)
+        if isinstance(write, Absorb):
+            self.backlog.absorbed()
         if isinstance(write, Absorb) and session is not None:
             self._streams.say(session, SnapshotAck(1))
             if write.positions and self._snapshots.is_from(peer):
@@ -329,6 +344,7 @@ class Exchange:
         self._snapshots.resume(now)
         for origin in hello.positions:
             self._feeds.consider(origin, now)
+        self.backlog.meet(session, now)
         self._look_current()
         self.woken.add(session.peer)
 
@@ -346,6 +362,7 @@ class Exchange:
     def _on_have(self, session: Session, have: Have, now: float) -> Iterable[ForeignWrite]:
         session.note_theirs(dict(have.positions), now)
         self._note_known(session)
+        self.backlog.look(now)
         if have.links is not None:
             self._statuses.relink(session, frozenset(have.links))
         self._forks.look(session, have.positions, now)
@@ -462,7 +479,3 @@ class Exchange:
             self.source.floor(),
             compares=True,
         )
-
-
-def _on_pong(session: Session, pong: Pong, now: float) -> Iterable[ForeignWrite]:
-    return ()

@@ -31,6 +31,7 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.classes import define, field, frozen
 from edgek.errors import Diverged, EdgekError, PeerError, first_of
 from edgek.membership import Membership, Peer, View
+from edgek.replication.backlog import Behind
 from edgek.replication.copies import Copies, copies
 from edgek.replication.dialing import Dialers
 from edgek.replication.exchange import Exchange, PeerStatistics
@@ -69,6 +70,15 @@ class Store(Protocol):
     def listen(self, listener: Callable[[str], None]) -> None:
         """Call `listener` now and on every change with the disk's error ("" if writable)."""
         ...
+
+
+class Follower(Protocol):
+    """Acts on whether the store is catching up. See `agent.catching_up.CatchingUp`."""
+
+    behind: Behind | None
+
+    def show(self, behind: Behind | None) -> None: ...
+    async def before_commit(self) -> None: ...
 
 
 Dial = Callable[[Peer, str], Awaitable[trio.abc.Stream]]  # peer, protocol; authenticates the peer
@@ -124,6 +134,7 @@ async def run(
     on_conflict: OnConflict | None = None,
     on_stall: Callable[[bool], None] | None = None,
     on_difference: OnDifference | None = None,
+    follower: Follower | None = None,
     task_status: trio.TaskStatus[Replication] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Replicate with the view's peers until cancelled. Startup completes at once and yields the
@@ -133,7 +144,7 @@ async def run(
     `on_difference` when the objects that differ on peers change (`comparisons.py`)."""
     async with trio.open_nursery() as nursery:
         replication = Replication(
-            store, membership, dial, nursery, cluster_id, version, members, on_conflict
+            store, membership, dial, nursery, cluster_id, version, members, on_conflict, follower
         )
         replication.on_difference = on_difference
         store.replica.listen(replication.note_progress)
@@ -163,6 +174,7 @@ class Replication:
         version: str,
         members: Callable[[], Collection[str]] | None,
         on_conflict: OnConflict | None,
+        follower: Follower | None,
     ) -> None:
         self._store = store
         self._membership = membership
@@ -171,7 +183,9 @@ class Replication:
         self._members = members
         self._on_conflict = on_conflict
         rng = random.Random(secrets.randbits(64))
-        self._exchange = Exchange(store.replica, cluster_id, rng, version=version)
+        self._follower = follower
+        behind = None if follower is None else follower.behind
+        self._exchange = Exchange(store.replica, cluster_id, rng, version=version, behind=behind)
         self._streams: dict[str, _Live] = {}  # by node id
         self._dialers = Dialers(nursery, rng, self._stream_end, self._connect)
         self._wanted: frozenset[str] = frozenset()
@@ -231,6 +245,13 @@ class Replication:
                 live.scope.cancel()
         self._errors = {p: e for p, e in self._errors.items() if p in self._wanted}
         self._links_moved.set()
+        self.note_members()
+
+    def note_members(self) -> None:
+        """Stop waiting for the writes of members that have died or were removed."""
+        sole_member = self._members is not None and set(self._members()) == {self._me}
+        self._exchange.backlog.expect(self._wanted, trio.current_time(), sole_member=sole_member)
+        self._wake_up()
 
     async def _let_go(self, peer: str, live: _Live) -> None:
         await trio.sleep(LINGER_S)
@@ -331,6 +352,8 @@ class Replication:
         while data := await stream.receive_some(RECEIVE_BYTES):
             writes = self._exchange.receive(node_id, bytes(data), trio.current_time())
             self._wake_up()
+            if writes and self._follower is not None:
+                await self._follower.before_commit()
             while writes:
                 writes = await self._commit(node_id, writes)
 
@@ -404,6 +427,8 @@ class Replication:
 
     def _wake_up(self) -> None:
         """Wake the stream writers and the timer. Call it after every call to the exchange."""
+        if self._follower is not None:
+            self._follower.show(self._exchange.backlog.behind)
         if self._exchange.current:
             self.current.set()
         for peer in self._exchange.woken:

@@ -25,6 +25,7 @@ from edgek.api.pod import Pod
 from edgek.api.updates import group_of, update_of
 from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
+from edgek.classes import evolve
 from edgek.mounts.model import Mount
 from edgek.mounts.prepare import Source
 from edgek.node.disk import read_room
@@ -79,9 +80,13 @@ class Storage:
         context, replicas = self._context, self.replicas.built
         found = obstacles.find(pod, rivals, context.snapshot, context.config.node_name)
         found = found if replicas is None else replicas.boot.obstacle(pod, found)
+        urgent = found.stop
         if self._groups.built:
             found = self._groups.built.obstacle(pod, self._topmost(pod), found)
-        return self._updates.get().obstacle(pod, found) if self._has_updates(pod) else found
+        if self._has_updates(pod):
+            found = self._updates.get().obstacle(pod, found)
+        # An update in replayed history stops nothing. A promotion does.
+        return evolve(found, stop=urgent) if context.snapshot.presence.behind else found
 
     def _look_for_group(self, obj: Object, _: Object | None = None) -> None:
         if not self._groups.built and group_of(obj):

@@ -46,11 +46,12 @@ from edgek.gossip.settings import LAN
 from edgek.gossip.swim import Swim
 from edgek.node.advertised_key import AdvertisedKey
 from edgek.node.health import NETWORK, RUNTIME, STORE, HealthRegistry
+from edgek.replication.backlog import Behind
 from edgek.replication.copies import copies
 from edgek.replication.exchange import Exchange
 from edgek.replication.foreign import Progress
 from edgek.replication.stall import StallDetector
-from edgek.scheduling.ownership import shard_of
+from edgek.replication.topology import wanted
 from edgek.store.api import Create, Delete, Write, Written
 from edgek.store.core import StoreLimits
 from edgek.store.layout import TOMBSTONES
@@ -94,10 +95,14 @@ class Machine:
     containers: dict[str, Container] = field(factory=dict)
     exited: dict[str, str] = field(factory=dict)  # the phase in which a Job's pod ended, by uid
     drive: Drive | None = None  # for volumes
+    ran: set[str] = field(factory=set)  # the uids of the pods that it has started
     epochs: dict[str, int] = field(factory=dict)  # the highest that this disk has shown, by claim
     buried: set[str] = field(factory=set)
     seeds: tuple[str, ...] = ()
     grants: tuple = ()
+    key: str = field(default=attrs.Factory(lambda self: self.name, takes_self=True))
+    behind: Behind | None = None  # how its next agent starts, by the files of `CatchingUp`
+    bytes_per_s: float = math.inf  # what each stream of replication brings to it
 
     @property
     def first(self) -> bool:
@@ -196,18 +201,21 @@ class Agent:
         machine = self.machine
         machine.epoch += 1
         self.store = MemoryStore(
-            cluster_id="sim", node_key=self.name, clock=self.wall, mono=lambda: self.now,
+            cluster_id="sim", node_key=machine.key, clock=self.wall, mono=lambda: self.now,
             limits=LIMITS, epoch=machine.epoch * 1000, disk=machine.disk,
         )  # fmt: skip
         machine.disk = self.store.disk
         self.node_id = self.store.replica.node
         rng = Random(self.world.rng.random())
-        self.exchange = Exchange(self.store.replica, "sim", rng)
+        if machine.seeds and not self.store.list(Member.KIND).docs:
+            machine.behind = Behind.JOINING
+        self.exchange = Exchange(self.store.replica, "sim", rng, behind=machine.behind)
         self.store.replica.listen(self._progress)
 
     def _open_cache(self) -> None:
         self.cache = TurnCache(self.wake)
         self.snapshot = self.cache.snapshot
+        self.cache.set_behind(self.machine.behind)
         self.snapshot.tombstoned = self.store.tombstoned
         self.snapshot.is_deleted = self.store.is_deleted
         self.snapshot.copies = lambda obj: copies(
@@ -257,7 +265,7 @@ class Agent:
         self.ownership = Ownership(
             self.name, SETTLE_S, self.now, alone=not expects, current=not expects
         )
-        self.snapshot.owns = lambda obj: self.ownership.owns(shard_of(obj, self.snapshot.find))
+        self.snapshot.owns = lambda obj: self.ownership.owns_object(obj, self.snapshot)
         self.loops = [Loop(c, self.snapshot) for c in behaviours.controllers(host)]
         self.watching = {
             kind: [loop for loop in self.loops if loop.watches(kind)]
@@ -296,6 +304,7 @@ class Agent:
             return
         self.pump()
         self.look()
+        self._release()
         now = self.now
         for _ in range(self.world.rng.choice(STEPS)):
             ready = [loop for loop in self._free() if loop.queue.is_due(now)]
@@ -308,10 +317,35 @@ class Agent:
         self.drain()
         self._arm()
 
+    def hold(self, *, commits: bool = False) -> None:
+        """As `CatchingUp.show`, and with `commits` as its `before_commit`."""
+        behind = self.exchange.backlog.behind
+        if behind and commits:
+            self.machine.behind = self.machine.behind or Behind.INTERRUPTED
+        if behind is not self.cache.presence.behind:
+            self.wake()
+            if behind:
+                with self.waking:
+                    self.cache.set_behind(behind)
+
+    def _release(self) -> None:
+        """As `Replication.note_members` and `CatchingUp.run`. The cache must be up to date."""
+        if self.cache.presence.behind:
+            members = self.snapshot.list(Member)
+            ids = {m.spec.node_id for m in members if not m.metadata.deletion_timestamp}
+            backlog, peers = self.exchange.backlog, wanted(self.node_id, self.view.others())
+            backlog.expect(peers, self.now, sole_member=ids == {self.node_id})
+            self.machine.behind = backlog.behind and self.machine.behind
+            with self.waking:
+                self.cache.set_behind(backlog.behind)
+
     def _free(self) -> list[Loop]:
         """Those that have a worker who does not wait for the disk."""
         busy = self._committing
-        return [o for o in self.loops if busy[o] < o.controller.workers] if busy else self.loops
+        loops = self.loops
+        if self.cache.presence.behind:
+            loops = [loop for loop in loops if not loop.is_paused()]
+        return [o for o in loops if busy[o] < o.controller.workers] if busy else loops
 
     def _arm(self) -> None:
         now = self.now
@@ -528,6 +562,8 @@ class Agent:
 
     def drain(self) -> None:
         """Whatever moves a timer of the exchange wakes a stream, too."""
+        if not self.gone:
+            self.hold()
         if not self.gone and (self.exchange.woken or self.exchange.failed):
             self.links.drain()
             self._syncs.set(self.exchange.next_timer())

@@ -9,6 +9,7 @@ exchange's own patience.
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 KEEP_S = (0.2, 0.5)  # until the next look for missing streams; the shell's pauses are as short
 LINGER_S = 5.0
 CUT_SHARE = 0.2  # of what is sent arrives in two parts: TCP knows no messages
+RECORD_BYTES = 16 << 10  # A slow link delivers one TLS record at a time.
 ROUNDS_MAX = 10_000  # of commits that one piece of news causes; more is a loop
 
 
@@ -162,8 +164,12 @@ class Links:
         cut = 0
         if self.net.rng.random() < CUT_SHARE:
             cut = self.net.rng.randrange(len(data))
-        for part in (data[:cut], data[cut:]):
+        parts = [data[:cut], data[cut:]]
+        if to.machine.bytes_per_s < math.inf:
+            parts = [data[at : at + RECORD_BYTES] for at in range(0, len(data), RECORD_BYTES)]
+        for part in parts:
             arrives = max(self.net.now + self.net.late_s(), link.clear_s.get(to.name, 0.0))
+            arrives += len(part) / to.machine.bytes_per_s
             link.clear_s[to.name] = arrives
             if part:
                 self.net.when(arrives, lambda part=part: to.links.arrive(link, part), to.place)
@@ -208,6 +214,7 @@ class Links:
         except EdgekError as error:
             self._end(peer, error)
             return
+        agent.hold(commits=bool(writes))
         reported = agent.exchange.comparisons.differences.get(peer, before) - before
         if equal := false_alarms(agent.store, link.other(agent).store, reported):
             raise Broken(f"false alarm: {agent.name} reports that {equal} differ")

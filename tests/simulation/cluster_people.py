@@ -253,7 +253,7 @@ class People:
         """Its store is lost or an older one (its key is not lost), and with it what nobody else
         has: nobody claims otherwise."""
         self.world.note(f"{'wipe' if disk is None else 'restore'} {machine.name}")
-        mine = node_id(machine.name)
+        mine = node_id(machine.key)
         others = [m for m in self.world.staying if m is not machine]
         stores = [m.agent.store.replica for m in others if m.agent is not None]
 

@@ -34,6 +34,7 @@ from edgek.controllers.partition import lease_slots
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.workloads import next_images
 from edgek.errors import EdgekError
+from edgek.pods import catching_up
 from edgek.store.api import Allocate, Delete, PutStatus
 
 if TYPE_CHECKING:
@@ -84,9 +85,11 @@ class Pods:
         for uid in [u for u in bound if u not in self._busy]:
             pod = bound[uid]
             box = self.held.get(uid)
+            if self.agent.cache.presence.behind and uid not in self.agent.machine.ran:
+                continue  # It has no worker yet.
             if uid in self.agent.machine.exited and not podstate.is_terminal(pod):
                 self._later(uid, EXIT_S, self._publish_exit)
-            elif podstate.is_deleting(pod):
+            elif podstate.is_deleting(pod) and not self._is_kept(uid):
                 self._later(uid, STOP_S, self._end)
             elif not podstate.is_active(pod):
                 if podstate.is_evicted(pod):
@@ -123,7 +126,7 @@ class Pods:
     def _judge_unbound(self, uid: str) -> None:
         found = self.agent.snapshot.find(self.held[uid].key)
         elsewhere = found is not None and found.metadata.uid == uid
-        if elsewhere or self.agent.store.tombstoned(uid):
+        if (elsewhere or self.agent.store.tombstoned(uid)) and not self._is_kept(uid):
             self._drop(uid)
 
     def _later(self, uid: str, span: tuple[float, float], what) -> None:
@@ -144,7 +147,17 @@ class Pods:
 
     # --- one pod ---------------------------------------------------------------------------------
 
+    def _is_kept(self, uid: str) -> bool:
+        box = self.held.get(uid)
+        if box is None or box.identity:
+            return False
+        is_kept = catching_up.ignores_changes(box.pod, self.agent.snapshot)
+        return is_kept and not (box.mounts and self.agent.volumes.obstacle(box.pod).stop)
+
     def _is_blocked(self, pod: Pod) -> bool:
+        has_run = pod.metadata.uid in self.agent.machine.ran
+        if not catching_up.may_start(self.agent.snapshot, has_run=has_run):
+            return True
         if self.agent.volumes is None:
             return False
         obstacle = self.agent.volumes.obstacle(pod)
@@ -187,6 +200,7 @@ class Pods:
                 return
         self.agent.world.ledger.started(self.agent, pod)
         self.held[uid] = made
+        self.agent.machine.ran.add(uid)
         for mount in mounts:
             self.agent.world.ledger.mounted(self.agent, mount)
         if mounts:

@@ -176,6 +176,14 @@ class ClusterWorld:
         self.machines[new.name] = new
         self.start(new)
 
+    def replace(self, old: Machine, by: Agent) -> Machine:
+        """Admit a new host with the name of a removed one, and return it. It is not started."""
+        new = self.machine()
+        new.name, new.seeds = old.name, (by.place,)
+        by.admit(new.name, node_id(new.key))
+        self.machines[new.name] = new
+        return new
+
     def start(self, machine: Machine) -> None:
         self.note(f"start {machine.name}")
         self.net.down.discard(machine.place)

@@ -37,6 +37,7 @@ from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import define, evolve, field, frozen
 from edgek.config import Config
+from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.writes import create, edit, revision
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable
 from edgek.network import blocks
@@ -172,7 +173,15 @@ def admission(
         blocks=given,
     )
     meta = ObjectMeta(name=name, finalizers=(BLOCKS_FINALIZER,))
-    return given, (*set_blocks(own, kept), create(Member(metadata=meta, spec=spec)))
+    member = create(Member(metadata=meta, spec=spec))
+    return given, (*_delete_former_pods(snapshot, name), *set_blocks(own, kept), member)
+
+
+def _delete_former_pods(snapshot: Snapshot, name: str) -> Iterator[Write]:
+    """Delete the pods that a removed member of that name left, or the new one would run them."""
+    if snapshot.is_deleted(ObjectKey(Member.KIND, "", name)):
+        for pod in snapshot.on_node(name):
+            yield from disrupt(pod, "DeletionByPodGC", Delete(pod.key, uid=pod.metadata.uid))
 
 
 def refuse_known(snapshot: Snapshot, name: str) -> None:

@@ -150,6 +150,7 @@ def make(
         },
         wakes=wakes,
         local=True,
+        reports_host=True,
     )
 
 

@@ -131,14 +131,12 @@ def may_be_stale(obj: Object, snapshot: Snapshot) -> bool:
     A node that catches up reads each member's log separately, so it can see a later write of one
     member before an earlier write of another.
     """
-    presence = snapshot.presence
-    return bool(presence.back or presence.starting) or _may_be_replaced(obj, snapshot)
+    return not _is_current(snapshot) or _may_be_replaced(obj, snapshot)
 
 
 def prevails(snapshot: Snapshot) -> bool:
     """Return whether this node is up to date, and on the one side of a partition that may act."""
-    is_current = not (snapshot.presence.back or snapshot.presence.starting)
-    return is_current and (_has_majority(snapshot) or _wins_tie(snapshot))
+    return _is_current(snapshot) and (_has_majority(snapshot) or _wins_tie(snapshot))
 
 
 def waiting(obj: Object, snapshot: Snapshot) -> str:
@@ -196,6 +194,11 @@ def controller(cls: type[Object], me: str) -> Controller:
         return gate(obj, snapshot, me, now).result if obj else DONE
 
     return Controller(cls.KIND.lower(), reconcile, {**watches(cls), cls: lambda obj, _: (obj.key,)})
+
+
+def _is_current(snapshot: Snapshot) -> bool:
+    presence = snapshot.presence
+    return not (presence.behind or presence.back or presence.starting)
 
 
 def _members(snapshot: Snapshot) -> set[str]:

@@ -32,6 +32,7 @@ from edgek.controllers.runtime.sharding import Ownership
 from edgek.controllers.runtime.types import Controller, Notice, Result
 from edgek.controllers.runtime.workqueue import QUEUE_KEYS_MAX, Queued, WorkQueue
 from edgek.errors import AlreadyExists, Conflict, EdgekError, NotFound
+from edgek.replication.backlog import Behind
 from edgek.store.api import Create, Write
 from edgek.util.backoff import next_backoff_s
 
@@ -145,6 +146,11 @@ class Loop:
     def _feed(self, now: float) -> None:
         while self._sweep and self.queue.has_room:
             self.observe(self._sweep.pop(), None, now)
+
+    def is_paused(self) -> bool:
+        """Return whether the keys must stay queued, because the snapshot shows history."""
+        behind = self.snapshot.presence.behind
+        return behind is Behind.JOINING if self.controller.reports_host else behind is not None
 
     def take(self, now: float) -> ObjectKey | None:
         """Return the next key to reconcile. The caller must always call `finish` for it."""

@@ -8,7 +8,9 @@ overlap only wastes work: two pods are created and the surplus one is removed.
 A newly started agent that knows of other members has a stale store. It owns nothing until it hears
 from a member or START_GRACE_S passes. It also waits until it has everything that one peer had when
 they connected, for at most CATCH_UP_S (START_GRACE_S without peers). A partial store could show a
-ReplicaSet without its pods, which would be recreated under the same names.
+ReplicaSet without its pods, which would be recreated under the same names. These limits end only
+the wait for a peer to connect: a store that is known to be behind pauses the controllers for as
+long as it takes (`Loop.is_paused`).
 
 The functions are pure.
 """
@@ -17,14 +19,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import Object, ObjectKey
 from edgek.cache.node_liveness import START_GRACE_S
 from edgek.cache.snapshot import Snapshot
 from edgek.membership import View
 from edgek.scheduling.ownership import owner_node, shard_of
 
 NOBODY: frozenset[str] = frozenset()
-CATCH_UP_S = 60.0  # This exceeds every replication timeout, so waiting longer would not help.
+CATCH_UP_S = 60.0  # This exceeds every timeout of opening a stream.
 
 
 class Ownership:
@@ -102,6 +104,10 @@ class Ownership:
             return True
         mine = owner_node(uid, self._members) == self._me
         return mine and owner_node(uid, self._settled) == self._me
+
+    def owns_object(self, obj: Object, snapshot: Snapshot) -> bool:
+        """Answer `Snapshot.owns`. A node that is catching up owns nothing."""
+        return not snapshot.presence.behind and self.owns(shard_of(obj, snapshot.find))
 
     def owns_key(self, key: ObjectKey, snapshot: Snapshot) -> bool:
         return self.owns(root_of(key, snapshot))

@@ -6,7 +6,7 @@ sees it and creates nothing twice. Events are committed separately afterwards, s
 Event cannot undo a write.
 
 A node drops the keys that it does not own (`sharding.py`). Whenever it may have gained keys, it
-queues all of them again.
+queues all of them again. While its store catches up, it reconciles none.
 
 Delays use trio's monotonic clock. Reconcile functions receive wall-clock time.
 """
@@ -33,7 +33,6 @@ from edgek.controllers.runtime.sharding import Ownership, eligible_owners
 from edgek.controllers.runtime.types import Controller, Result
 from edgek.errors import EdgekError
 from edgek.membership import Membership
-from edgek.scheduling.ownership import shard_of
 from edgek.store.api import Create, PutEvent, Store, Write, Written
 from edgek.store.authors import CONTROLLER, WRITER
 
@@ -62,8 +61,10 @@ class Runner:
         self.loop.queue.add(key, trio.current_time())
         self.wake()
 
-    async def next_key(self) -> ObjectKey:
+    async def next_key(self, cache: Cache) -> ObjectKey:
         while True:
+            if self.loop.is_paused():
+                await cache.wait_current()
             now = trio.current_time()
             key = self.loop.take(now)
             if key is not None:
@@ -158,7 +159,7 @@ def _ownership(
     alone = current is None and not others and eligible_owners(view) == {view.me}
     now = trio.current_time()
     made = Ownership(view.me, settle_s, now, alone=alone, current=current is None)
-    snapshot.owns = lambda obj: made.owns(shard_of(obj, snapshot.find))
+    snapshot.owns = lambda obj: made.owns_object(obj, snapshot)
     return made
 
 
@@ -176,7 +177,8 @@ async def _follow(
     async with trio.open_nursery() as nursery:
         if current is not None:
             nursery.start_soon(_wake_when_current, current, changed)
-        await _follow_members(membership, ownership, cache, runners, changed, current)
+        with cache.attending(lambda _: changed[0].set()):
+            await _follow_members(membership, ownership, cache, runners, changed, current)
 
 
 async def _wake_when_current(current: trio.Event, changed: list[trio.Event]) -> None:
@@ -216,7 +218,7 @@ async def _work(
     loop = runner.loop
     WRITER.set(CONTROLLER + loop.controller.name)
     while True:
-        key = await runner.next_key()
+        key = await runner.next_key(cache)
         try:
             result = loop.reconcile(key, clock(), trio.current_time())
             if result is not None and await _commit(loop, key, result, cache, store):

@@ -58,4 +58,5 @@ class Controller:
     workers: int = 1
     wakes: Callable[[Wake], None] | None = None
     local: bool = False
+    reports_host: bool = False  # It runs on while a member catches up. All others wait.
     ignores: Callable[[Object, Object | None], bool] | None = None  # changes that cannot matter

@@ -33,6 +33,7 @@ class Task:
         wall, kinds = self._checker.wall, (cls for cls in WORKLOADS.values() if cls.REVISIONED)
         with self._cache.changes((WorkloadPolicy, *kinds)) as changes:
             while True:
+                await self._cache.wait_current()
                 try:
                     if due := self._rounds.due(self._cache.snapshot, wall()):
                         await self._check(due)

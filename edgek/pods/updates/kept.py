@@ -53,6 +53,7 @@ async def run(deps: Dependencies, states: Callable[[], Iterable[PodState]]) -> N
     with deps.cache.changes((Pod, *_KINDS)) as changes:
         keys: Collection[ObjectKey] = ()  # If it is empty, every pod is looked at.
         while True:
+            await deps.cache.wait_current()
             try:
                 for state in tuple(states()):
                     if writes := _noted(state, keys, deps.snapshot):

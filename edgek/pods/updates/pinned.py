@@ -74,6 +74,7 @@ async def run(
     with deps.cache.changes((Pod, WorkloadPolicy, Node, *KINDS)) as changes:
         keys: Collection[ObjectKey] = ()  # If it is empty, every pod is looked at.
         while True:
+            await deps.cache.wait_current()
             try:
                 for state in tuple(states()):
                     with suppress(Conflict):  # The change that caused it starts another round.

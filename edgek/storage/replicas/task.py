@@ -54,6 +54,7 @@ class Replicas:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.boot.run)
             await context.pods.adopted.wait()
+            await context.cache.wait_joined()
             self._keeper = Keeper(context, self._volumes)
             self._started.set()
             sender = Sender(context, self._volumes.copies, self.boot, self._wake)
@@ -63,6 +64,7 @@ class Replicas:
                 context.leases.listen(self._leases_changed)
 
             async def send() -> float:
+                await context.cache.wait_current()
                 return sender.step(nursery)
 
             nursery.start_soon(self._repeat, send)
@@ -177,6 +179,7 @@ class Replicas:
             await trio.sleep(POLL_S)
 
     async def _keep(self) -> float:
+        await self._context.cache.wait_current()
         try:
             async with self._lock:
                 await self._keeper.step()
@@ -192,6 +195,8 @@ class Replicas:
         snapshot, again_s = self._context.snapshot, inf
         unwanted = set(self._seized)
         for replica in snapshot.list(VolumeReplica):
+            if snapshot.presence.behind:
+                return 0.0
             found = self._keeper.copies.get(replicas.copy_name(replica, snapshot))
             claim, volume = (
                 replicas.claim_of(replica, snapshot),

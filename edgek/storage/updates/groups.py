@@ -105,9 +105,13 @@ class Groups:
     def _step(self, key: tuple[str, str]) -> Step | None:
         return step_of(*key, self._context.config.node_name, self._context.snapshot)
 
+    async def _next_step(self, key: tuple[str, str]) -> Step | None:
+        await self._context.cache.wait_current()
+        return self._step(key)
+
     async def _work(self, key: tuple[str, str]) -> None:
         failures, last = count(1), None
-        while step := self._step(key):
+        while step := await self._next_step(key):
             failures, last = failures if step == last else count(1), step
             try:
                 await self._do(key, step)

@@ -54,7 +54,7 @@ class Updates:
         names = [item.volume.key.name for item in step.items]
         # Other nodes may have promoted a replica, which a restore here would compete with.
         is_apart = snapshot.presence.cut_off is not None and on_partition(pod, snapshot) != "run"
-        is_free = names and self._busy.isdisjoint(names)
+        is_free = names and self._busy.isdisjoint(names) and not snapshot.presence.behind
         is_due = is_free and (names[0], step.do) not in self._resting and self._latest(pod, step)
         if is_due and not (step.do is Do.RESTORE and (found.unheard or is_apart)):
             self._busy.update(names)

@@ -77,6 +77,7 @@ class Monitor:
         async with trio.open_nursery() as self._nursery:
             self._nursery.start_soon(self._watch_mounts)
             while True:
+                await self._context.cache.wait_current()
                 self._woken = trio.Event()
                 self._check_all()
                 self._start_mover()
@@ -171,6 +172,7 @@ class Monitor:
 
         async def run() -> None:
             while key in self._again:
+                await self._context.cache.wait_current()
                 self._again.remove(key)
                 try:
                     await check(subject)
@@ -230,6 +232,9 @@ class Monitor:
                 problem = checks.missing_volume(place) if created else cannot_create
             self._report(volume, place, found, problem)
         self._publish()
+        if self._context.snapshot.presence.behind:  # That began during the inspection.
+            self._wake()
+            return
         if found.marked:
             await self._maintain(found, inside)
         for volume in inside:  # Their records now have the reclaim policy of this version.

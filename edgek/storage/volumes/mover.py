@@ -68,6 +68,7 @@ class Mover:
         with self._context.cache.attending(lambda _: self.wake()):
             async with trio.open_nursery() as self._nursery:
                 while True:
+                    await self._context.cache.wait_current()
                     self._woken = trio.Event()
                     self._look()
                     await self._woken.wait()

@@ -1,0 +1,133 @@
+"""Tracks whether this store is catching up with its peers. It is pure except for store reads.
+
+A node that catches up replays each log by itself, so its store passes through states that are long
+over, or that never existed. The agent must not act on those (`agent/catching_up.py`).
+
+A peer's Hello says how far the logs reach, and the node is behind until it has that much. If that
+took long, the peer has written more meanwhile. The node then sends a Ping, and also waits for what
+arrives before the Pong. Every release answers that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from enum import Enum
+
+from edgek.classes import define
+from edgek.replication.foreign import ForeignWrite
+from edgek.replication.session import Session
+from edgek.replication.streams import Streams
+from edgek.replication.wire import Ping, Pong
+
+FRESH_S = 2.0  # Positions that are reached within this time still count as the present.
+NONCE = 0  # The pings that keep a stream alive carry the time instead.
+
+
+class Behind(Enum):
+    JOINING = "joining"  # The store has never been complete.
+    REPLAYING = "replaying"  # It was complete once, and peers are sending what it has missed.
+    INTERRUPTED = "interrupted"  # It has a part of what it missed, and gets no more for now.
+
+
+@define
+class _Goal:
+    """What one peer had and this node lacked. The positions are by origin."""
+
+    since: float
+    start: dict[str, int]
+    end: dict[str, int]
+    pinged: bool = False  # It was reached late, and the Pong will set the next one.
+
+
+class Backlog:
+    def __init__(self, streams: Streams, behind: Behind | None) -> None:
+        """`behind` is the state in which the agent starts."""
+        self._streams = streams
+        self._joining = behind is Behind.JOINING
+        self._partial = behind is not None  # The store has a part of the backlog.
+        self._goals: dict[str, _Goal] = {}  # by node id
+        self._expected: Collection[str] = ()
+        self._sole_member = False
+
+    @property
+    def behind(self) -> Behind | None:
+        """Why the store does not show the present, or None if it does as far as is known."""
+        if self._joining:
+            return Behind.JOINING
+        if not self._streams.held and not self._goals.keys().isdisjoint(self._streams.sessions):
+            return Behind.REPLAYING
+        return Behind.INTERRUPTED if self._partial else None
+
+    def expect(self, peers: Collection[str], now: float, *, sole_member: bool) -> None:
+        """Set the live peers whose streams will be opened again, and whether all others are
+        removed from the cluster."""
+        self._expected, self._sole_member = peers, sole_member
+        self.look(now)
+
+    def meet(self, session: Session, now: float) -> None:
+        """Begin to wait for everything that the peer is known to have."""
+        position = self._streams.source.position
+        end = {o: at.seq for o, at in session.theirs.items() if at.seq > position(o).seq}
+        self._goals[session.peer] = _Goal(now, {o: position(o).seq for o in end}, end)
+        self.look(now)
+
+    def pong(self, session: Session, pong: Pong, now: float) -> Iterable[ForeignWrite]:
+        """Set the next goal. It is as old as the Ping, unless the peer has sent nothing new."""
+        last = self._goals.get(session.peer)
+        if last is None or not last.pinged or pong.nonce != NONCE:
+            return ()
+        end = {o: at.seq for o, at in session.theirs.items() if at.seq > last.start.get(o, 0)}
+        end.pop(self._streams.source.origin, None)
+        start = {origin: last.start.get(origin, 0) for origin in end}
+        self._goals[session.peer] = _Goal(last.since if end else now, start, end)
+        self.look(now)
+        return ()
+
+    def absorbed(self) -> None:
+        """Record that a batch of a snapshot was stored, which moves no position."""
+        if self._goals:
+            self._partial = True
+
+    def look(self, now: float) -> None:
+        """Drop the goals that are reached, or that nobody can deliver."""
+        if not (self._goals or self._partial):
+            return
+        linked = {peer: s for peer, s in self._streams.sessions.items() if s.ready}
+        is_complete = bool(linked) or self._sole_member
+        for peer, goal in list(self._goals.items()):
+            session = linked.get(peer)
+            if self._lacks(goal, session):
+                self._partial = self._partial or self._has_begun(goal)
+                # What a dead peer alone has is not part of the present for the others either.
+                is_lost = self._sole_member or (bool(linked) and peer not in self._expected)
+                if session is None and (is_lost or not self._partial):
+                    del self._goals[peer]
+            elif session is None or (not goal.pinged and now <= goal.since + FRESH_S):
+                del self._goals[peer]
+                is_complete = True
+            elif not goal.pinged:
+                here = {o: at.seq for o, at in self._streams.source.positions().items()}
+                self._goals[peer] = _Goal(now, here, {}, pinged=True)
+                self._streams.say(session, Ping(NONCE))
+        if self._joining:
+            is_complete = any(map(_has_written, linked.values()))
+        if is_complete and not self._goals:
+            self._joining = self._partial = False
+
+    def _lacks(self, goal: _Goal, session: Session | None) -> bool:
+        """A peer's copy of a forked log can become shorter, and the goal then does too."""
+        theirs = {} if session is None else session.theirs
+        for origin, seq in goal.end.items():
+            offered = min(seq, theirs[origin].seq) if origin in theirs else seq
+            if self._streams.source.position(origin).seq < offered:
+                return True
+        return False
+
+    def _has_begun(self, goal: _Goal) -> bool:
+        position = self._streams.source.position
+        return any(position(origin).seq > seq for origin, seq in goal.start.items())
+
+
+def _has_written(session: Session) -> bool:
+    """A peer without a log of its own is joining too, so it cannot vouch for the present."""
+    return any(origin.startswith(f"{session.peer}.") for origin in session.theirs)

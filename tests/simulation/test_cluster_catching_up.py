@@ -1,0 +1,197 @@
+"""A host that replaces a dead one, or returns, catches up over a slow link.
+
+The history that it replays has a pod that was bound to its name and deleted, and an update that
+was led under its name and rolled back. It must act out neither.
+"""
+
+from collections.abc import Iterator
+
+import pytest
+
+from edgek.api.meta import ObjectKey
+from edgek.api.updates import group_of, update_of
+from edgek.cache.cache import Cache
+from edgek.replication.backlog import Behind
+from edgek.store import history
+from edgek.store.api import Create, Delete
+from tests.simulation.cluster_agent import Agent, Machine
+from tests.simulation.cluster_operators import _admit
+from tests.simulation.cluster_world import ClusterWorld, small_limits
+from tests.simulation.seeds import seeds
+from tests.simulation.updates import trials
+from tests.simulation.updates.group import TAGS, GroupWorld
+
+pytestmark = pytest.mark.slow
+
+BYTES_PER_S = 8_000
+PATIENCE_S = 3000.0
+
+
+@pytest.fixture(autouse=True)
+def whole_logs() -> Iterator[None]:
+    """With short logs, a host would get a snapshot and no history."""
+    with small_limits():
+        history.REPLICATION_LOG_KEPT = history.FOREIGN_LOG_KEPT_MIN = 8192
+        yield
+
+
+def create(agent: Agent, kind: str, name: str, **body: object) -> str:
+    meta = {"name": name, "namespace": "default"}
+    doc = _admit(agent, {"apiVersion": "v1", "kind": kind, "metadata": meta, **body}, None)
+    (written,) = agent.commit(Create(ObjectKey(kind, "default", name), doc), who="person")
+    return written.doc["metadata"]["uid"]
+
+
+def create_pod(agent: Agent, name: str, node: str) -> str:
+    spec = {"nodeName": node, "containers": [{"name": "c", "image": "img:1"}]}
+    return create(agent, "Pod", name, spec=spec)
+
+
+def delete_pod(agent: Agent, name: str) -> None:
+    agent.commit(Delete(ObjectKey("Pod", "default", name)), who="person")
+
+
+def write_much(agent: Agent, name: str, seconds: int) -> None:
+    """Write what takes that long on the slow link."""
+    for number in range(seconds // 5):
+        text = agent.world.rng.randbytes(5 * BYTES_PER_S // 2).hex()
+        create(agent, "ConfigMap", f"{name}-{number}", data={"text": text})
+
+
+def until(world: ClusterWorld, holds) -> None:
+    assert world._within(PATIENCE_S, holds), "\n".join(world.log)
+
+
+def has_pod(machine: Machine, name: str) -> bool:
+    return machine.agent.store.get(ObjectKey("Pod", "default", name)) is not None
+
+
+def replace(world: ClusterWorld, old: Machine, by: Agent) -> Machine:
+    world.remove(old, by)
+    world.net.run(30.0)
+    new = world.replace(old, by)
+    new.bytes_per_s = BYTES_PER_S
+    world.start(new)
+    return new
+
+
+def replacement(seed: int) -> None:
+    """Its agent restarts in the middle, and then has no peer for longer than any timer."""
+    world = ClusterWorld(seed, 2)
+    old, other = world.staying
+    create_pod(other.agent, "deleted", old.name)
+    write_much(other.agent, "before", 90)
+    delete_pod(other.agent, "deleted")
+    new = replace(world, old, other.agent)
+    wanted = create_pod(other.agent, "wanted", new.name)
+    until(world, lambda: has_pod(new, "deleted"))
+    world.stop(other, power=True)
+    world.stop(new, power=True)
+    world.start(new)
+    world.net.run(120.0)
+    assert not new.ran, "it acts on history"
+    assert not new.agent.store.replica.position(new.agent.store.replica.origin).seq
+    world.start(other)
+    until(world, lambda: wanted in new.containers)
+    assert new.ran == {wanted}, "it acts on history"
+
+
+def half_returned(seed: int) -> tuple[ClusterWorld, dict[str, str]]:
+    """The second host has replayed the creation of the pod "deleted", but not its deletion."""
+    world = ClusterWorld(seed, 2)
+    other, away = world.staying
+    uids = {name: create_pod(other.agent, name, away.name) for name in ("stays", "replaced")}
+    until(world, lambda: len(away.containers) == 2)
+    world.stop(away, power=False)
+    delete_pod(other.agent, "replaced")
+    create_pod(other.agent, "deleted", away.name)
+    write_much(other.agent, "before", 90)
+    delete_pod(other.agent, "deleted")
+    uids["successor"] = create_pod(other.agent, "successor", away.name)
+    away.bytes_per_s = BYTES_PER_S
+    world.start(away)
+    until(world, lambda: has_pod(away, "deleted"))
+    world.net.run(10.0)
+    assert set(away.containers) == {uids["stays"], uids["replaced"]}, "it acts on history"
+    return world, uids
+
+
+def returning(seed: int) -> None:
+    """What is written while it catches up is history too by the time that it arrives."""
+    world, uids = half_returned(seed)
+    other, away = world.staying
+    create_pod(other.agent, "brief", away.name)
+    write_much(other.agent, "meanwhile", 40)
+    delete_pod(other.agent, "brief")
+    until(world, lambda: set(away.containers) == {uids["stays"], uids["successor"]})
+    world.net.run(60.0)
+    assert away.ran == set(uids.values()), "it acts on history"
+
+
+def left_alone(seed: int) -> None:
+    """It loses its peer and its power, and only a person's word ends its wait."""
+    world, uids = half_returned(seed)
+    other, away = world.staying
+    world.stop(other, power=True)
+    world.stop(away, power=True)
+    world.start(away)
+    world.net.run(120.0)
+    assert away.agent.cache.presence.behind is Behind.INTERRUPTED
+    assert set(away.containers) == {uids["stays"]}
+    world.remove(other, away.agent)
+    wanted = create_pod(away.agent, "wanted", away.name)
+    until(world, lambda: wanted in away.containers)
+
+
+def finished_update(seed: int) -> None:
+    world = GroupWorld(seed, TAGS)
+    first = world.agents[0]
+
+    def leader() -> str:
+        group = group_of(first.snapshot.find(world.key))
+        return group.leader if group else ""
+
+    world.apply(first, "crashes:2")
+    until(world, leader)
+    old = world.machines[leader()]
+    for agent in world.agents:
+        write_much(agent, agent.name, 60)
+    trials._await_outcome(world, "crashes:2")
+    other = next(agent for agent in world.agents if agent.machine is not old)
+    ended = update_of(other.snapshot.find(world.key))
+
+    def check(line: str) -> None:
+        assert not line.startswith(f"{old.name} groups:"), f"it acts on history: {line}"
+
+    world.on_step = check
+    new = replace(world, old, other)
+    until(world, lambda: not new.agent.exchange.backlog.behind)
+    world.net.run(30.0)
+    assert not new.ran & old.ran, "it acts on history"
+    assert {update_of(a.snapshot.find(world.key)).number for a in world.agents} == {ended.number}
+
+
+@pytest.mark.parametrize("trial", [replacement, returning, left_alone, finished_update])
+def test_a_host_acts_on_the_present(trial):
+    for seed in seeds(2):
+        trial(seed)
+
+
+def test_a_new_host_gets_no_pod_that_the_removed_one_left():
+    world = ClusterWorld(0, 2)
+    other, old = world.staying
+    create_pod(other.agent, "left", old.name)
+    other.agent.loops = [each for each in other.agent.loops if each.controller.name != "podgc"]
+    new = replace(world, old, other.agent)
+    wanted = create_pod(other.agent, "wanted", new.name)
+    until(world, lambda: wanted in new.containers)
+    world.net.run(10.0)
+    assert new.ran == {wanted}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("trial", [replacement, returning, finished_update])
+def test_the_trials_notice_a_host_that_does_not_wait(trial, monkeypatch):
+    monkeypatch.setattr(Cache, "set_behind", lambda cache, behind: None)
+    with pytest.raises(AssertionError, match="it acts on history"):
+        trial(0)
