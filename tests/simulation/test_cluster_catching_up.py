@@ -90,7 +90,8 @@ def replacement(seed: int) -> None:
     world.start(new)
     world.net.run(120.0)
     assert not new.ran, "it acts on history"
-    assert not new.agent.store.replica.position(new.agent.store.replica.origin).seq
+    replica = new.agent.store.replica
+    assert not replica.position(replica.origin).seq, "it acts on history: it has written"
     world.start(other)
     until(world, lambda: wanted in new.containers)
     assert new.ran == {wanted}, "it acts on history"
@@ -171,7 +172,10 @@ def finished_update(seed: int) -> None:
     assert {update_of(a.snapshot.find(world.key)).number for a in world.agents} == {ended.number}
 
 
-@pytest.mark.parametrize("trial", [replacement, returning, left_alone, finished_update])
+@pytest.mark.parametrize(
+    "trial",
+    [replacement, returning, left_alone, pytest.param(finished_update, marks=pytest.mark.long)],
+)
 def test_a_host_acts_on_the_present(trial):
     for seed in seeds(2):
         trial(seed)

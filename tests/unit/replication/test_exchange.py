@@ -12,6 +12,7 @@ from edgek.api.meta import ObjectKey
 from edgek.errors import Diverged, PeerError
 from edgek.replication import session as session_module
 from edgek.replication import statuses as statuses_module
+from edgek.replication.backlog import Behind
 from edgek.replication.exchange import Exchange
 from edgek.replication.feeds import PATIENCE_S, STALLED_S
 from edgek.replication.foreign import START, ForeignStatus
@@ -373,6 +374,40 @@ def test_it_is_current_once_it_has_what_a_peer_had_when_they_met(node, other):
     assert node.exchange.current
     node.hear(Have({origin: At(9)}))
     assert node.exchange.current, "once and for all"
+
+
+def test_a_peer_that_dies_before_it_sends_anything_holds_nothing_up(node):
+    node.connect(positions={f"{PEER}.1": At(2)})
+    assert node.exchange.backlog.behind is Behind.REPLAYING
+    node.exchange.disconnect(PEER, node.now)
+    assert node.exchange.backlog.behind is None
+
+
+def test_a_store_that_takes_no_writes_replays_nothing(node):
+    node.exchange.hold(True)
+    node.connect(positions={f"{PEER}.1": At(2)})
+    assert node.exchange.backlog.behind is None
+
+
+def test_half_a_backlog_is_the_present_only_among_peers_and_once_its_source_is_dead(node, other):
+    other.commit_now([Create(deployment("d"), {"spec": {}})])
+    backlog = node.exchange.backlog
+    node.connect(positions={other.replica.origin: At(2)})
+    node.hear(entries_of(other))
+    node.exchange.disconnect(PEER, node.now)
+    assert backlog.behind is Behind.INTERRUPTED
+    backlog.expect({PEER, THIRD}, node.now, sole_member=False)
+    node.connect(THIRD)
+    assert backlog.behind is Behind.INTERRUPTED
+    backlog.expect({THIRD}, node.now, sole_member=False)
+    assert backlog.behind is None
+
+
+def test_half_a_snapshot_is_not_the_present(node):
+    node.connect(positions={f"{PEER}.1": At(900, b"12345678", base=500)})
+    node.hear(Snapshot((), None))
+    node.exchange.disconnect(PEER, node.now)
+    assert node.exchange.backlog.behind is Behind.INTERRUPTED
 
 
 def test_a_half_taken_snapshot_makes_nobody_current(node):
