@@ -188,6 +188,8 @@ class Exchange:
         try:
             for message in session.decoder.receive(data):
                 writes += self._understand(session, message, now)
+            if session.decoder.is_mid_message:
+                session.part_at_s = now
             session.check_overrun()
         except PeerError as error:
             session.end(error.message)

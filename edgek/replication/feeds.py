@@ -144,13 +144,18 @@ class Feeds:
                 feed.lacking_s = None
             return
         if feed is not None:
-            if feed.lacking_s is None:
+            # A second request would make a slow link carry the same entries again.
+            sender = streams.sessions.get(feed.peer)
+            if feed.lacking_s is None or (sender is not None and sender.is_receiving(now)):
                 feed.lacking_s = now
             if now < feed.lacking_s + STALLED_S:
                 return
         mine = streams.source.position(origin).seq
         writer = streams.sessions.get(origin.partition(".")[0])
         pushed = writer is not None and writer.origin == origin
+        if writer is not None and writer.is_receiving(now) and not patient:
+            self._patience.pop(origin, None)
+            patient = True
         if patient and feed is None and pushed and _base(writer, origin) <= mine:
             self._patience.setdefault(origin, now + PATIENCE_S)  # it is on its way
             return

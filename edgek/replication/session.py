@@ -45,6 +45,7 @@ CONTROL_MAX = 256
 PING_S = 5.0  # a ping of 20 bytes is sent after this long without sending
 SILENT_S_MAX = 20.0  # a stream that is silent for this long is closed, even if TCP has not failed
 ACKNOWLEDGE_S_MAX = 60.0  # a peer that acknowledges no entry for this long is dropped
+PART_S = 4.0  # the time for two TLS records at 64 kbit/s
 LAZY_S = 0.5  # announcements that only serve as a fallback are batched for this long
 
 
@@ -104,6 +105,7 @@ class Session:
     decoder: Decoder = field(factory=Decoder)
     heard_at_s: float = field(init=False)
     said_at_s: float = field(init=False)
+    part_at_s: float | None = None  # when only a part of a message last arrived
     overrun: bool = False
     _control: deque[bytes] = field(factory=deque)
     _under_way: deque[Sent] = field(factory=deque)
@@ -136,6 +138,10 @@ class Session:
         self._control.append(encode(Bye(reason[:1000])))
 
     # --- from the peer -------------------------------------------------------------------
+
+    def is_receiving(self, now: float) -> bool:
+        """Whether messages are arriving in parts, as large ones do on a slow link."""
+        return self.part_at_s is not None and now < self.part_at_s + PART_S
 
     def note_theirs(self, positions: dict[str, At], now: float) -> None:
         """Record the peer's positions, which acknowledge the entries sent to it."""

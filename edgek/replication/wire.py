@@ -190,6 +190,10 @@ class Decoder:
     def __init__(self) -> None:
         self._buffer = bytearray()
 
+    @property
+    def is_mid_message(self) -> bool:
+        return bool(self._buffer)
+
     def receive(self, data: bytes) -> Iterator[Message]:
         """Decode messages. Malformed data raises PeerError and makes the stream unusable."""
         self._buffer += data

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 KEEP_S = (0.2, 0.5)  # until the next look for missing streams; the shell's pauses are as short
 LINGER_S = 5.0
 CUT_SHARE = 0.2  # of what is sent arrives in two parts: TCP knows no messages
-RECORD_BYTES = 16 << 10  # A slow link delivers one TLS record at a time.
+RECORD_BYTES = 4 << 10  # A slow link delivers a message in parts.
 ROUNDS_MAX = 10_000  # of commits that one piece of news causes; more is a loop
 
 

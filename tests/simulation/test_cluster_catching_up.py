@@ -18,6 +18,7 @@ from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_operators import _admit
 from tests.simulation.cluster_world import ClusterWorld, small_limits
 from tests.simulation.seeds import seeds
+from tests.simulation.storage.trials import FORCE, _do, _replicated
 from tests.simulation.updates import trials
 from tests.simulation.updates.group import TAGS, GroupWorld
 
@@ -179,6 +180,27 @@ def finished_update(seed: int) -> None:
 def test_a_host_acts_on_the_present(trial):
     for seed in seeds(2):
         trial(seed)
+
+
+def test_a_slow_link_carries_no_entry_twice():
+    world, _ = half_returned(0)
+    agent = world.staying[1].agent
+    until(world, lambda: not agent.cache.presence.behind)
+    (session,) = agent.exchange.sessions.values()
+    assert session.counters.entries_in == session.counters.entries_new > 20
+
+
+def test_a_promotion_stops_the_pod_of_a_host_that_is_still_catching_up():
+    world, source, holder, _ = _replicated(0)
+    world.stop(source, power=False)
+    world.net.run(30.0)
+    _do(holder, FORCE)
+    write_much(holder.agent, "after", 90)
+    source.bytes_per_s = BYTES_PER_S
+    assert source.containers
+    world.start(source)
+    until(world, lambda: not source.containers)
+    assert source.agent.cache.presence.behind is Behind.REPLAYING
 
 
 def test_a_new_host_gets_no_pod_that_the_removed_one_left():
