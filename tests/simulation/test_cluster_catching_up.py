@@ -183,11 +183,15 @@ def test_a_host_acts_on_the_present(trial):
 
 
 def test_a_slow_link_carries_no_entry_twice():
-    world, _ = half_returned(0)
-    agent = world.staying[1].agent
-    until(world, lambda: not agent.cache.presence.behind)
-    (session,) = agent.exchange.sessions.values()
-    assert session.counters.entries_in == session.counters.entries_new > 20
+    world = ClusterWorld(0, 2)
+    other, away = world.staying
+    world.stop(away, power=False)
+    write_much(other.agent, "missed", 40)
+    away.bytes_per_s = BYTES_PER_S
+    world.start(away)
+    world.net.run(100.0)
+    (session,) = away.agent.exchange.sessions.values()
+    assert session.counters.entries_in == session.counters.entries_new >= 8
 
 
 def test_a_promotion_stops_the_pod_of_a_host_that_is_still_catching_up():
