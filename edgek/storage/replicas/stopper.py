@@ -115,12 +115,15 @@ class Stopper:
             log.warning("replicas.volume_unusable volume=%s problem=%s", name, problem)
             grace_s = max(map(pod_grace_s, promotion.pods_on(self._me, claim, snapshot)), default=0)
             self._stopped_by[name] = now + grace_s + KILLED_S
+            if self._context.pods.is_using(claim.key):
+                self._volumes.stopped_untold.add(name)
             self._boot.stop(
                 claim.key, f"the volume of the claim {claim.key.name} is unusable: {problem}"
             )
         if self._context.pods.is_using(claim.key) and now < self._stopped_by[name]:
             return now + POLL_S
         await self._tell(volume, Stop(problem=problem))
+        self._volumes.stopped_untold.discard(name)
         return check_at
 
     async def _check_if_due(self, claim: PersistentVolumeClaim, volume: PersistentVolume) -> float:
@@ -162,6 +165,7 @@ class Stopper:
         if stops.of(self._latest(volume)) is not None:
             self._boot.close(claim)
         await self._tell(volume, None)
+        self._volumes.stopped_untold.discard(volume.key.name)
         if self._stopped_by.pop(volume.key.name, None) is not None:
             self._boot.stop(claim, "")
 

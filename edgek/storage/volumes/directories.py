@@ -48,6 +48,7 @@ class Directories:
         self.touched: set[str] = set()  # volumes that may have changed since they were measured
         self.shrunk: set[str] = set()  # volumes that are measured at the next check
         self.used_late: dict[str, bool] = {}  # whether pods ran on it when word of a switch came
+        self.stopped_untold: set[str] = set()  # Their pods were stopped, and no record says so yet.
         self.recheck: Callable[[], None] = lambda: None  # wakes the monitor
         self._writers: dict[trio.CancelScope, str] = {}  # the volume's name for each `writing`
 

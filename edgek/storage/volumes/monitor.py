@@ -103,7 +103,10 @@ class Monitor:
         is_news = volume.time(ACCOUNTED_UNTIL) and not before.time(ACCOUNTED_UNTIL)
         if is_news and volume.node() == self._context.config.node_name:
             key, pods = volume.claim_key(), self._context.pods
-            self._volumes.used_late[volume.key.name] = bool(key and pods.is_using(key))
+            just_stopped = volume.key.name in self._volumes.stopped_untold
+            self._volumes.used_late[volume.key.name] = just_stopped or bool(
+                key and pods.is_using(key)
+            )
 
     def _start_mover(self) -> None:
         every = self._context.snapshot.list(PersistentVolume)
