@@ -47,6 +47,7 @@ from edgek.images.gc_task import ImageCollector
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, Peers
 from edgek.images.rate_limits import RateLimits
+from edgek.images.repair import Repair
 from edgek.images.store import ImageStore
 from edgek.mounts.cleanup import UserNamespace, cleanup, empty, pause_pid
 from edgek.mounts.prepare import POD_VOLUMES
@@ -79,7 +80,7 @@ from edgek.pods.worker import PodWorker, stub
 from edgek.runtime import image_names
 from edgek.runtime.exec.nsexec import Zygote
 from edgek.runtime.interface import Listed, Runtime
-from edgek.runtime.model import CheckImage
+from edgek.runtime.model import CheckImage, Phase
 from edgek.runtime.podman import payload, registry_config
 from edgek.runtime.podman.client import Client
 from edgek.runtime.podman.service import PodmanService
@@ -215,6 +216,18 @@ class _PodManager:
             deps.runtime, imported, self._image_users, self._images_changed,
             deps.config.node_name, self._sharing, deps.images,
         )  # fmt: skip
+        self._repair: Repair | None = None
+        if isinstance(deps.runtime, Client) and deps.root is not None:
+            self._repair = Repair(
+                deps.runtime,
+                deps.root,
+                deps.images,
+                pods.health_registry or HealthRegistry(),
+                self._images_changed,
+                self._node_event,
+            )
+            self._collector.listed = self._repair.listed
+            pods.images.before_import = self._repair.before_import
         self._shared = OnDemand(self._start_sharing)
         deps.images.sharing = self._sharing
         self._collector.removed = deps.images.access.forget
@@ -247,7 +260,7 @@ class _PodManager:
         )  # fmt: skip
         cache = self._deps.cache
         with cache.changes(kinds) as changes, cache.attending(self._presence_changed):
-            self._adopt(await self._list())
+            self._adopt(await self._list_repaired())
             self._ensure_all()
             self._adopt_leases()
             self._deps.grants.listen(self._grants_changed)
@@ -291,6 +304,16 @@ class _PodManager:
                     worker.retry_blocked(volumes=False)
 
     # --- adoption ----------------------------------------------------------------------------
+
+    async def _list_repaired(self) -> tuple[Listed, ...]:
+        """List the containers. After a boot, first remove what a power cut may have ruined."""
+        listed = await self._list()
+        if self._repair is not None:
+            await self._nursery.start(self._repair.run)
+            if not any(container.phase is Phase.RUNNING for container in listed):
+                await self._repair.wait_checked()
+                return await self._list()
+        return listed
 
     async def _list(self) -> tuple[Listed, ...]:
         """List the containers, retrying until Podman responds."""
