@@ -13,7 +13,7 @@ from typing import NamedTuple
 from edgek.api.grant import DOCKER, host_command
 from edgek.classes import frozen
 from edgek.config import Config, Encryption
-from edgek.doctor import fencer, rootless, start
+from edgek.doctor import fencer, image_store, rootless, start
 from edgek.doctor.programs import broken_python
 from edgek.install.packages import Package
 from edgek.network import firewall, lan
@@ -87,6 +87,7 @@ class Facts:
     # For each granted folder that keeps owners, its files that are setuid or setgid.
     armed: tuple[tuple[Path, tuple[str, ...]], ...] = ()
     fencer_state: fencer.Fencer | None = None
+    store: image_store.ImageStore | None = None
     has_routes: bool = False
     lacks_docker_grant: bool = False
     unchecked: tuple[tuple[str, str], ...]  # A check's name, and why it was not done.
@@ -108,6 +109,7 @@ def findings(facts: Facts) -> list[Finding]:
     if not facts.config.witness:  # A witness runs no pods.
         for_pods = (_capability, _controllers, _programs, _kernel, _lans, _docker)
         found += rootless.check(facts.rootless)
+        found += image_store.check(facts.store, facts.systemd) if facts.store else []
         found += fencer.check(facts.fencer_state)
         found += [finding for check in for_pods for finding in check(facts)]
     return sorted(found, key=lambda f: (f.severity != ERROR, CHECKS.index(f.check)))

@@ -23,7 +23,7 @@ from edgek.api.grant import KEEPS
 from edgek.api.podspec.hostports import ANY, is_loopback
 from edgek.config import Config
 from edgek.configload import FILE_DEFAULT, load
-from edgek.doctor import fencer, rootless, start
+from edgek.doctor import fencer, image_store, rootless, start
 from edgek.doctor.checks import Directory, Facts, Listener, PeerPort
 from edgek.doctor.programs import read_python, run
 from edgek.doctor.rootless import text
@@ -91,6 +91,7 @@ def gather(file: Path | None) -> Facts:
         packages=others,
         packages_command=packages.install_command(others),
         podman=_podman_version(found, unchecked),
+        store=_image_store(config, unchecked),
         kernel=os.uname().release,
         kernel_modules=_kernel_modules(unchecked),
         listeners=tuple(_listeners()),
@@ -183,6 +184,14 @@ def _directories(config: Config) -> Iterator[Directory]:
         except OSError:
             continue  # The agent or its service creates it.
         yield Directory(path, status.st_uid, status.st_mode, bool(disk.f_flag & os.ST_RDONLY))
+
+
+def _image_store(config: Config, unchecked: list[tuple[str, str]]) -> image_store.ImageStore | None:
+    try:
+        return image_store.read(config.state_dir)
+    except OSError:
+        unchecked.append(("podman", f"This user cannot read Podman's store. {_NEEDS_ROOT}"))
+        return None
 
 
 def _podman_version(found: rootless.Rootless, unchecked: list[tuple[str, str]]) -> str:

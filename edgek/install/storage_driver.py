@@ -16,9 +16,15 @@ from functools import partial
 from pathlib import Path
 
 from edgek.install.system import USER, run
+from edgek.runtime.podman.store.records import CONVERSION
 
 CONF = ".config/containers/storage.conf"  # in the user's home
 STORE = ".local/share/containers/storage"
+CONVERT = "sudo edgek image convert"
+VFS = (
+    "Podman keeps this host's images with the driver vfs, so each layer and each container takes "
+    "the space of a whole image. Converting them to overlay restarts this host's pods."
+)
 _SYSTEM_CONF = Path("/etc/containers/storage.conf")
 # Podman refuses the kernel's overlay on these, even where a mount succeeds.
 _UNSUITED = ("aufs", "ecryptfs", "fuse", "fuseblk", "nfs", "overlayfs", "zfs")
@@ -32,7 +38,7 @@ unshare --map-root-user --mount \\
 _REPLACE = """
 mkdir -p "${1%/*}" && cat >"$1.new" && sync "$1.new" && mv "$1.new" "$1" && sync "${1%/*}"
 """
-_run_as_user = partial(run, user=USER, group=USER, extra_groups=[], cwd="/")
+run_as_user = partial(run, user=USER, group=USER, extra_groups=[], cwd="/")
 
 
 def configure(home: Path, *, runtime: Path | None = None, images: str = "") -> None:
@@ -47,9 +53,16 @@ def configure(home: Path, *, runtime: Path | None = None, images: str = "") -> N
         write(home, text)
 
 
+def needs_conversion(home: Path) -> bool:
+    """Return whether the store uses vfs, or its conversion was interrupted."""
+    store = home / STORE
+    uses_vfs = (store / "vfs-layers").exists() and not (store / "overlay-layers").exists()
+    return uses_vfs or (store / CONVERSION).exists()
+
+
 def write(home: Path, text: str) -> None:
     """Replace storage.conf durably, as the user, in whose home a link could lead anywhere."""
-    _run_as_user("sh", "-c", _REPLACE, "sh", home / CONF, input=text)
+    run_as_user("sh", "-c", _REPLACE, "sh", home / CONF, input=text)
 
 
 def overlay_settings(home: Path, runtime: Path | None = None, images: str = "") -> str:
@@ -79,7 +92,7 @@ def _kernel_mounts_overlay(place: Path) -> bool:
 
 
 def _succeeds(*argv: str | Path) -> bool:
-    return _run_as_user(*argv, check=False).returncode == 0
+    return run_as_user(*argv, check=False).returncode == 0
 
 
 def _is_placed_by_system() -> bool:

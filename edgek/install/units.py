@@ -109,6 +109,11 @@ def stop() -> None:
         if (_SYSTEM / unit).exists():
             run("systemctl", "disable", "--now", unit)
     with contextlib.suppress(KeyError):
-        uid = pwd.getpwnam(USER).pw_uid
-        run("loginctl", "disable-linger", USER)
-        run("systemctl", "stop", f"user@{uid}.service", f"user-runtime-dir@{uid}.service")
+        run("loginctl", "disable-linger", pwd.getpwnam(USER).pw_name)
+        stop_user_manager()
+
+
+def stop_user_manager() -> None:
+    """Stop Podman and every container, and discard Podman's state as a reboot does."""
+    uid = pwd.getpwnam(USER).pw_uid
+    run("systemctl", "stop", f"user@{uid}.service", f"user-runtime-dir@{uid}.service")

@@ -8,6 +8,7 @@ sd_listen_fds(3), sd_watchdog_enabled(3).
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import logging
 import os
 import re
@@ -35,6 +36,8 @@ FD_NAME = re.compile(r"[!-9;-~]{1,255}")  # printable ASCII but ":", which separ
 # manager that never answers is no reason to hold up a shutdown (TimeoutStopSec=20 of the unit).
 STATE_TIMEOUT_S = 10.0
 BOOTED = Path("/run/systemd/system")  # there where systemd is PID 1: sd_booted(3)
+# While a command of root holds a lock on this file, the agent stops as it does at a shutdown.
+ENDING_PODS = Path("/run/edgek-ending-pods")
 
 
 async def host_is_stopping() -> bool:
@@ -42,6 +45,8 @@ async def host_is_stopping() -> bool:
     nobody can tell."""
     if not await trio.Path(BOOTED).exists():
         return False
+    if _is_locked(ENDING_PODS):
+        return True
     with trio.move_on_after(STATE_TIMEOUT_S):
         try:
             told = await trio.run_process(
@@ -52,6 +57,15 @@ async def host_is_stopping() -> bool:
             log.warning("systemd.not_asked error=%r", str(error))
             return False
         return told.stdout.strip() == b"stopping"
+    return False
+
+
+def _is_locked(path: Path) -> bool:
+    try:
+        with path.open() as file:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
     return False
 
 

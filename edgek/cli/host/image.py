@@ -1,4 +1,4 @@
-"""`edgek image import|push|ls|rm`: the cluster's images."""
+"""`edgek image import|push|ls|rm|convert`: the cluster's images."""
 
 from __future__ import annotations
 
@@ -62,6 +62,29 @@ def import_(file: str, name: str, form: str) -> None:
     except OSError as error:
         hint = "" if os.path.exists(file) else f"if it names an image: edgek image push {file}"
         raise Failure(f"read {file}: {error.strerror}", hint) from error
+
+
+@image.command(epilog=options.examples("sudo edgek image convert"))
+def convert() -> None:
+    """Convert this host's images from Podman's driver vfs to overlay.
+
+    Every image keeps its names, id and digests, and no registry is asked. The pods run during the
+    copy, and then restart once. If the command is interrupted, run it again.
+    """
+    import signal
+    from contextlib import suppress
+
+    from edgek.cli.host.install import as_failure
+    from edgek.install import storage_conversion
+
+    def report(message: str) -> None:
+        with suppress(OSError):
+            click.echo(f"==> {message}")
+
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A lost terminal must not leave the pods stopped.
+    with as_failure():
+        converted = storage_conversion.convert(report)
+    click.echo("The images now use overlay." if converted else "This host has no images on vfs.")
 
 
 @image.command()

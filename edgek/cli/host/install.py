@@ -16,7 +16,7 @@ import click
 from edgek import __version__
 from edgek.cli import options
 from edgek.cli.failure import Failure
-from edgek.install import host, manager, packages, sample
+from edgek.install import host, manager, packages, sample, storage_driver
 from edgek.install.grants import ledger
 from edgek.install.system import (
     MANIFESTS,
@@ -87,6 +87,8 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
     if manager.package_differs():
         click.echo("dpkg lists another build as the package edgek. To correct that, run:")
         click.echo(f"  sudo apt install ./edgek_{__version__}_$(dpkg --print-architecture).deb")
+    if has_systemd() and storage_driver.needs_conversion(STATE):
+        click.echo(f"{storage_driver.VFS} Run:\n  {storage_driver.CONVERT}")
     if packages.lacks_rsync(membership):
         click.echo(f"{packages.RSYNC_REASON} Run: {packages.install_command([packages.RSYNC])}")
     if packages.locate(packages.HAPROXY) is None:

@@ -1,0 +1,82 @@
+"""Podman's store on installed hosts: its driver on Debian 12, and a ruined image with Podman 5."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.installed import cache
+from tests.installed.host import AS_EDGEK, Host, eventually
+from tests.installed.test_bare import APT, PYTHONS, assert_serves
+from tests.support import release
+
+pytestmark = pytest.mark.long
+STORE = "/var/lib/edgek/.local/share/containers/storage"
+PROGRAM = "/opt/edgek/venv/lib/python3*/site-packages/edgek/runtime/podman/store/conversion.py"
+KILL = "os.kill(os.getppid(), 9); os._exit(1)"
+
+
+def driver(host: Host) -> str:
+    return json.loads(host.run(f"{AS_EDGEK} podman info -f json"))["store"]["graphDriverName"]
+
+
+def images(host: Host) -> dict[str, object]:
+    listed = json.loads(host.run(f"{AS_EDGEK} podman images --all --format json"))
+    return {i["Id"]: (i.get("Names"), i["Digest"], i["RepoDigests"]) for i in listed}
+
+
+def convert_until(host: Host, line: str) -> None:
+    """Kill the command just before this line of the conversion."""
+    host.run(f"cp {PROGRAM} whole.py; sed -i '/^    {line}/i\\    {KILL}' {PROGRAM}")
+    done = host.attempt("edgek image convert; exit $?")
+    assert done.returncode == 137, done.stdout + done.stderr
+    host.run(f"cp whole.py {PROGRAM}")
+    assert "sudo edgek image convert" in host.attempt("edgek doctor").stdout
+
+
+@pytest.mark.skipif(not release.is_available(), reason="needs the released commits in git")
+@pytest.mark.timeout(1500)
+def test_debian_12_gets_overlay_by_a_conversion_or_a_new_installation(boot, tmp_path):
+    host = boot("vfs", debian=12)
+    wheels = cache.dependencies(PYTHONS[12])
+    cache.sh("cp", "-rT", "--remove-destination", wheels, host.path("/opt/wheels"))
+    cache.sh("git", "-C", cache.ROOT, "archive", "-o", tmp_path / "old.tar", release.LEVEL_4)
+    host.unpack(tmp_path / "old.tar", "/srv/old")
+    host.run(f"{APT} update; {APT} install --no-install-recommends python3-venv")
+    host.run("python3 -m venv v && v/bin/pip install --no-compile /srv/old")
+    host.run("v/bin/edgek install --packages --sample", timeout_s=600)
+    host.run("edgek image import /opt/images/redis.tar")
+    assert driver(host) == "vfs"
+    before, workloads = images(host), host.workloads()
+
+    host.run("v/bin/pip install --no-compile --no-deps --force /opt/wheels/edgek-*.whl")
+    assert "sudo edgek image convert" in host.run("v/bin/edgek install")
+    assert host.workloads() == workloads
+
+    convert_until(host, "for name in _DATABASES")
+    convert_until(host, '_delete(._folders(old.root, "vfs"))')
+    host.run("edgek image convert")
+    assert (driver(host), images(host)) == ("overlay", before)
+    assert host.run(f"find {STORE} -maxdepth 1 -name 'vfs*'") == ""
+    assert "convert" not in host.attempt("edgek doctor").stdout
+    assert_serves(host)
+    host.settle()
+
+    host.run("edgek uninstall --purge --yes; v/bin/edgek install")
+    assert driver(host) == "overlay"
+
+
+def test_podman_5_recovers_from_layers_whose_files_are_all_empty(boot):
+    host = boot("ruined")
+    host.fetch_wheel()
+    host.run("v/bin/edgek install --sample")
+    host.run("systemctl stop edgek user@$(id -u edgek)")
+    host.run(f"find {STORE}/overlay -mindepth 2 -type f -exec truncate -s0 {{}} +")
+    host.run(f"rm -rf {STORE}/overlay-layers/edgek-intact-layers")
+    host.reboot()
+    eventually(lambda: "damaged and removed" in host.attempt("edgek status").stdout, "the report")
+    host.run("edgek image ls")
+    host.run("v/bin/edgek install --sample")
+    assert_serves(host)
+    host.settle()
