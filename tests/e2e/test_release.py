@@ -1,4 +1,4 @@
-"""The newest release and this edgek, on three real hosts. The tests run in order.
+"""A recent release and this edgek, on three real hosts. The tests run in order for each release.
 
 node1 runs the release alone, so that it is the release that stores one of everything. node3 is
 restored from its repository. node1 is then upgraded, and node2 joins it. node3 goes back to the
@@ -140,6 +140,11 @@ TOUR_OF_LEVEL_3 = """
 0 auth whoami -o json
 0 set env deployment/web A=b --dry-run
 """
+TOUR_OF_LEVEL_4 = """
+0 get ingressroutes -o json
+0 data -A -o json
+0 update --dry-run
+"""
 ROUTES = """
 version healthz readyz api apis api/v1 apis/apps/v1 apis/edgek.dev/v1 openapi/v3 api/v1/namespaces
 apis/edgek.dev/v1/status apis/edgek.dev/v1/membership apis/metrics.k8s.io/v1beta1/nodes
@@ -165,10 +170,12 @@ def checked_out(commit: str) -> Iterator[Path]:
         yield folder
 
 
-@pytest.fixture(scope="module")
-def released() -> Iterator[Path]:
+@pytest.fixture(
+    scope="module", params=[pytest.param(release.LEVEL_3, marks=pytest.mark.long), release.LEVEL_4]
+)
+def released(request) -> Iterator[Path]:
     """The checkout. Its folders `grants` and `repository` are shared by the hosts."""
-    with checked_out(release.LEVEL_3) as folder:
+    with checked_out(request.param) as folder:
         for name in ("grants", "repository"):
             (folder / name).mkdir()
             (folder / name).chmod(0o755)
@@ -387,7 +394,8 @@ def test_the_release_opens_a_newer_store_and_joins(three: Trio, released: Path, 
     token = first.edgek("token", "create", "--uses=2").strip()
     second.edgek("join", "-", input=token)
     old.run(command(released), "join", "-", "--discard", input=token)
-    wanted = {"node1": str(LEVEL), "node2": str(LEVEL), "node3": "3"}
+    level = release.COMMITS.index(released.name) + 1
+    wanted = {"node1": str(LEVEL), "node2": str(LEVEL), "node3": str(level)}
     until(lambda: levels(old) == wanted, "the release knows every member", WAIT_S)
     for node in (second, old):
         until(lambda n=node: certificate(n, released), f"{node.name} serves the site", WAIT_S)
@@ -400,6 +408,8 @@ def test_the_release_opens_a_newer_store_and_joins(three: Trio, released: Path, 
 def test_the_released_command_routes_and_metrics_are_served(three: Trio, released: Path, before):
     first, _, old = three
     lines = TOUR + TOUR_OF_LEVEL_2.lstrip() + TOUR_OF_LEVEL_3.lstrip()
+    if released.name == release.LEVEL_4:
+        lines += TOUR_OF_LEVEL_4.lstrip()
     by_old, by_new = together(tour, [lines] * 2, [released] * 2, (old, first))
     assert by_old - by_new == set()
     # Only node3 had pods that it discarded.

@@ -1,0 +1,285 @@
+"""Compose projects that 2026.12.3 runs on granted folders come through an upgrade. It is one story.
+
+The release makes all of them on the host pi. `shop` has a snapshot, a replica on the host attic, a
+backup file and an off-site backup. `wiki` is adopted from a real Docker. `good` and `bad` are in
+the probation of an update, which goes on until a test creates the file `go` in their folder.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+from typing import NamedTuple
+
+import pytest
+
+from edgek.api import levels, updates
+from edgek.api.registry import KINDS
+from edgek.install import sample
+from tests.installed import cache
+from tests.installed.host import Host, eventually
+from tests.support import release
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(not release.is_available(), reason="needs the released commits in git"),
+    pytest.mark.skipif(not shutil.which("restic"), reason="needs restic"),
+]
+
+RELEASED, CURRENT = "/root/released/bin/edgek", "/root/v/bin/edgek"
+CLAIM = "shop/folder-data"
+SERVE = "touch /tmp/ready; exec sleep 9999"
+MIGRATE = "echo migrated > /data/rows; until test -e /data/go; do sleep 1; done"
+POLICY = """
+apiVersion: edgek.dev/v1
+kind: WorkloadPolicy
+metadata: {name: probation}
+spec:
+  targets: {selector: {}}
+  rollback: {probation: 2s, deadline: 1h, data: Restore}
+"""
+SCHEDULE = """
+apiVersion: v1
+kind: Secret
+metadata: {name: offsite, namespace: kube-system}
+stringData: {RESTIC_PASSWORD: horse}
+---
+apiVersion: edgek.dev/v1
+kind: BackupSchedule
+metadata: {name: offsite}
+spec:
+  repository: /srv/repository
+  secretRef: {name: offsite}
+  schedule: "0 0 29 2 *"
+  namespaces: [shop]
+"""
+BACKUP_FILE = "/srv/site.age --passphrase-file /srv/passphrase"
+BACKUPS = ("/srv/site.age", "/srv/passphrase", "/srv/released-repository")
+RESTIC = "RESTIC_PASSWORD=horse restic --no-lock --no-cache -r /srv/repository"
+OWNERS = "cd /srv/shop; stat -c '%n %u:%g %a' data data/rows"
+IN_DOCKER = "docker inspect -f '{{.Id}} {{.State.Status}} {{.HostConfig.RestartPolicy}}' wiki-app-1"
+STORED = (
+    "namespaces,deployments,replicasets,pods,services,secrets,configmaps,pvc,pv,"
+    "volumereplicas,workloadpolicies,backupschedules"
+)
+
+
+class Site(NamedTuple):
+    pi: Host
+    attic: Host
+    owners: str  # of the files of shop
+    in_docker: str  # the container of wiki before its adoption
+
+
+def write_project(host: Host, name: str, script: str) -> None:
+    service = {
+        "image": sample.IMAGE,
+        "init": True,
+        "restart": "unless-stopped",
+        "entrypoint": ["sh", "-c", script],
+        "volumes": ["./data:/data"],
+        "healthcheck": {"test": ["CMD", "test", "-e", "/tmp/ready"], "interval": "5s"},
+    }
+    project = {"services": {"app": service}}
+    if name == "shop":
+        project["x-edgek"] = {"replica": {"interval": "10s"}}
+    if name == "wiki":
+        project["volumes"] = {"pages": {}}
+        service["volumes"].append("pages:/pages")
+    host.run(f"mkdir -p /srv/{name}/data; cat > /srv/{name}/compose.yaml", json.dumps(project))
+
+
+def start_project(host: Host, name: str) -> None:
+    write_project(host, name, SERVE)
+    host.run(f"cd /srv/{name}; echo A=b > .env; echo first > data/rows; chown -R 1000:1000 .")
+    host.run(f"edgek host folder /srv/{name} --keep-owners --trust-edgek")
+    eventually(lambda: "folder-data" in host.run(f"edgek apply -f /srv/{name}"), "the grant")
+
+
+def inside(host: Host, project: str, script: str) -> str:
+    return host.attempt(f"edgek exec -n {project} deploy/app -- sh -c '{script}'").stdout
+
+
+def await_rows(host: Host, project: str, rows: str) -> None:
+    eventually(lambda: inside(host, project, "cat /data/rows") == rows, f"{rows!r} in {project}")
+
+
+def update_state(host: Host, project: str) -> str:
+    update = updates.merged(host.get(f"deploy/app -n {project}")["metadata"].get("annotations", {}))
+    return update.state if update else ""
+
+
+def await_backup(host: Host, request: str | None) -> None:
+    def has_run() -> bool:
+        status = host.get("backupschedule/offsite").get("status", {})
+        return (status.get("request"), status.get("phase")) == (request, "Succeeded")
+
+    eventually(has_run, "the off-site backup")
+
+
+def replicate(site: Site, word: str) -> None:
+    """Have shop write a file, and wait until its replica has it."""
+    inside(site.pi, "shop", f"touch /data/{word}")
+    search = f"find /var/lib/edgek -name {word}"
+    eventually(lambda: site.attic.attempt(search).stdout, "a pass of the replica")
+
+
+def lasting(pi: Host) -> dict[str, object]:
+    """Return what an upgrade alone must not change."""
+    objects = pi.get(f"{STORED} -A")["items"]
+    return {
+        **{it["metadata"]["uid"]: (it.get("spec"), it.get("data")) for it in objects},
+        "grants": json.loads(pi.run(f"{RELEASED} host list -o json"))["grants"],
+        "containers": pi.workloads(),
+        "updates": [update_state(pi, project) for project in ("good", "bad")],
+        "repository": pi.run("find /srv/repository -type f ! -path '*/locks/*' | sort"),
+        "folders": pi.run("find /srv/{wiki,good,bad} -printf '%p %U:%G %m %s\n' | sort"),
+    }
+
+
+def assert_nothing_is_newer_than_the_release(host: Host) -> None:
+    assert json.loads(host.run("edgek members -o json"))["featureLevelInUse"] == 4
+    for doc in host.get(f"{','.join(kind.plural for kind in KINDS.kinds)} -A")["items"]:
+        assert levels.needed(doc["kind"], doc) <= 4, doc
+
+
+def copy(source: Host, target: Host, *paths: str) -> None:
+    for path in paths:
+        cache.sh("cp", "-a", source.path(path), target.path(path))
+
+
+def boot_with_restic(boot, name: str, docker: bool = False) -> Host:
+    host = boot(name, docker=docker)
+    shutil.copy(shutil.which("restic"), host.path("/usr/bin/restic"))
+    return host
+
+
+@pytest.fixture(scope="module")
+def released(boot, tmp_path_factory) -> tuple[Host, Host]:
+    """Two members that run the release, and have this version ready to be installed."""
+    archive = tmp_path_factory.mktemp("release") / "release.tar"
+    cache.sh("git", "-C", cache.ROOT, "archive", "-o", archive, release.LEVEL_4)
+    pi, attic = boot_with_restic(boot, "pi", docker=True), boot_with_restic(boot, "attic")
+    pi.unpack(archive, "/srv/release")
+    pi.run("python3 -m venv released && released/bin/pip install --no-compile /srv/release")
+    pi.fetch_wheel()
+    copy(pi, attic, "/root/released", "/root/v")
+    pi.run(f"{RELEASED} install")
+    attic.run(f"{RELEASED} install --join -", pi.run("edgek token create"))
+    return pi, attic
+
+
+@pytest.fixture(scope="module")
+def site(released) -> Site:
+    pi, attic = released
+    pi.path("/root/image.tar").write_bytes(sample.archive())
+    write_project(pi, "wiki", SERVE)
+    pi.run("docker load -i image.tar; cd /srv/wiki; docker compose up --wait")
+    pi.run("docker exec wiki-app-1 sh -c 'echo docker | tee /data/rows /pages/rows'")
+    in_docker = pi.run(IN_DOCKER)
+    pi.run("edgek adopt --yes wiki", "y\n")  # It asks whether to trust edgek with the folder.
+    inside(pi, "wiki", "echo release | tee -a /data/rows /pages/rows")
+
+    for project in ("shop", "good", "bad"):
+        start_project(pi, project)
+    for project in ("good", "bad"):
+        pi.run(f"edgek apply -n {project} -f -", POLICY)
+    pi.settle()
+    pi.run(f"edgek volume snapshot {CLAIM} kept")
+    inside(pi, "shop", "echo second >> /data/rows")
+    pi.run(f"echo a long passphrase > /srv/passphrase; edgek backup {BACKUP_FILE} --volumes")
+    pi.run("install -d -o edgek -g edgek /srv/repository; edgek apply -f -", SCHEDULE)
+    await_backup(pi, None)
+    pi.run("cp -a /srv/repository /srv/released-repository")
+    copy(pi, attic, *BACKUPS)
+
+    for project, ending in (("good", SERVE), ("bad", "exit 1")):
+        write_project(pi, project, f"{MIGRATE}; {ending}")
+        pi.run(f"edgek apply -f /srv/{project}")
+    for project in ("good", "bad"):
+        await_rows(pi, project, "migrated\n")
+    site = Site(pi, attic, pi.run(OWNERS), in_docker)
+    replicate(site, "between-releases")
+    return site
+
+
+def test_the_upgrade_writes_nothing_newer_restarts_no_pod_and_uploads_nothing(site):
+    before = lasting(site.pi)
+    assert before["updates"] == [updates.PROBATION] * 2
+    for number, host in enumerate((site.pi, site.attic)):
+        host.run(f"{CURRENT} install")
+        replicate(site, f"after-upgrade-{number}")
+        assert lasting(site.pi) == before
+        assert_nothing_is_newer_than_the_release(host)
+    members = site.pi.get("members")["items"]
+    assert {levels.advertised(it["metadata"]["annotations"]) for it in members} == {levels.LEVEL}
+
+
+def test_the_next_off_site_backup_takes_no_more_than_that_of_the_release(site):
+    def saved() -> set[str]:
+        found = json.loads(site.pi.run(f"{RESTIC} find --json '*'"))
+        files = (it for snapshot in found for it in snapshot["matches"] if it["type"] == "file")
+        return {file["path"].rpartition("/")[2] for file in files}
+
+    before = saved()
+    site.pi.run("rm /srv/shop/data/{between,after}-*")
+    site.pi.run("edgek annotate backupschedule/offsite edgek.dev/run=1")
+    await_backup(site.pi, "1")
+    assert "rows" in before
+    assert saved() == before
+    earlier, later = json.loads(site.pi.run(f"{RELEASED} backup list -o json"))["items"]
+    assert later["complete"]
+    assert later["images"] == earlier["images"], "the image was not sent again"
+
+
+def test_one_probation_passes_and_the_other_is_rolled_back_with_its_data(site):
+    pi = site.pi
+    pi.run("touch /srv/{good,bad}/data/go")
+    eventually(lambda: update_state(pi, "good") == updates.PASSED, "the end of the probation")
+    eventually(lambda: update_state(pi, "bad") == updates.ROLLED_BACK, "the rollback")
+    await_rows(pi, "bad", "first\n")
+    assert pi.run("cd /srv; cat {good,bad}/data/rows; ls bad/data") == "migrated\nfirst\nrows\n"
+    assert_nothing_is_newer_than_the_release(pi)
+
+
+def test_the_adoption_is_undone_with_what_both_versions_wrote(site):
+    pi = site.pi
+    inside(pi, "wiki", "echo upgraded | tee -a /data/rows /pages/rows")
+    pi.run("edgek adopt --undo --yes wiki")
+    assert pi.run(IN_DOCKER) == site.in_docker
+    for folder in ("/data", "/pages"):
+        assert pi.run(f"docker exec wiki-app-1 cat {folder}/rows") == "docker\nrelease\nupgraded\n"
+
+
+def test_the_snapshot_is_restored_in_the_folder(site):
+    site.pi.run(f"edgek volume restore {CLAIM} kept")
+    await_rows(site.pi, "shop", "first\n")
+    assert site.pi.run("cat /srv/shop/{data/rows,.env}") == "first\nA=b\n"
+    assert site.pi.run(OWNERS) == site.owners
+
+
+def test_the_replica_is_promoted(site):
+    replicate(site, "before-promotion")
+    site.pi.cut_power()
+    eventually(lambda: "alive" not in site.attic.run("edgek members | grep ^pi"), "the loss of pi")
+    site.attic.run(f"edgek volume promote {CLAIM} --force")
+    await_rows(site.attic, "shop", "first\n")
+
+
+@pytest.mark.parametrize(
+    ("name", "source"),
+    [("file", BACKUP_FILE), ("offsite", "--repository /srv/released-repository")],
+    ids=["file", "offsite"],
+)
+def test_a_backup_of_the_release_is_restored_at_its_path_on_a_new_host(site, boot, name, source):
+    site.attic.run("systemctl stop edgek")
+    fresh = boot_with_restic(boot, name)
+    copy(site.attic, fresh, "/root/v", *BACKUPS)
+    fresh.run(f"{CURRENT} install")
+    said = fresh.run(f"RESTIC_PASSWORD=horse edgek restore {source} 2>&1")
+    grant = next(line for line in said.splitlines() if "edgek host folder /srv/shop" in line)
+    fresh.run(f"{grant[grant.index('sudo') :]} --trust-edgek")
+    await_rows(fresh, "shop", "first\nsecond\n")
+    assert fresh.run("cat /srv/shop/data/rows") == "first\nsecond\n"
+    assert fresh.run(OWNERS) == site.owners
+    fresh.cut_power()
