@@ -14,7 +14,7 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.store.api import PutStatus
 from tests.shell.server.streams.test_forward import POD, two
-from tests.support.clients import KUBECTLS
+from tests.support.clients import KUBECTLS, needs_busybox
 from tests.support.serverkit import BusyboxPodIO, serving
 
 
@@ -122,6 +122,7 @@ asyncio.run(main())
 """
 
 
+@needs_busybox
 @pytest.mark.parametrize("program", [OFFICIAL, KR8S], ids=["official", "kr8s"])
 async def test_python_clients_forward_a_port_and_exec(program):
     """Each runs in its own process, because the libraries leave sockets open."""
