@@ -135,7 +135,8 @@ class _Run:
     def _load(self) -> ModuleType:
         sys.dont_write_bytecode = True
         # Last, so that a queue.py or secrets.py beside the file does not replace Python's own.
-        sys.path.append(os.path.dirname(os.path.realpath(self._file)))
+        if self._question["imports_beside"]:
+            sys.path.append(os.path.dirname(os.path.realpath(self._file)))
         module = sys.modules[MODULE] = ModuleType(MODULE)
         module.__file__ = self._file
         with open(self._file, "rb") as source:

@@ -35,6 +35,8 @@ def ask(
     values: Sequence[tuple[str, bytes]] = (),
     sets: Sequence[str] = (),
     namespace: str | None = None,
+    *,
+    imports_beside: bool = True,
 ) -> dict[str, Any]:
     """Run `file` for the request "render", "describe" or "schema". Raises Stopped.
 
@@ -43,6 +45,7 @@ def ask(
     saves this process the import of the typed classes, which takes most of a run's time."""
     question = {
         "file": os.path.abspath(file),
+        "imports_beside": imports_beside,
         "request": request,
         "values": [(name, b64encode(data).decode()) for name, data in values],
         "sets": list(sets),

@@ -45,7 +45,17 @@ def files_option(command: F) -> F:
         "-f", "--filename", "-k", "--kustomize", "files", metavar="FILE|DIR|-", multiple=True,
         help="A manifest, a directory, a Compose file, a kustomization, an overlay, an application "
         "(.py), or - for standard input. May be repeated.",
-    )(recursive_option(command))  # fmt: skip
+    )(recursive_option(trust_option(command)))  # fmt: skip
+
+
+def trust_option(command: F) -> F:
+    return click.option(
+        "--trust-files",
+        is_flag=True,
+        expose_value=False,
+        callback=_keep,
+        help="Agree to what the files ask of the host, although pods can write them.",
+    )(command)
 
 
 def _keep(ctx: click.Context, param: click.Parameter, value: object) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from collections.abc import Callable
+from typing import BinaryIO
 
 from edgek.api.files.documents import FILE_BYTES_MAX
 from edgek.errors import FieldError, Invalid
@@ -32,10 +34,15 @@ def refusal(file: str, message: str, hint: str = "") -> Invalid:
     return Invalid(f"read {file}", (FieldError("", f"{file}: {message}", hint),))
 
 
+def _open(path: str) -> BinaryIO:
+    return open(path, "rb")
+
+
 class Tree:
     """With a `root`, every method raises OSError for a path that leads out of it."""
 
-    def __init__(self, root: str = "") -> None:
+    def __init__(self, root: str = "", opener: Callable[[str], BinaryIO] = _open) -> None:
+        self._open = opener
         self.root = root and os.path.realpath(root)
         self.inputs: dict[str, Stamp] = {}  # by absolute path, also those that were missing
 
@@ -57,7 +64,7 @@ class Tree:
         # The agent must not wait for the other end of a pipe. A command may be given one.
         if self.root and not stat.S_ISREG(os.stat(path).st_mode):
             raise OSError(errno.EINVAL, "not a regular file")
-        with open(path, "rb") as file:
+        with self._open(path) as file:
             data = file.read(FILE_BYTES_MAX + 1)
         if len(data) > FILE_BYTES_MAX:
             raise OSError(

@@ -18,7 +18,7 @@ from attrs import Factory, define
 from edgek.api.digests import FIRST
 from edgek.api.grant import host_command
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
-from edgek.cli.adopt import cluster, docker, links, source
+from edgek.cli.adopt import cluster, docker, links, source, trust
 from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.record import IN_DOCKER, Record
 from edgek.cli.failure import Failure
@@ -111,7 +111,9 @@ def make(
         plan = Plan(record, found, source.read(newest, found, running, configs, name, without))
         _check_containers(plan, every)
         _name_images(plan, images)
-        _find_volumes(plan, _find_grants(plan))
+        docs = _find_grants(plan)
+        _find_volumes(plan, docs)
+        plan.doubts += trust.doubts(plan.source.project, docs, found, every)
     except Invalid as invalid:
         raise Failure("\n".join(map(str, invalid.errors)) or invalid.message) from None
     for service, doc in plan.source.project.doc["services"].items():

@@ -60,8 +60,9 @@ def described(files: Sequence[str], namespace: str, deleter: Client | None = Non
         elif not it.project:  # It was rendered, or is in the base of an overlay.
             sys.stderr.write(f"{kind.resource}/{name} is kept: it has a Compose project's data\n")
     if deleter and any(it.project for it in loaded):
-        from edgek.cli.manifests import projects
+        from edgek.cli.manifests import projects, trust
 
+        trust.remember()  # The workloads will no longer tell what the project had.
         return found[::-1] + projects.to_delete(deleter, loaded)
     return found[::-1]
 

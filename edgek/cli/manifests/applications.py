@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
@@ -11,7 +12,8 @@ import attrs
 from edgek.api.files.documents import Written
 from edgek.api.files.places import FileSpot, Place
 from edgek.applications import process
-from edgek.cli.failure import Failure
+from edgek.cli.failure import Failure, printable
+from edgek.cli.manifests import trust
 from edgek.errors import FieldError
 
 Values = Sequence[tuple[str, bytes]]  # the name and content of each values file
@@ -78,10 +80,15 @@ def _ask(
         os.close(os.open(file, os.O_RDONLY | os.O_NONBLOCK))
     except OSError as error:
         raise Failure(f"read {file}: {error.strerror}") from error
+    is_trusted = not trust.is_untrusted(file)
     try:
-        return process.ask(file, request, values, sets, namespace)
+        answer = process.ask(file, request, values, sets, namespace, imports_beside=is_trusted)
     except process.Stopped as stopped:
         raise Failure(f"{file}: {stopped.args[0]}", stopped.args[1]) from stopped
+    if answer["errors"] and not is_trusted:
+        note = f"Note: {file} cannot import the modules beside it, because pods may write there.\n"
+        sys.stderr.write(printable(note))
+    return answer
 
 
 def _errors(answer: dict[str, Any], file: str) -> list[FieldError]:

@@ -6,7 +6,8 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
@@ -14,8 +15,9 @@ from edgek.api.files.documents import Written
 from edgek.cli.client import destination
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
+from edgek.cli.manifests import trust
 from edgek.compose.names import files_in
-from edgek.errors import FieldError
+from edgek.errors import FieldError, Invalid
 from edgek.sources import find, objects
 from edgek.sources.tree import Tree
 
@@ -31,8 +33,8 @@ _STATUS = "/apis/edgek.dev/v1/status"
 class _Files(Tree):
     """Reads each file once, because it may be a pipe and errors take a second pass."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, opener: Callable[[str], BinaryIO]) -> None:
+        super().__init__(opener=opener)
         self.known: dict[str, bytes | None] = {}
 
     def read(self, path: str) -> bytes | None:
@@ -57,7 +59,11 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
     meta, name = ctx.meta, _name(ctx)
     if (first := meta.setdefault("edgek.compose", file)) != file and name:
         raise Failure(f"{first} and {file} cannot both be {name}", "name one project at a time")
-    tree = meta.setdefault("edgek.tree", _Files())
+    consent = trust.of_project(_folder_of(file))
+    consent.allow_named([*meta["edgek.merged"], *meta.get("edgek.env_file", ())])
+    tree = meta.setdefault("edgek.trees", {}).setdefault(file, _Files(consent.guard.open))
+    pipes = (name for name in meta.get("edgek.env_file", ()) if Path(name).is_fifo())
+    tree.known |= {pipe: content(pipe) for pipe in pipes}
     if os.path.isdir(file):
         files = find.compose_files_in(file)
     else:
@@ -82,13 +88,25 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
     verb = ctx.command.name
     asks = verb not in (*_WITHOUT_AGENT, "delete") or (verb == "convert" and node)
     options = objects.Options(
-        name=name, variables=os.environ, profiles=meta.get("edgek.profile", ()),
-        env_files=meta.get("edgek.env_file", ()), without=meta.get("edgek.without", ()), node=node,
+        name=name,
+        variables=os.environ,
+        profiles=meta.get("edgek.profile", ()),
+        env_files=meta.get("edgek.env_file", ()),
+        without=meta.get("edgek.without", ()),
+        node=node,
         host_paths=bool(node) or ctx.command.name in _WITHOUT_AGENT,
-        survey=partial(_survey, node) if asks else None, warns=verb != "delete",
-    )  # fmt: skip
-    project = objects.load(files, tree, options, file if os.path.isdir(file) else "")
-    found = objects.translated(project, tree, warnings, options)
+        survey=partial(_survey, node) if asks else None,
+        warns=verb != "delete",
+        on_definition=consent.guard.note_definition,
+    )
+    try:
+        project = objects.load(files, tree, options, file if os.path.isdir(file) else "")
+        found = objects.translated(project, tree, warnings, options)
+    except Invalid:
+        consent.settle()  # An error may quote a file.
+        raise
+    is_named = bool(name or os.environ.get("COMPOSE_PROJECT_NAME"))
+    consent.check_project(project, [it.value for it in found], is_named=is_named)
     if asks and node:
         _check_home(found)
     if verb == "apply" and node and os.access(_DOCKER, os.W_OK):
@@ -97,6 +115,12 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
         host = surveyed()[found[0].value["metadata"]["name"]]
         docker.refuse_its_data(project.folder, is_new=not (host.claims or host.runs))
     return found
+
+
+def _folder_of(file: str) -> str:
+    if os.path.isfile(file):
+        return os.path.dirname(file)
+    return file if os.path.isdir(file) else "."
 
 
 def _check_home(found: Sequence[Written]) -> None:

@@ -3,7 +3,8 @@
 `stated` only parses them and leaves validation to the agent, which keeps an apply quick. `load`
 also validates them, for use without an agent or to report each error with its position. The base of
 an overlay must be local, so that everything can be reviewed before it is applied. A Python file is
-run only if the command line or an overlay names it, and only once for each command.
+run only if the command line or an overlay names it, and only once for each command. `trust.py`
+checks the files that pods can write.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ import click
 
 from edgek.cli.client import kinds
 from edgek.cli.failure import Failure, printable
+from edgek.cli.manifests import trust
 
 if TYPE_CHECKING:
     from edgek.api.files.documents import Written
@@ -83,7 +85,11 @@ def inside(folder: Path, *, recursive: bool = False) -> list[str]:
     environment = find.Environment(os.environ, _of_command().get("edgek.env_file", ()))
     try:
         found = find.units(
-            str(folder), Tree(), warnings, recursive=recursive, environment=environment
+            str(folder),
+            Tree(opener=trust.open_file),
+            warnings,
+            recursive=recursive,
+            environment=environment,
         )
     except Invalid as invalid:
         raise Failure(
@@ -126,12 +132,33 @@ def _built(file: str, form: str, warnings: list[FieldError] | None) -> list[Writ
     """The objects of a kustomization or a Compose project. Raises Invalid or Failure."""
     from edgek.cli.manifests import compose
     from edgek.sources import objects
-    from edgek.sources.tree import Tree
+    from edgek.sources.tree import Tree, kustomization_in
 
     warnings = [] if warnings is None else warnings
     if form == _COMPOSE:
         return compose.read(file, read, warnings)
-    return objects.read(file, Tree(), warnings, objects.Options())
+    head = kustomization_in(file) or file
+    consent = trust.of_file(head)
+    if consent is None:
+        return objects.read(file, Tree(), warnings, objects.Options())
+    consent.check_recipe(head, read(head))
+    found = objects.read(file, Tree(opener=consent.guard.open), warnings, objects.Options())
+    consent.check_output(head, json.dumps([it.value for it in found]).encode())
+    return found
+
+
+def _manifest(file: str, namespace: str = "") -> bytes:
+    """Read a plain manifest, and ask first if a pod may have written it. The `namespace` is given
+    if its objects are applied as they are. Raises Failure or Invalid."""
+    from edgek.api.files.documents import read_all
+
+    def docs() -> list[Any]:
+        return [_portable(it.value, namespace, False) for it in read_all(data, file, warnings=[])]
+
+    data = read(file)
+    if consent := trust.of_file(file):
+        consent.check_manifest(file, data, docs if namespace else None)
+    return data
 
 
 def _project(form: str, docs: Sequence[Any]) -> str:
@@ -192,7 +219,8 @@ def stated(
             elif is_application(file):
                 parsed, name = _run(file).objects, file
             else:
-                parsed, name = read_all(read(file), shown(file), warnings=warnings), shown(file)
+                name = shown(file)
+                parsed = read_all(_manifest(file, namespace), name, warnings=warnings)
             app = _application_id(name, namespace)
             # A Compose project has a label of its own, unless it is part of a tree.
             is_labelled = form == _KUSTOMIZATION or (
@@ -282,7 +310,8 @@ def load_one(
         found = manifest.load_written(_read_folder(Path(file), warnings), name, namespace=namespace)
     else:
         name = shown(file)
-        found = manifest.load(read(file), name, namespace=namespace, named=named, warnings=warnings)
+        data = _manifest(file, namespace)
+        found = manifest.load(data, name, namespace=namespace, named=named, warnings=warnings)
     project = _project(form, [m.doc for m in found])
     return [Loaded(name, m.doc, m.place, project=project) for m in found]
 
@@ -297,7 +326,7 @@ def read(file: str) -> bytes:
             return _standard_input(FILE_BYTES_MAX + 1)
         pipes = {} if os.path.isfile(file) else _of_command().setdefault("edgek.pipes", {})
         if file not in pipes:
-            with open(file, "rb") as opened:
+            with trust.open_file(file) as opened:
                 pipes[file] = opened.read(FILE_BYTES_MAX + 1)
         return bytes(pipes[file])
     except OSError as error:
@@ -344,7 +373,11 @@ def _read_folder(folder: Path, warnings: list[FieldError] | None, depth: int = 0
     file = str(folder / OVERLAY)
     if depth == DEPTH_MAX:
         raise Failure(f"{file}: more than {DEPTH_MAX} nested overlays", "check `base` for a loop")
-    parsed, place = overlay.parse(read(file), file)
+    data = read(file)
+    parsed, place = overlay.parse(data, file)
+    _check_program(file, os.path.normpath(folder / (parsed.base or "")))
+    if consent := trust.of_file(file):
+        consent.check_recipe(file, data)
     others = {file, *(str(folder / name) for name in parsed.values_files)}
     own = [f for f in inside(folder) if f not in others]
     found = _base(folder, parsed, place, warnings, depth)
@@ -352,6 +385,17 @@ def _read_folder(folder: Path, warnings: list[FieldError] | None, depth: int = 0
     if not found:
         raise Failure(f"{file}: no manifests", "set base: FOLDER, or add manifests to its folder")
     return overlay.apply(parsed, place, found)
+
+
+def _check_program(overlay: str, base: str) -> None:
+    """Raises Failure if an overlay's base is Python, and a pod may have written either."""
+    if is_application(base) and (trust.is_untrusted(overlay) or trust.is_untrusted(base)):
+        raise Failure(
+            f"{overlay}: its base {base} is not run, because pods may write in a granted folder "
+            "or a Compose project's",
+            "If you did not write both files, remove them. If you did, move them to another "
+            "folder, or name the Python file with -f.",
+        )
 
 
 def _base(
@@ -382,7 +426,7 @@ def _read_placed(file: str, warnings: list[FieldError] | None) -> list[Written]:
 
     if form := _form(file):
         return _built(file, form, warnings)
-    found = read_all(read(file), file, warnings=warnings)
+    found = read_all(_manifest(file), file, warnings=warnings)
     return [Written(it.value, in_file(it.place, file)) for it in found]
 
 

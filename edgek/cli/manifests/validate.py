@@ -24,6 +24,7 @@ cat web.yaml | edgek validate -
     type=click.Path(), help="The same as a FILE argument. May be repeated.",
 )  # fmt: skip
 @options.recursive_option
+@options.trust_option
 @options.values_options
 @options.compose_options
 @click.option("-q", "--quiet", is_flag=True, help="Print only errors.")

@@ -16,6 +16,7 @@ from typing import Any
 from edgek.cli.client.http import Client, failure_of
 from edgek.cli.failure import Failure
 from edgek.cli.manifests import files as manifests
+from edgek.cli.manifests import trust
 from edgek.cli.output.lacks import lack_lines
 
 PATH = "/apis/edgek.dev/v1/apply"
@@ -55,6 +56,8 @@ def ask(
         leftovers += [it for it in more if it.key not in known]
     leftovers = pruning.judged(client, leftovers, previews) if leftovers else []
     response = _send(client, files, namespace, loaded, docs, **how)
+    if not how.get("dryRun"):
+        trust.remember()
     lacks = _with_grants(response.get("lacks", lacks), loaded)
     return {**response, "lacks": lacks, "leftovers": leftovers}
 

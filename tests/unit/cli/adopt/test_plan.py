@@ -223,3 +223,18 @@ def test_sudo_does_not_move_a_mount_from_the_home_to_roots(tmp_path, monkeypatch
     (tmp_path / "edgek-pictures").mkdir()
     with pytest.raises(Failure, match="sudo HOME="):
         compose._check_home(found)
+
+
+def test_files_that_a_container_can_write_get_no_new_access_unasked(site):
+    (secret := site.folder.parent / "key").write_text("1")
+    site.runs("app", site.bind(".", "/site"))
+    start = "services: {app: {image: app, volumes: ['.:/site']"
+    assert not site.plan(start + "}}").doubts
+    text = start + ", privileged: true, secrets: [s]}}\nsecrets: {s: {file: ../key}}"
+    (doubt,) = site.plan(text).doubts
+    assert f"read {secret}" in doubt
+    assert "privileged" in doubt
+    doc = site.containers[0].doc
+    doc["HostConfig"]["Privileged"] = True
+    doc["Mounts"] = [*doc["Mounts"], site.bind(secret, "/run/secrets/s")]
+    assert not site.plan(text).doubts

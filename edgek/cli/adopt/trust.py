@@ -1,0 +1,70 @@
+"""Finds what files that Docker's containers can write ask for beyond what those have now."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+
+from edgek.cli.adopt.docker import Container
+from edgek.compose import needs
+from edgek.compose.needs import Mount, Need
+from edgek.compose.project import Project
+from edgek.compose.trust import Guard, resolve_trusted
+from edgek.document import Doc
+
+
+def doubts(
+    project: Project, docs: Sequence[Doc], own: Sequence[Container], every: Sequence[Container]
+) -> list[str]:
+    """`own` are the project's containers, and `every` are all of Docker's."""
+    named = {mount.path for each in every for mount in _binds(each) if mount.is_writable}
+    # A container that writes `/` is root already.
+    real = set(map(os.path.realpath, named)) - {"/"}
+    writable = {resolve_trusted(path, real) for path in named} - {"/"}
+    new: list[Need] = []
+    guard = Guard(resolve_trusted(project.folder, writable), writable, new.extend)
+    guard.note_definition(project.path(".env"))
+    for each in own:
+        files = [*each.paths("project.config_files"), *each.paths("project.environment_file")]
+        for file in files:
+            guard.note_definition(file)
+        files += (mount.path for mount in _binds(each))  # Docker mounts secrets and configs.
+        guard.agreed |= {Need(needs.READ, guard.resolve(file)) for file in files}
+        config = each.doc["HostConfig"]
+        guard.agreed |= needs.settings([_as_pod(config)])
+        guard.allow_mounts(_binds(each))
+        guard.allow_mounts(Mount(d["PathOnHost"], True) for d in config.get("Devices") or ())
+    for file in project.inputs:
+        guard.check_read(file)
+    guard.check_access(project, docs, {})
+    lines = "".join(f"\n  {need}" for need in new)
+    return [f"Containers can write its files, which ask to:{lines}"] if new else []
+
+
+def _binds(container: Container) -> Iterator[Mount]:
+    return (Mount(m["Source"], m.get("RW", True)) for m in container.mounts("bind").values())
+
+
+def _as_pod(config: Doc) -> Doc:
+    """Translate the accesses in a HostConfig of Docker's into a pod spec."""
+    ports = [
+        {
+            "hostIP": at.get("HostIp"),
+            "hostPort": at["HostPort"],
+            "protocol": port.partition("/")[2].upper(),
+        }
+        for port, every in (config["PortBindings"] or {}).items()
+        for at in every or ()
+    ]
+    context = {
+        "privileged": config.get("Privileged"),
+        "capabilities": {"add": config.get("CapAdd") or ()},
+    }
+    if {"seccomp:unconfined", "seccomp=unconfined"} & {*(config.get("SecurityOpt") or ())}:
+        context["seccompProfile"] = {"type": "Unconfined"}
+    return {
+        "hostNetwork": config["NetworkMode"] == "host",
+        "hostPID": config.get("PidMode") == "host",
+        "securityContext": {"sysctls": [{"name": name} for name in config.get("Sysctls") or ()]},
+        "containers": [{"ports": ports, "securityContext": context}],
+    }

@@ -1,0 +1,193 @@
+"""Applies the rule of `compose/trust.py` to one folder of a command: asks, and records answers."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import sys
+from collections.abc import Callable, Iterable, Sequence
+
+import click
+
+from edgek.cli.failure import Failure, printable
+from edgek.cli.manifests import exposure
+from edgek.cli.manifests.exposure import Cluster, Record
+from edgek.compose import needs
+from edgek.compose.draft import dns_name
+from edgek.compose.needs import Need
+from edgek.compose.project import Project
+from edgek.compose.trust import Guard, is_within, resolve_trusted
+from edgek.compose.variables import SECRET_NAME
+from edgek.document import Doc
+
+_READS = (needs.READ, needs.VARIABLE)
+_APPLYING = ("apply", "create", "replace", "render", "convert")  # Output may be applied later.
+_PREVIEWING = ("plan", "diff")
+_LOOKING = (*_PREVIEWING, "validate", "get", "describe", "wait")
+_CONTENT = ("Secret", "ConfigMap")
+
+
+class Consent:
+    """Without a `cluster`, every granted folder counts as writable, and only reads are checked."""
+
+    def __init__(
+        self, folder: str, cluster: Cluster | None, granted: Sequence[str], *, is_open: bool
+    ) -> None:
+        """`is_open` says that the folder's mode may let pods write without a grant."""
+        self._context = click.get_current_context()
+        self._verb = self._context.command.name
+        self._cluster, self._granted, self._is_open = cluster, granted, is_open
+        self._real = os.path.realpath(folder)
+        self._mounted = self._writable(cluster.users, cluster.claims) if cluster else {*granted}
+        folder = resolve_trusted(folder, self._mounted)
+        self._record = exposure.read_record(cluster.node, folder) if cluster else None
+        self.guard = Guard(folder, self._mounted | self._once_writable(folder), self._ask)
+        self._unproven: set[Need] = set()  # what a project without a record may always have had
+        self._has_project = False
+        if self._record:
+            self.guard.agreed.update(self._record.agreed)
+        if not any(need.kind == needs.NAME for need in self.guard.agreed):
+            self.guard.agreed.add(Need(needs.NAME, self._usual_name()))
+
+    def _writable(self, docs: Iterable[Doc], claims: dict[str, str]) -> set[str]:
+        """A mount of a directory above a grant, such as `/`, does not get that grant."""
+        named = {mount.path for mount in needs.mounts(docs, claims) if mount.is_writable}
+        paths = {os.path.realpath(path) for path in named if "\0" not in path}
+        above = {path for path in paths if path != self._real and is_within(self._real, [path])}
+        return paths - {p for p in above if not (self._is_open or is_within(p, self._granted))}
+
+    def _once_writable(self, folder: str) -> set[str]:
+        """Files stay when their pods are deleted. Without a record, an unused claim tells."""
+        if self._record or not self._cluster:
+            return set(self._record.writable if self._record else ())
+        return {folder} if self._cluster.has_unused_claim(folder) else set()
+
+    def _usual_name(self) -> str:
+        """Return the one project that mounts the folder or a part of it, or the folder's name."""
+        folder, names = self.guard.folder, set()
+        if self._cluster:
+            for doc in filter(exposure.project_of, self._cluster.users):
+                mounts = needs.mounts([doc], self._cluster.claims)
+                if any(
+                    m.is_writable and is_within(self.guard.resolve(m.path), [folder])
+                    for m in mounts
+                ):
+                    names.add(exposure.project_of(doc))
+        return names.pop() if len(names) == 1 else dns_name(os.path.basename(folder))
+
+    def is_written_by_project(self) -> bool:
+        """Return whether a Compose service can write here. It may have removed the Compose file."""
+        if not self._cluster:
+            return False
+        mounted = self._writable(
+            filter(exposure.project_of, self._cluster.users), self._cluster.claims
+        )
+        return bool(self.guard.exposed_by(mounted | self._once_writable(self.guard.folder)))
+
+    def _lacks_reads(self) -> bool:
+        return self._cluster is not None and not (self._record and self._record.has_reads)
+
+    def _ask(self, new: list[Need]) -> None:
+        if all(need.kind in _READS for need in new):
+            if self._lacks_reads():
+                self._unproven.update(new)  # `settle` follows before anything is shown or sent.
+            else:
+                self._confirm(new)
+        elif self._verb in _PREVIEWING:
+            sys.stderr.write(printable(f"Warning: {self._described(new)}\n"))
+        elif self._verb not in _LOOKING and self._cluster:
+            self._confirm(new)
+
+    def _described(self, new: Iterable[Need]) -> str:
+        lines = "".join(f"\n  {repr(str(need))[1:-1]}" for need in sorted(new))
+        return f"pods can write files of {self.guard.folder}, which now ask to:{lines}"
+
+    def _confirm(self, new: Iterable[Need]) -> None:
+        if self._context.meta.get("edgek.trust_files"):
+            return
+        if not (sys.stdin and sys.stdin.isatty()):
+            raise Failure(self._described(new), "If you wrote that yourself, add --trust-files.")
+        question = f"Warning: {self._described(new)}\nDid you write that, and agree?"
+        if not click.confirm(printable(question), err=True):
+            raise Failure("Nothing was changed.")
+
+    def settle(self, docs: Sequence[Doc] | None = None) -> None:
+        """Ask for the unproven reads, unless the cluster already has the `docs` that they give."""
+        reads = {need for need in self._unproven if need.kind in _READS}
+        is_trusted = self._context.meta.get("edgek.trust_files")
+        if reads and (is_trusted or docs is None or not exposure.is_applied(docs)):
+            self._confirm(reads)
+            self._unproven -= reads
+
+    def allow_named(self, files: Iterable[str]) -> None:
+        self.guard.agreed.update(Need(needs.READ, self.guard.resolve(file)) for file in files)
+
+    def check_project(self, project: Project, docs: Sequence[Doc], *, is_named: bool) -> None:
+        """`is_named` says that the command gives the project's name. Raises Failure."""
+        guard, name = self.guard, dns_name(project.name)
+        self._has_project = True
+        secrets = filter(SECRET_NAME.search, project.variables - {"PWD"})
+        guard.require([Need(needs.VARIABLE, each) for each in secrets])
+        # These verbs translate without the cluster's state, so their workloads differ.
+        is_rough = self._verb in ("delete", "validate", "render")
+        compared = _CONTENT if is_rough else (*_CONTENT, "Deployment", "Job")
+        self.settle([doc for doc in docs if doc["kind"] in compared])
+        if is_named:
+            guard.agreed.add(Need(needs.NAME, name))
+        guard.require([Need(needs.NAME, name)])
+        if self._cluster:
+            running, claims = self._cluster.of_project(name), self._cluster.claims
+            guard.agreed |= needs.settings(map(needs.pod_of, running))
+            guard.allow_mounts(needs.mounts(running, claims))
+            if self._verb in (*_APPLYING, *_PREVIEWING):
+                guard.check_access(project, docs, claims)
+                self._mounted |= self._writable(docs, needs.claim_paths(docs) | claims)
+
+    def _need(self, kind: str, file: str, data: bytes) -> Need:
+        self.guard.note_definition(file)
+        return Need(kind, self.guard.resolve(file), hashlib.sha256(data).hexdigest())
+
+    def check_recipe(self, file: str, data: bytes) -> None:
+        """Ask before any verb follows an overlay or a kustomization, which can name any file."""
+        need = self._need(needs.FILE, file, data)
+        self.guard.needed.add(need)
+        if self.guard.is_exposed() and need not in self.guard.agreed:
+            self._confirm([need])
+            self.guard.agreed.add(need)
+
+    def check_output(self, file: str, data: bytes) -> None:
+        self.settle()
+        self.guard.require([self._need(needs.OUTPUT, file, data)])
+
+    def check_manifest(self, file: str, data: bytes, docs: Callable[[], list[Doc]] | None) -> None:
+        """Ask before a manifest is used, which can hold any object. Raises Failure or Invalid."""
+        need = self._need(needs.FILE, file, data)
+        if Need(needs.READ, os.path.realpath(file)) in self._unproven:
+            self.settle()
+        is_new = self.guard.is_exposed() and need not in self.guard.agreed
+        only_adds = self._verb == "apply" and not self._context.params["prune"]
+        may_be_old = (
+            only_adds and self._lacks_reads() and not self._context.meta["edgek.trust_files"]
+        )
+        if is_new and may_be_old and docs and exposure.is_applied(docs()):
+            self._unproven.add(need)
+        else:
+            self.guard.require([need])
+
+    def remember(self) -> None:
+        """Record what the command agreed to, if pods can write the folder. Raises Failure."""
+        guard, old = self.guard, self._record or Record([], [], has_reads=False)
+        if self._has_project and self._verb == "apply":
+            used = {need.subject for need in guard.needed}
+            others = {need for need in old.agreed if need.digest and need.subject not in used}
+            agreed = (guard.needed | others) - self._unproven
+            record = Record(guard.exposed_by(self._mounted), sorted(agreed), not self._unproven)
+        else:
+            used = {need.subject for need in guard.needed if need.digest}
+            kept = {need for need in guard.agreed if not (need.digest and need.subject in used)}
+            agreed = (kept | guard.needed) - self._unproven
+            writable = {*old.writable, *guard.exposed_by(guard.writable)}
+            record = Record(sorted(writable), sorted(agreed), old.has_reads)
+        is_needed = record.writable or self._record or guard.was_asked
+        if self._cluster and is_needed and record != self._record:
+            exposure.write_record(self._cluster.node, guard.folder, record)

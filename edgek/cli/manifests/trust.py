@@ -1,0 +1,150 @@
+"""Finds which of a command's files pods may have written. For all others, it asks no agent."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO
+
+import click
+
+from edgek.cli.client import destination
+from edgek.cli.failure import Failure, printable
+from edgek.compose.names import files_in
+
+if TYPE_CHECKING:
+    from edgek.cli.manifests.consent import Consent
+    from edgek.cli.manifests.exposure import Cluster
+
+GRANTS_FILE = "/var/lib/edgek-install/grants.json"  # as the default of `Config.grants_file`
+
+
+def _granted() -> list[str]:
+    file = os.environ.get("EDGEK_GRANTS_FILE", GRANTS_FILE)
+    if not os.path.exists(file):
+        return []
+    from edgek.node import grant_file
+
+    try:
+        return [e.grant.name for e in grant_file.read(Path(file)) if e.grant.type == "folder"]
+    except ValueError as error:
+        raise Failure(str(error)) from None
+
+
+def _is_granted(folder: str) -> bool:
+    """Return whether the way to a folder leads through a granted one."""
+    path = Path(folder).absolute()
+    steps = (path, *path.parents) if ".." not in path.parts else (path,)
+    return any(Path(os.path.realpath(s)).is_relative_to(top) for top in _granted() for s in steps)
+
+
+def _is_open(folder: str) -> bool:
+    """Return whether a folder's mode or owner may let a pod write there without a grant."""
+    try:
+        status = os.stat(folder)
+    except OSError:
+        return False
+    is_own = status.st_uid in (0, os.getuid(), int(os.environ.get("SUDO_UID") or 0))
+    return not is_own or bool(status.st_mode & stat.S_IWOTH) or _has_acl(folder)
+
+
+def _has_acl(folder: str) -> bool:
+    with suppress(OSError):
+        return sys.platform == "linux" and "system.posix_acl_access" in os.listxattr(folder)
+    return False
+
+
+def _has_compose_file(folder: str) -> bool:
+    with suppress(OSError):
+        return bool(files_in(os.listdir(folder)))
+    return False
+
+
+def _cluster(context: click.Context) -> Cluster | None:
+    from edgek.cli.manifests import exposure
+
+    if "edgek.cluster" not in context.meta:
+        try:
+            is_elsewhere = destination.remote() and not _granted()
+            context.meta["edgek.cluster"] = None if is_elsewhere else exposure.cluster()
+        except Failure as failure:
+            needs_agent = context.command.name not in (
+                "validate",
+                "render",
+                "convert",
+                "explain",
+                "schema",
+            )
+            if needs_agent and failure.reason not in ("Forbidden", "NotFound"):
+                raise
+            context.meta["edgek.cluster"] = None
+    found: Cluster | None = context.meta["edgek.cluster"]
+    return found
+
+
+def _consents() -> dict[str, Consent]:
+    found: dict[str, Consent] = click.get_current_context().meta.setdefault("edgek.consents", {})
+    return found
+
+
+def _new(folder: str) -> Consent:
+    from edgek.cli.manifests.consent import Consent
+
+    cluster = _cluster(click.get_current_context())
+    return Consent(folder, cluster, _granted(), is_open=_is_open(folder))
+
+
+def of_project(folder: str) -> Consent:
+    """Return the checks for the folder of a Compose project. Raises Failure."""
+    key = str(Path(folder).absolute())
+    if key not in _consents():
+        _consents()[key] = _new(key)
+    return _consents()[key]
+
+
+def of_file(file: str) -> Consent | None:
+    """Return the checks for a file in a project's folder, or in one that a service writes."""
+    if file == "-" or click.get_current_context(silent=True) is None:
+        return None
+    folder = str(Path(file).absolute().parent)
+    seen = click.get_current_context().meta.setdefault("edgek.folders_seen", set())
+    if folder in seen or folder in _consents():
+        return _consents().get(folder)
+    seen.add(folder)
+    if _has_compose_file(folder):
+        return of_project(folder)
+    if _is_granted(folder) or _is_open(folder):
+        consent = _new(folder)
+        if consent.is_written_by_project():
+            _consents()[folder] = consent
+    return _consents().get(folder)
+
+
+def open_file(file: str) -> BinaryIO:
+    """Raises OSError, or Failure for a link that the person does not agree to."""
+    consent = of_file(file)
+    return consent.guard.open(file) if consent else open(file, "rb")
+
+
+def is_untrusted(file: str) -> bool:
+    """Return whether a file lies where Python runs only if the person names it."""
+    for path in (file, os.path.realpath(file)):
+        folder = os.path.dirname(path) or "."
+        if _is_granted(folder) or _has_compose_file(folder) or of_file(path):
+            return True
+    return False
+
+
+def remember() -> None:
+    """Record what this command agreed to. Without the record, the next one may ask again."""
+    context = click.get_current_context(silent=True)
+    if context is None or context.params.get("dry_run"):
+        return
+    for folder, consent in _consents().items():
+        try:
+            consent.remember()
+        except Failure as failure:
+            sys.stderr.write(printable(f"Warning: record what {folder} may use: {failure}\n"))

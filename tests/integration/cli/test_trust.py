@@ -1,0 +1,199 @@
+"""Projects whose files pods can write, against a real API server. The tests act for the pod."""
+
+import os
+import pty
+
+import pytest
+import trio
+from click.testing import CliRunner
+
+from edgek.api.grant import Grant
+from edgek.cli.client.http import Client
+from edgek.cli.failure import Failure
+from edgek.cli.manifests import compose
+from edgek.cli.root import edgek as cli
+from edgek.node import grant_file
+from tests.integration.cli.test_applications import names
+from tests.integration.cli.test_sources import config_map
+from tests.integration.cli.test_verbs import edgek as edgek
+from tests.unit.cli.test_tree import write
+
+OVERRIDE = "compose.override.yaml"
+PROGRAM = "open(__file__ + '.ran', 'w').close()\ndef manifests(): return []\n"
+
+
+def app(text):
+    return f"services: {{app: {{{text}}}}}\n"
+
+
+class Site:
+    """Runs commands in this process, which is much quicker than starting one for each."""
+
+    def __init__(self, edgek):
+        self.edgek, self.folder = edgek, edgek.home / "site"
+
+    async def invoke(self, *words):
+        return await trio.to_thread.run_sync(CliRunner().invoke, cli, words)
+
+    async def does(self, verb, *flags):
+        done = await self.invoke(verb, "-f", str(self.folder), *flags)
+        assert done.exit_code == 0, (done.output, done.exception)
+
+    async def refuses(self, verb="apply"):
+        before = self.edgek.world.store.revision()
+        done = await self.invoke(verb, "-f", str(self.folder))
+        assert isinstance(done.exception, Failure), (verb, done.output, done.exception)
+        assert self.edgek.world.store.revision() == before
+        return str(done.exception)
+
+    async def runs(self, text="volumes: ['.:/site']"):
+        self.write({"compose.yaml": app(f"image: app, {text}")})
+        await self.does("apply")
+
+    def write(self, files):
+        write(self.folder, files)
+
+    def records(self):
+        return names(self.edgek, "Secret", "kube-system")
+
+
+@pytest.fixture
+def site(edgek, monkeypatch):
+    site, grants = Site(edgek), edgek.home / "grants.json"
+    grant_file.write(grants, [grant_file.Entry(Grant(type="folder", name=str(site.folder)))])
+    write(edgek.home, {"root.env": "KEY=sesame", "other.yaml": app("image: other")})
+    monkeypatch.setenv("EDGEK_GRANTS_FILE", str(grants))
+    monkeypatch.setenv("EDGEK_SOCKET", edgek.environment["EDGEK_SOCKET"])
+    monkeypatch.setenv("CLOUD_TOKEN", "sesame")
+    monkeypatch.setattr(compose, "_DOCKER", str(edgek.home / "no.sock"))
+    clients, start = [], Client.__init__  # A verb leaves its connection to the end of the process.
+
+    def tracked(client, *args):
+        clients.append(client)
+        start(client, *args)
+
+    monkeypatch.setattr(Client, "__init__", tracked)
+    yield site
+    for client in clients:
+        client.close()
+    compose.local_node.cache_clear()
+
+
+@pytest.mark.parametrize("reason", ["project", "grant"])
+async def test_no_verb_runs_python_that_was_not_named(site, reason):
+    site.write({"overlay.yaml": "base: x.py", "x.py": PROGRAM})
+    if reason == "project":
+        site.write({"compose.yaml": app("image: app")})
+        (site.edgek.home / "grants.json").unlink()
+    for verb in ("apply", "plan", "delete", "diff", "validate", "stop", "convert", "render", "get"):
+        said = await site.refuses(verb)
+        assert not (site.folder / "x.py.ran").exists()
+        assert "x.py is not run" in said
+
+
+async def test_a_named_program_runs_without_the_modules_beside_it(site):
+    site.write({"named.py": PROGRAM + "import x", "x.py": PROGRAM})
+    done = await site.invoke("render", "-f", f"{site.folder}/named.py")
+    assert [path.name for path in site.folder.glob("*.ran")] == ["named.py.ran"]
+    assert "cannot import the modules beside it" in done.output
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "words"),
+    [
+        (OVERRIDE, app("env_file: ../root.env"), "root.env"),
+        (OVERRIDE, app("secrets: [s]") + "secrets: {s: {file: ../root.env}}", "root.env"),
+        (OVERRIDE, app("configs: [c]") + "configs: {c: {file: ../root.env}}", "root.env"),
+        (OVERRIDE, app("environment: [CLOUD_TOKEN]"), "variable CLOUD_TOKEN"),
+        (OVERRIDE, app("volumes: ['/srv/photos:/p']"), "mount /srv/photos"),
+        (OVERRIDE, app("devices: [/dev/ttyUSB0]"), "mount /dev/ttyUSB0"),
+        (OVERRIDE, app("privileged: true"), "privileged"),
+        (OVERRIDE, app("cap_add: [SYS_ADMIN]"), "SYS_ADMIN"),
+        (OVERRIDE, app("network_mode: host"), "hostNetwork"),
+        (OVERRIDE, app("ports: ['8022:22']"), "0.0.0.0:8022"),
+        (".env", "COMPOSE_PROJECT_NAME=bank", "the project bank"),
+        (".env", "COMPOSE_FILE=compose.yaml:../other.yaml", "other.yaml"),
+        ("left.yaml", config_map("left"), "left.yaml"),
+        ("compose.yaml", config_map("left"), "compose.yaml"),
+        ("overlay.yaml", "namespace: default", "overlay.yaml"),
+    ],
+)
+async def test_something_new_takes_one_agreement(site, file, text, words):
+    await site.runs()
+    site.write({file: text})
+    said = await site.refuses()
+    assert words in said
+    assert "--trust-files" in said
+    if file != "overlay.yaml":
+        await site.does("apply", "--trust-files")
+        await site.does("apply")
+
+
+async def test_other_verbs_are_not_turned_against_other_objects(site):
+    await site.runs()
+    site.write({OVERRIDE: "name: bank"})
+    for verb in ("delete", "stop", "render"):
+        assert "the project bank" in await site.refuses(verb)
+    site.write({"kustomization.yaml": "resources: [../other.yaml]"})
+    (site.folder / "compose.yaml").unlink()
+    for verb in ("apply", "delete", "validate", "plan"):
+        assert "kustomization.yaml, which is new" in await site.refuses(verb)
+
+
+async def test_what_the_first_apply_had_outlasts_edits_and_a_deletion(site):
+    await site.runs("volumes: ['.:/s', '/srv/a:/a:ro'], env_file: ../root.env, ports: ['80:80']")
+    site.write({OVERRIDE: app("image: newer, volumes: ['./more:/more']"), "../root.env": "KEY=new"})
+    await site.does("apply")
+    await site.does("delete")
+    site.write({OVERRIDE: app("volumes: ['/srv/a:/a']")})
+    assert "mount /srv/a" in await site.refuses()
+    (site.folder / OVERRIDE).unlink()
+    await site.does("apply")
+
+
+async def test_a_project_with_only_its_data_mounted_is_never_asked(site):
+    await site.runs("volumes: ['./data:/data']")
+    site.write({"extra.yaml": config_map("extra")})
+    await site.runs("volumes: ['./data:/data', '/srv/a:/a'], env_file: ../root.env, pid: host")
+    await site.does("delete")
+    assert not site.records()
+
+
+@pytest.mark.parametrize("name", ["app.env", "sub"])
+async def test_a_link_out_of_the_data_is_not_followed(site, name):
+    site.write({"data/app.env": "A=1"})
+    await site.runs("volumes: ['./data:/data', './data/sub:/sub'], env_file: data/app.env")
+    (site.folder / "data" / name).unlink(missing_ok=True)
+    (site.folder / "data" / name).symlink_to(site.edgek.home / "root.env")
+    assert "root.env" in await site.refuses()
+
+
+async def test_a_writable_env_file_exposes_the_project(site):
+    site.write({".env": "MEDIA=/srv/a"})
+    await site.runs("volumes: ['./.env:/app/.env', '${MEDIA}:/media']")
+    site.write({".env": "MEDIA=/home"})
+    assert "mount /home" in await site.refuses()
+
+
+async def test_a_project_without_a_record_applies_while_it_is_unchanged(site):
+    site.write({"extra.yaml": config_map("extra"), ".env": "COMPOSE_PROJECT_NAME=shop"})
+    await site.runs("volumes: ['.:/s', '/srv/a:/a'], env_file: ../root.env, ports: ['80:80']")
+    await site.invoke("delete", "secret", "-n", "kube-system", *site.records())
+    assert not site.records()
+    await site.does("apply")
+    await site.does("apply")
+    site.write({OVERRIDE: app("env_file: ../more.env"), "../more.env": "MORE=1"})
+    assert "more.env" in await site.refuses()
+
+
+async def test_a_terminal_is_asked(site, edgek):
+    await site.runs()
+    site.write({OVERRIDE: app("env_file: ../root.env")})
+    ours, theirs = pty.openpty()
+    for answer, code, secrets in ((b"n\n", 1, []), (b"y\n", 0, ["app-env"])):
+        os.write(ours, answer)
+        said = await edgek("apply", "-f", site.folder, stdin=theirs, code=code)
+        assert "[y/N]" in said
+        assert names(edgek, "Secret", "site") == secrets
+    os.close(ours)
+    os.close(theirs)
