@@ -69,13 +69,13 @@ def launch(host: Host) -> None:
     for stale in ("agent.ready", "agent.pid", "agent.status"):
         (host.run_dir / stale).unlink(missing_ok=True)
     python = host.venv / "bin" / "python"
-    supervise = (python, "-m", "edgek.supervise", "--dir")
+    supervise = (python, "-P", "-m", "edgek.supervise", "--dir")
     # The fencer has its own supervisor, so that whatever ends the agent leaves it alone.
     if _live_pid(host.run_dir / "fencer-supervisor.pid") is None:
         _spawn(
             host, "fencer-supervisor.pid", host.state_dir / "fencer.log",
             "--no-net-admin", "--", *supervise, host.run_dir / "fencer-sup", "--",
-            python, "-m", "edgek.fencer", "--dir", host.run_dir / "fencer",
+            python, "-P", "-m", "edgek.fencer", "--dir", host.run_dir / "fencer",
         )  # fmt: skip
     process = _spawn(
         host, "supervisor.pid", host.log,
