@@ -1,7 +1,8 @@
 """Test hosts on this machine, for scripts/cluster and the benchmarks.
 
 They are started as `edgek install` starts a host without systemd. This file adds what only tests
-need: a shared image store and descriptions. It uses only the standard library and runs as root.
+need: a shared image store, a disk whose power can be cut, and descriptions. It uses only the
+standard library and runs as root. edgek/docs/test-hosts.md says how they differ from real hosts.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from edgek.install import sample, supervised
 from edgek.install.supervised import ENV_TOOL, agent_pid, ensure_user
 from edgek.install.system import USER, run
 from edgek.install.system import InstallError as HostError
+from tests.support import disks
 
 ROOT = Path(__file__).resolve().parents[2]
 VENV = ROOT / ".venv"
@@ -36,6 +38,24 @@ class Host(supervised.Host):
 
     venv: Path = VENV
     address: str = ""
+
+    @property
+    def disk(self) -> disks.Disk:
+        place = self.state_dir.parent / "disks" / self.state_dir.name
+        return disks.Disk(place, place.with_suffix(".ext4"))
+
+    @property
+    def projects_dir(self) -> Path:
+        """A place for users' folders, on the host's disk and outside its state directory."""
+        return self.disk.place / "projects"
+
+    @property
+    def cgroup(self) -> Path:
+        """The cgroup in which `rootless-env` keeps all processes of this host."""
+        checksum = run("cksum", input=str(self.state_dir)).stdout.split()[0]
+        hybrid = Path("/sys/fs/cgroup/unified")
+        root = hybrid if hybrid.is_dir() else hybrid.parent
+        return root / f"edgek-{self.state_dir.name}-{checksum}"
 
     def prefix(self) -> list[str]:
         """argv prefix that runs any program inside this host as its operator."""
@@ -113,6 +133,61 @@ def shared_image_store(base: Path) -> Path:
     return store
 
 
+# --- disks and power -----------------------------------------------------------------------
+
+
+def mount_file_systems(host: Host) -> None:
+    """Mount the host's disk, and a tmpfs as its run directory, where they are not mounted yet.
+
+    A state directory that the caller has prepared stays on the file system where it is.
+    """
+    disk = host.disk
+    if not host.state_dir.exists() and not disk.image.exists() and not disks.lacking():
+        disk.create()
+    if disk.image.exists() and not disk.is_mounted():
+        disk.mount()
+    host.projects_dir.mkdir(parents=True, exist_ok=True)
+    host.state_dir.mkdir(exist_ok=True)
+    if disk.is_mounted() and not host.state_dir.is_mount():
+        (disk.place / "state").mkdir(exist_ok=True)
+        run("mount", "--bind", disk.place / "state", host.state_dir)
+    if not host.run_dir.exists():
+        host.run_dir.mkdir(parents=True)
+        run("mount", "-t", "tmpfs", "-o", "mode=755,nosuid,nodev", "edgek-run", host.run_dir)
+
+
+def cut_power(host: Host) -> None:
+    """End all processes of the host. It loses its run directory and all that was not synced.
+
+    Its disk can be read afterwards. The agent's log stays whole, for the reports of tests.
+    """
+    if host.disk.is_mounted():
+        if host.cgroup.exists():
+            disks.freeze(host.cgroup)
+        log = host.log.read_bytes() if host.log.exists() else b""
+        host.disk.cut_power()
+        supervised.kill_host(host)
+        disks.unmount(host.state_dir)
+        host.disk.power_on()
+        mount_file_systems(host)
+        host.log.write_bytes(log)
+    else:
+        supervised.kill_host(host)
+        reason = disks.lacking() or "its state directory was there before the host"
+        print(f"{host.name} keeps its unsynced data: {reason}", file=sys.stderr)
+    shutil.rmtree(host.run_dir, ignore_errors=True)
+
+
+def remove(host: Host) -> None:
+    """End all processes of the host, and remove what `mount_file_systems` has made."""
+    supervised.kill_host(host)
+    if host.disk.image.exists() and os.path.ismount(host.state_dir):
+        disks.unmount(host.state_dir)
+    host.disk.remove()
+    if host.run_dir.is_mount():
+        disks.unmount(host.run_dir)
+
+
 # --- launch and stop -----------------------------------------------------------------------
 
 
@@ -126,6 +201,7 @@ def compile_sources() -> None:
 
 def launch(host: Host) -> None:
     compile_sources()
+    host.state_dir.chmod(0o711)  # As `edgek install` does.
     supervised.launch(host)
 
 
@@ -137,6 +213,7 @@ def describe(host: Host) -> dict[str, object]:
         "socket": str(host.socket),
         "state_dir": str(host.state_dir),
         "manifests_dir": str(host.manifests_dir),
+        "projects_dir": str(host.projects_dir),
         "log": str(host.log),
         "pid": agent_pid(host),
         "exec": host.prefix(),

@@ -1,11 +1,14 @@
 #!/bin/sh
 # The first process of a rig, in its new namespaces: mounts the file systems and becomes systemd.
-# Usage: boot.sh RIG_FOLDER SYSTEM IMAGES
+# Usage: boot.sh DISK SYSTEM IMAGES
 set -eu
 [ $$ = 1 ] || { echo "boot.sh is started by scripts/rig, in namespaces of its own" >&2; exit 2; }
 cd "$1"
-# volatile: a sync in the rig does not wait for all that this machine has written.
-mount -t overlay overlay -o "volatile,lowerdir=$2,upperdir=upper,workdir=work" root
+options="lowerdir=$2,upperdir=upper,workdir=work"
+# Without a disk of its own, a sync in the rig would wait for all that this machine has written.
+mountpoint -q . || options="volatile,$options"
+rm -rf work/work  # A mark in it forbids a second volatile mount.
+mount -t overlay overlay -o "$options" root
 mount --bind var root/var  # Podman's overlay storage cannot lie on an overlay
 mkdir -p home && mount --bind home root/home  # Few kernels can map the ids of an overlay
 cd root

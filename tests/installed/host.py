@@ -43,6 +43,7 @@ class Host(Rig):
     def reboot(self) -> None:
         self.attempt("systemctl poweroff")
         eventually(lambda: not self._init(), "the shutdown")
+        self.sync()  # In a container, systemd leaves this to the machine.
         self.cut_power_and_boot()
 
     def fetch_wheel(self) -> None:

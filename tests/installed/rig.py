@@ -2,6 +2,7 @@
 
 Its only network interface leads to a switch, which is a bridge in another network namespace. The
 switch is the rig's gateway and has no way out. Rigs that name the same switch reach each other.
+What it writes goes to a disk of its own, which loses unsynced data when the power is cut.
 """
 
 from __future__ import annotations
@@ -12,13 +13,14 @@ import re
 import shutil
 import subprocess
 import time
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 from tests.installed import bare, cache
 from tests.installed.cache import RigError, sh
-from tests.support import privileges
+from tests.support import disks, privileges
 
 RUNNING = cache.CACHE / "running"
 SUBNET = "192.0.2"
@@ -82,6 +84,7 @@ class Rig:
     def __init__(self, name: str) -> None:
         self.name = _checked(name)
         self.folder = RUNNING / name
+        self.disk = disks.Disk(self.folder / "disk", self.folder / "disk.ext4")
         self.netns = f"edgek-rig.{name}"
         self.cgroup = (_cgroups() or Path("/sys/fs/cgroup")) / self.netns
 
@@ -121,16 +124,19 @@ class Rig:
         self.folder.mkdir()
         try:
             (self.folder / "system").symlink_to(system)
+            if not disks.lacking():
+                self.disk.create()
             self._write_files(system, _checked(hostname or self.name))
-            wheels = self.folder / "upper/opt/wheels"
-            shutil.copytree(dependencies, wheels, copy_function=os.link)
+            wheels = self.disk.place / "upper/opt/wheels"
+            shutil.copytree(dependencies, wheels)
             if wheel:
                 shutil.copy(wheel, wheels)
             elif not debian:
                 cache.build_wheel(wheels)
             if debian:
-                (self.folder / "upper/etc/systemd/system/haproxy.service").unlink()
-                sh("cp", "-a", system / "home", self.folder / "home")
+                (self.disk.place / "upper/etc/systemd/system/haproxy.service").unlink()
+                sh("cp", "-a", system / "home", self.disk.place / "home")
+            self.sync()
             self._plug_in(_checked(switch or self.name))
             self._boot(system, images)
         except BaseException:
@@ -138,7 +144,7 @@ class Rig:
             raise
 
     def _write_files(self, system: Path, hostname: str) -> None:
-        upper = self.folder / "upper"
+        upper = self.disk.place / "upper"
         own = {
             "etc/hostname": f"{hostname}\n",
             "etc/hosts": f"127.0.0.1 localhost\n127.0.1.1 {hostname}\n",
@@ -150,9 +156,9 @@ class Rig:
         (upper / "etc/systemd/system").mkdir()
         for unit in MASKED.split():
             (upper / "etc/systemd/system" / unit).symlink_to("/dev/null")
-        (self.folder / "work").mkdir()
-        (self.folder / "root").mkdir()
-        sh("cp", "-a", system / "var", self.folder / "var")
+        (self.disk.place / "work").mkdir()
+        (self.disk.place / "root").mkdir()
+        sh("cp", "-a", system / "var", self.disk.place / "var")
 
     def _plug_in(self, switch_name: str) -> None:
         switch = f"edgek-switch.{switch_name}"
@@ -184,7 +190,7 @@ class Rig:
                 [*_joining(self.cgroup), "setsid", "--fork", "nsenter",
                  f"--net=/run/netns/{self.netns}", "unshare", "--mount", "--pid", "--uts", "--ipc",
                  "--cgroup", "--fork", "--kill-child", Path(__file__).with_name("boot.sh"),
-                 self.folder, system, images],
+                 self.disk.place, system, images],
                 stdin=subprocess.DEVNULL, stdout=output, stderr=output, check=True,
             )  # fmt: skip
         deadline = time.monotonic() + BOOT_TIMEOUT_S
@@ -235,29 +241,50 @@ class Rig:
         cache.pack_working_tree(self.folder / "tree.tar")
         self.unpack(self.folder / "tree.tar", folder)
 
+    def sync(self) -> None:
+        """Write all to the rig's disk, so that a power cut loses nothing from before."""
+        if self.disk.is_mounted():
+            sh("sync", "--file-system", self.disk.place)
+
     def cut_power_and_boot(self) -> None:
-        """It keeps its files, and gets the lowest free address of its switch."""
+        """It keeps what was synced, and gets the lowest free address of its switch."""
         switch = self.switch
         self.cut_power()
         self.boot_again(switch)
 
     def boot_again(self, switch: str) -> None:
-        shutil.rmtree(self.folder / "work/work")  # A mark in it forbids a second volatile mount.
         self._plug_in(switch.removeprefix("edgek-switch."))
         self._boot((self.folder / "system").resolve(), cache.images())
 
     def down(self) -> None:
         """End all its processes and remove all its files. It need not be running."""
-        self.cut_power()
+        self._kill()
+        self._unplug()
+        self.disk.remove()
         sh("rm", "-rf", "--one-file-system", self.folder)
 
     def cut_power(self) -> None:
+        """End all its processes, unheard by other rigs. It loses all that was not synced."""
+        if self.cgroup.exists():
+            disks.freeze(self.cgroup)
+        self._unplug()
+        if self.disk.is_mounted():
+            self.disk.cut_power()
+            self._kill()
+            self.disk.power_on()
+        else:
+            self._kill()
+            warnings.warn(f"{self.name} keeps its unsynced data: {disks.lacking()}", stacklevel=2)
+
+    def _kill(self) -> None:
         if self.cgroup.exists():
             (self.cgroup / "cgroup.kill").write_text("1")
             while self._populated():
                 time.sleep(0.05)
             for folder, _, _ in os.walk(self.cgroup, topdown=False):
                 os.rmdir(folder)
+
+    def _unplug(self) -> None:
         with cache.locked("network"):
             unused = [self.netns]
             if (file := self.folder / "plug.json").exists():

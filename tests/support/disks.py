@@ -10,12 +10,14 @@ import os
 import shutil
 import struct
 import subprocess
+import time
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 DISK_BYTES = 192 << 20  # storage of the containers, store and logs: 30 MB of it are used
 HOST_DISK_BYTES = 64 << 30  # The file is sparse.
+FREEZE_S = 5.0
 EXT4_IOC_SHUTDOWN = 0x8004587D
 EXT4_GOING_FLAGS_NOLOGFLUSH = 2  # Write neither the data nor the journal.
 
@@ -91,15 +93,31 @@ class Disk:
 
     def _unmount(self) -> None:
         if self.is_mounted():
-            _run("umount", "--lazy", self.place)
-            # This removes the copies of the mount in namespaces that were made in the meantime.
-            with suppress(OSError):
-                self.place.rmdir()
+            unmount(self.place)
 
     def _is_on(self, device: int) -> bool:
         """Return whether this device number is that of a loop device on `image`."""
         backing = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/loop/backing_file")
         return backing.exists() and backing.read_text() == f"{self.image.resolve()}\n"
+
+
+def unmount(place: Path) -> None:
+    """Unmount a folder, also in the mount namespaces that were made since it was mounted."""
+    _run("umount", "--lazy", place)
+    with suppress(OSError):
+        place.rmdir()  # The kernel detaches a removed mount point everywhere.
+
+
+def freeze(cgroup: Path) -> None:
+    """Stop a host's processes, so that its disk can lose power before they are killed.
+
+    Killing them first would unmount their overlays, which syncs the disk. If they ran on, they
+    could tell other hosts of the failed writes. A process that hangs in the kernel is left so.
+    """
+    (cgroup / "cgroup.freeze").write_text("1")
+    deadline = time.monotonic() + FREEZE_S
+    while "frozen 1" not in (cgroup / "cgroup.events").read_text() and time.monotonic() < deadline:
+        time.sleep(0.005)
 
 
 def _run(*argv: str | Path) -> str:
