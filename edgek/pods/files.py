@@ -6,6 +6,8 @@ Methods that write raise OSError if the disk fails, and may block on a busy disk
 from __future__ import annotations
 
 import os
+import threading
+from contextlib import suppress
 from pathlib import Path
 
 from edgek.api.container import Container
@@ -15,6 +17,7 @@ from edgek.config import Config
 from edgek.mounts.prepare import pod_dir, run_pod_dir
 from edgek.pods.logs import rotation
 from edgek.runtime.model import ObservedContainer
+from edgek.util import atomic
 
 CUT_OFF_LATE_S = 10.0  # from writing the marker to the first signal, during a shutdown
 MESSAGE_BYTES_MAX = 4096  # as in Kubernetes; half of this for a message taken from the log
@@ -93,6 +96,7 @@ class PodFiles:
         place = self._cut_off(c)
         place.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         place.touch()
+        _sync_soon(place)
 
     def forget_cut_off(self, c: ObservedContainer) -> None:
         self._cut_off(c).unlink(missing_ok=True)
@@ -104,6 +108,7 @@ class PodFiles:
 
     def note_final_exit(self, c: ObservedContainer) -> None:
         self._final(c).write_text(str(c.exit_code))
+        _sync_soon(self._final(c))
 
     # --- paths - ------------------------------------------------------------------------------
 
@@ -134,6 +139,17 @@ def log_end(config: Config, pod: Pod, container: ContainerStatus) -> str:
     before = container.last_state.terminated is not None and not has_exited(container)
     files = PodFiles(config, pod.metadata.uid or "")
     return files.log_end(container.name, container.restart_count - before)
+
+
+def _sync_soon(marker: Path) -> None:
+    """Make a marker outlast a power cut. A thread waits for the disk, so the agent need not."""
+
+    def sync() -> None:
+        with suppress(OSError), marker.open("rb") as file:  # The pod may be gone by now.
+            os.fsync(file.fileno())
+            atomic.sync_directory(marker.parent)
+
+    threading.Thread(target=sync, name="sync marker").start()
 
 
 def _tail(path: Path, size: int) -> str:
