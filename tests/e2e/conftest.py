@@ -36,6 +36,7 @@ class Node:
         self.address: str = fields["address"]
         self.state_dir = Path(fields["state_dir"])
         self.manifests_dir = Path(fields["manifests_dir"])
+        self.projects_dir = Path(fields["projects_dir"])  # for users' folders, on the host's disk
         self.log = Path(fields["log"])
         self.socket = Path(fields["socket"])
         self.netns: str = fields["netns"]

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.installed import differences
 from tests.installed.cache import ROOT
 from tests.installed.host import Host, eventually
 from tests.support.storagekit import claim_yaml, manifest, pod_spec
@@ -108,6 +109,11 @@ def first(boot) -> Host:
     for step in tours()[WHEEL]:
         follow(host, step)
     return host
+
+
+def test_a_light_host_differs_only_as_the_manual_says(first):
+    found = differences.unlisted(first)
+    assert not found, json.dumps(found, indent=1)
 
 
 def test_ten_minutes(first):

@@ -15,6 +15,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support import privileges
+
 DISK_BYTES = 192 << 20  # storage of the containers, store and logs: 30 MB of it are used
 HOST_DISK_BYTES = 64 << 30  # The file is sparse.
 FREEZE_S = 5.0
@@ -28,8 +30,8 @@ class DiskError(Exception):
 
 def lacking() -> str:
     """Return why this machine cannot make a `Disk`, or nothing if it can."""
-    if os.geteuid() != 0:
-        return "a loop device needs root"
+    if reason := privileges.lacking():
+        return f"a loop device {reason}"
     for program in ("losetup", "mkfs.ext4"):
         if not shutil.which(program):
             return f"{program} is not installed"

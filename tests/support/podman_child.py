@@ -64,7 +64,7 @@ async def main(state: Path, socket: Path, settings: dict[str, Any]) -> None:
         settings["grants_file"] = Path(settings["grants_file"])
     config = Config(
         node_name=NODE, state_dir=state, run_dir=state / "run", network=False,
-        podman_socket=socket, podman_storage=("--storage-driver", "overlay"), **settings,
+        podman_socket=socket, **settings,
     )  # fmt: skip
     board, cache = HealthRegistry(), Cache()
     async with (

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from edgek.install import storage_driver
 from tests.support import privileges
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -39,7 +40,7 @@ def missing() -> str:
 class PodmanHost:
     """One host. `with PodmanHost("name")`; skips the test by name when it cannot be had."""
 
-    storage = ("--storage-driver", "overlay")
+    storage = ()
 
     def __init__(self, name: str) -> None:
         why = missing()
@@ -54,6 +55,7 @@ class PodmanHost:
     def __enter__(self) -> PodmanHost:
         self._sweep()
         self.run("mkdir", "-p", str(self.state))
+        storage_driver.configure(self.home)
         archive = self.home / "root.tar"
         archive.write_bytes(root_archive())
         self.podman("import", str(archive), IMAGE)

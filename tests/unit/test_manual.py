@@ -53,6 +53,14 @@ def test_examples_are_accepted(page):
         assert tomllib.loads(block).keys() <= attrs.fields_dict(Config).keys()
 
 
+def test_the_tests_that_cover_the_test_hosts_differences_exist():
+    page = (ROOT / "edgek" / "docs" / "test-hosts.md").read_text()
+    named = re.findall(r"`([\w/]+/test_\w+\.py)(?:::(\w+))?`", page)
+    assert named
+    for file, test in named:
+        assert f"def {test}" in (ROOT / "tests" / file).read_text(), (file, test)
+
+
 def test_every_page_is_a_topic_once():
     assert sorted(TOPICS) == sorted(page.stem for page in MANUAL), "see GROUPS in cli/help.py"
     assert not ALIASES.keys() & set(TOPICS)
