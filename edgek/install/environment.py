@@ -24,6 +24,7 @@ from edgek import __version__
 from edgek.install import sample
 from edgek.install.record import Record, remove
 from edgek.install.system import PREFIX, VENV, InstallError, run
+from edgek.util import atomic
 
 PACKAGE = Path(__file__).parents[1]
 STAMP = ".edgek-source"  # Marks an environment as ours, and holds the hash of what is in it.
@@ -112,6 +113,7 @@ def go_forward(record: Record) -> None:
         remove(aside)
         target.rename(aside)
     record.at(_FRESH).rename(target)
+    atomic.sync_directory(target.parent)  # The record may be on another file system.
     remove(old / "never-ran")
 
 
@@ -120,6 +122,7 @@ def go_back(record: Record) -> None:
     remove(record.at(_FRESH))
     record.at(VENV).rename(record.at(_FRESH))
     record.at(_OLD).rename(record.at(VENV))
+    atomic.sync_directory(record.at(PREFIX))
 
 
 def forget_previous(record: Record) -> None:

@@ -88,10 +88,17 @@ class Record:
         """Remove what was recorded, and then the record."""
         for path in reversed(self.owned):
             remove(self.at(path))
+            _sync_removal(self.at(path))
         remove(self.at(FILE))
         for path in (*sorted(self.directories, reverse=True), FILE.parent):
             with contextlib.suppress(OSError):
                 self.at(path).rmdir()
+        _sync_removal(self.at(FILE))
+
+
+def _sync_removal(path: Path) -> None:
+    """Keep a power cut from bringing a removed path back."""
+    atomic.sync_directory(next(parent for parent in path.parents if parent.is_dir()))
 
 
 def remove(path: Path) -> None:
