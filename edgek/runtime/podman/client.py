@@ -97,6 +97,7 @@ class Client:
         self._pause: trio.Event | None = None  # is set when containers may be created again
         self._sessions: list[Any] = []  # idle ones; taken and given back by worker threads
         self._paths: responses.StoragePaths | None = None
+        self._has_made_pod = False
         self._digests: dict[str, tuple[str, ...]] = {}  # by image id
 
     def __enter__(self) -> Client:
@@ -151,7 +152,12 @@ class Client:
             pod = str(api.post("/pods/create", payload)["Id"])
             return Created(pod, str(api.get(f"/pods/{pod}/json")["InfraContainerID"]))
 
-        return await self._change(f"create pod {payload.get('name')}", create)
+        verb, is_first = f"create pod {payload.get('name')}", not self._has_made_pod
+        made = await self._change(verb, create)
+        if is_first:  # Podman may have built the image of all infra containers for it.
+            await self._sync(verb)
+            self._has_made_pod = True
+        return made
 
     async def create_container(self, payload: Mapping[str, Any]) -> str:
         if self._pause is not None:
