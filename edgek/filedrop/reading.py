@@ -11,6 +11,7 @@ import math
 import os
 import re
 import stat
+from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
 
@@ -185,6 +186,18 @@ def _bytes(path: Path, bytes_max: int) -> tuple[bytes, float]:
             raise OSError(errno.EINVAL, "not a regular file")
         data = file.read(bytes_max + 1)  # one more: `load` then names the limit
         return data, status.st_mtime
+
+
+def sync(directory: Path, names: list[str]) -> None:
+    """Make these files durable, so that a power cut cannot keep their objects and lose them."""
+    files = [directory / name for name in names]
+    for path in (*files, *{file.parent for file in files}):
+        with suppress(OSError):  # It may be gone, or on a file system that cannot sync.
+            fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+            try:
+                os.fsync(fd)
+            finally:
+                os.close(fd)
 
 
 def _advice(error: OSError) -> str:

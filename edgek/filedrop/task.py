@@ -34,7 +34,7 @@ from edgek.errors import Conflict, EdgekError, Invalid, NotFound, Unavailable
 from edgek.filedrop import core, records
 from edgek.filedrop.commits import Committer
 from edgek.filedrop.core import Applied, Apply, Complain, Delete, ManifestFile
-from edgek.filedrop.reading import KUSTOMIZATIONS, Read, identity_of, read, shown
+from edgek.filedrop.reading import KUSTOMIZATIONS, Read, identity_of, read, shown, sync
 from edgek.filedrop.status import FileStatus, health, ignored, status
 from edgek.filedrop.watching import QUIET_S, SETTLE_S, DirectoryWatcher
 from edgek.node.health import HealthRegistry
@@ -159,6 +159,9 @@ class FileDrop:
                 await self._cache.wait_current()
                 for name, saved in due:
                     await self._look(name, saved)
+                if new := [name for name, _ in due if self._is_unapplied(name)]:
+                    directory = self._config.manifests_dir
+                    await trio.to_thread.run_sync(sync, directory, new, limiter=self._thread)
                 await self._round()
 
     async def _follow_the_store(self) -> None:
@@ -203,6 +206,10 @@ class FileDrop:
                 self._parsed[name] = found.manifests
             if saved:
                 self._again.add(name)
+
+    def _is_unapplied(self, name: str) -> bool:
+        seen, applied = self._seen.get(name), self._index.get(name)
+        return seen is not None and seen.hash not in ("", applied.hash if applied else "")
 
     def _as_applied(self, name: str) -> ManifestFile | None:
         """At start: a file unchanged since it was applied need not be parsed."""
