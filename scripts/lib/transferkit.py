@@ -104,6 +104,8 @@ def hosts(name: str, mbit: int, rounds: int, disk_size: str = "") -> Iterator[Be
     """With `disk_size`, the hosts share a file system of their own."""
     run(CLUSTER, "down", "--name", name)
     with new_disk(STATE / name, disk_size) if disk_size else nullcontext():
+        for node in ("node1", "node2"):  # Otherwise each would get a loop device of its own.
+            (STATE / name / node).mkdir(parents=True)
         try:
             nodes = json.loads(run(CLUSTER, "up", "--nodes", "2", "--name", name))["nodes"]
             bench = Bench(*map(Host, nodes), rounds)

@@ -200,7 +200,7 @@ def test_any_user_opens_a_granted_device_by_class_by_host_path_and_by_its_link(h
     assert not any(c["restartCount"] for c in host.get("pod views")["status"]["containerStatuses"])
 
     at_boot = f"c /dev/ttyUSB0 660 - - - 1:5\nL {link} - - - - ../../ttyUSB0\n"
-    host.run("cat > /etc/tmpfiles.d/stick.conf", at_boot)
+    host.run("cat > /etc/tmpfiles.d/stick.conf; sync /etc/tmpfiles.d/stick.conf", at_boot)
     host.cut_power_and_boot()
     opens = f"edgek exec stick -- head -c 1 {link} /stick /ids/usb-stick"
     eventually(lambda: host.attempt(opens).returncode == 0, "the device after a boot")

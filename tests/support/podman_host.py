@@ -40,8 +40,6 @@ def missing() -> str:
 class PodmanHost:
     """One host. `with PodmanHost("name")`; skips the test by name when it cannot be had."""
 
-    storage = ()
-
     def __init__(self, name: str) -> None:
         why = missing()
         if why:
@@ -84,7 +82,7 @@ class PodmanHost:
         return done.stdout
 
     def podman(self, *argv: str, check: bool = True) -> str:
-        return self.run("podman", *self.storage, "--cgroup-manager=cgroupfs", *argv, check=check)
+        return self.run("podman", "--cgroup-manager=cgroupfs", *argv, check=check)
 
     def _sweep(self) -> None:
         """End what runs that were killed have left."""

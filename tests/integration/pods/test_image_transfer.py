@@ -33,7 +33,7 @@ MB = 1 << 20
 @contextmanager
 def serving(name):
     with PodmanHost(name) as host:
-        argv = ["podman", *host.storage, "--cgroup-manager=cgroupfs", "system", "service", "-t0"]
+        argv = ["podman", "--cgroup-manager=cgroupfs", "system", "service", "-t0"]
         with subprocess.Popen([*host.prefix(), *argv, f"unix://{host.socket}"]) as service:
             try:
                 while not host.socket.exists():

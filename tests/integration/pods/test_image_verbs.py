@@ -56,7 +56,6 @@ class Node:
             "node_name": "attic", "node_ip": "127.0.0.1", "network": False, "podman_spawn": True,
             "state_dir": str(host.state), "run_dir": str(host.runtime),
             "manifests_dir": str(host.home / "manifests"), "podman_socket": str(host.socket),
-            "podman_storage": host.storage,
         }  # fmt: skip
         file.write_text("".join(f"{k} = {json.dumps(v)}\n" for k, v in settings.items()))
         launcher, *rest = host.prefix()
@@ -170,7 +169,7 @@ def test_archives_of_buildx_are_imported_for_each_architecture(node):
 
 def test_push_takes_the_image_from_the_callers_podman(node, tmp_path):
     with PodmanHost("caller") as caller, node.agent():
-        podman = [*caller.prefix(net_admin=False), "podman", *caller.storage]
+        podman = [*caller.prefix(net_admin=False), "podman"]
         wrapper = tmp_path / "podman"
         wrapper.write_text(f'#!/bin/sh\nPATH={os.environ["PATH"]} exec {" ".join(podman)} "$@"\n')
         wrapper.chmod(0o755)

@@ -34,7 +34,7 @@ def service(host: PodmanHost) -> Iterator[int]:
     host.socket.unlink(missing_ok=True)
     process = subprocess.Popen(
         [
-            *host.prefix(net_admin=False), "podman", *host.storage, "--cgroup-manager=cgroupfs",
+            *host.prefix(net_admin=False), "podman", "--cgroup-manager=cgroupfs",
             "system", "service", "--time=0", f"unix://{host.socket}",
         ],
         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
