@@ -197,3 +197,15 @@ async def test_a_terminal_is_asked(site, edgek):
         assert names(edgek, "Secret", "site") == secrets
     os.close(ours)
     os.close(theirs)
+
+
+async def test_a_claim_on_the_folder_exposes_it_even_when_nothing_else_is_left(site, edgek):
+    await site.runs()
+    await site.runs("volumes: ['.:/site'], x-edgek: {data: {/site: true}}")
+    assert names(edgek, "PersistentVolumeClaim", "site") == ["folder"]
+    await site.invoke("delete", "secret", "-n", "kube-system", *site.records())
+    site.write({OVERRIDE: app("privileged: true")})
+    assert "privileged" in await site.refuses()
+    await site.invoke("delete", "deploy/app", "-n", "site")
+    assert not names(edgek, "Deployment", "site")
+    assert "privileged" in await site.refuses()
