@@ -243,8 +243,7 @@ class Rig:
 
     def sync(self) -> None:
         """Write all to the rig's disk, so that a power cut loses nothing from before."""
-        if self.disk.is_mounted():
-            sh("sync", "--file-system", self.disk.place)
+        self.disk.sync()
 
     def cut_power_and_boot(self) -> None:
         """It keeps what was synced, and gets the lowest free address of its switch."""

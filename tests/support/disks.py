@@ -64,6 +64,11 @@ class Disk:
     def is_mounted(self) -> bool:
         return self.place.is_mount() and self._is_on(self.place.stat().st_dev)
 
+    def sync(self) -> None:
+        """Write all to the disk, if it is mounted, so that a power cut loses none of it."""
+        if self.is_mounted():
+            _run("sync", "--file-system", self.place)
+
     def cut_power(self) -> None:
         """Lose all that was not synced. Every write fails from now until `power_on`."""
         descriptor = os.open(self.place, os.O_RDONLY | os.O_DIRECTORY)
