@@ -8,6 +8,7 @@ from __future__ import annotations
 import fcntl
 import json
 import pwd
+import shutil
 import subprocess
 import tomllib
 from collections.abc import Callable
@@ -73,6 +74,8 @@ def _replace_layers(report: Callable[[str], None]) -> None:
 
 
 def _stop_agent_and_pods() -> None:
+    ENDING_PODS.touch(mode=0o640)  # Whoever can read it can lock it.
+    shutil.chown(ENDING_PODS, group=USER)
     with ENDING_PODS.open("w") as request:
         fcntl.flock(request, fcntl.LOCK_EX)
         run("systemctl", "stop", "edgek.service")

@@ -126,7 +126,7 @@ class Runtime(Protocol):
         ...
 
     async def remove_container(self, id: str) -> None:
-        """Force-remove the container, if it exists."""
+        """Force-remove the container and its anonymous volumes, if it exists."""
         ...
 
     async def layer(self, id: str) -> Path | None:

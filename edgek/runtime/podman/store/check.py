@@ -65,7 +65,7 @@ def _ruined_layers(
     marks = store.folder("layers") / INTACT
     mapped = {id for image in images.values() for id in image.get("mapped-layers", ())}
     wanted = {
-        f"{id}-{layer['created']}": layer
+        _mark(layer): layer
         for id, layer in layers.items()
         if not layer.get("flags", {}).get("incomplete")  # Podman finishes or removes these.
         and id not in mapped  # It has the archive of another layer, but not its files.
@@ -86,9 +86,19 @@ def _ruined_layers(
             if check(store, layer):
                 ruined.add(layer["id"])
             else:
-                marks.mkdir(exist_ok=True)
-                (marks / mark).touch()
+                mark_intact(store, layer)
     return ruined
+
+
+def mark_intact(store: Records, layer: Record) -> None:
+    marks = store.folder("layers") / INTACT
+    marks.mkdir(exist_ok=True)
+    (marks / _mark(layer)).touch()
+
+
+def _mark(layer: Record) -> str:
+    """Return the name of a layer's mark, which changes if the layer is stored again."""
+    return f"{layer['id']}-{layer['created']}"
 
 
 def _is_whole(image: Record) -> bool:

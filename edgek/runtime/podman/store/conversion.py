@@ -18,7 +18,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from edgek.errors import RuntimeFailed
-from edgek.runtime.podman.store import volumes
+from edgek.runtime.podman.store import check, volumes
 from edgek.runtime.podman.store.records import CONVERSION, KINDS, Record, Records, chain
 from edgek.util import atomic
 from edgek.util.humanize import binary_size
@@ -86,6 +86,8 @@ def switch(old: Records, new: Records) -> None:
     if layers := new.read("layers"):
         # By the old records' digests of compressed layers, a pull knows what it need not download.
         new.write("layers", [before.get(id, layer) for id, layer in layers.items()])
+        for layer in new.read("layers").values():
+            check.mark_intact(new, layer)  # Podman has verified it, and the sync follows.
         new.folder("layers").rename(final.folder("layers"))
         (new.root / "overlay").rename(old.root / "overlay")
     shutil.copytree(old.folder("images"), final.folder("images"))

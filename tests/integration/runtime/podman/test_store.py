@@ -6,14 +6,16 @@ import io
 import json
 import os
 import subprocess
+import sys
 import tarfile
 
 import pytest
 
-from edgek.runtime.podman.store import check
+from edgek.install import storage_driver
+from edgek.runtime.podman.store import check, conversion
 from edgek.runtime.podman.store.records import Records
 from tests.support import archives
-from tests.support.podman_host import PodmanHost
+from tests.support.podman_host import PodmanHost, end
 
 pytestmark = pytest.mark.podman
 NAME = "localhost/odd:1"
@@ -107,3 +109,37 @@ def test_an_image_that_lost_only_its_links_is_kept(store):
         file.write_text("")
     assert check.find(store, idle=True)["layers"] == []
     assert [file.read_text() for file in files] == before
+
+
+def test_a_conversion_keeps_the_images_and_their_digests():
+    host = PodmanHost("convert")
+    root, conf = host.home / storage_driver.STORE, host.home / storage_driver.CONF
+
+    def podman(*argv):
+        return host.run("podman", "--cgroup-manager=cgroupfs", *argv)
+
+    def steps(*names):
+        for name in names:
+            host.run(sys.executable, "-m", conversion.__name__, name, str(root))
+
+    listing = ("images", "--all", "--sort=id", "--format={{.ID}} {{.Names}} {{.Digest}}")
+    try:
+        host.run("mkdir", "-p", str(conf.parent))
+        conf.write_text('[storage]\ndriver = "vfs"\n')
+        small = archives.oci("localhost/zstd:1", layer=LAYERS[0], zstd=True)
+        for archive in (archives.docker(NAME), archives.docker(mark="unnamed"), small):
+            (host.home / "image.tar").write_bytes(archive)
+            podman("load", "-qi", "image.tar")
+        before = podman(*listing)
+        steps("begin", "copy")
+        conf.write_text('[storage]\ndriver = "overlay"\n')
+        assert podman(*listing) == before  # An interruption here leaves the old store in use.
+        steps("begin", "copy", "switch")
+        assert storage_driver.needs_conversion(host.home)
+        steps("finish")
+        assert not storage_driver.needs_conversion(host.home)
+        assert podman(*listing) == before
+        mounts = podman("run", "--rm", "--network=none", NAME, "cat", "/proc/mounts")
+        assert mounts.split()[1:3] == ["/", "overlay"]
+    finally:
+        end(host.home, host.runtime)
