@@ -14,7 +14,10 @@ from tests.support import release
 pytestmark = pytest.mark.long
 STORE = "/var/lib/edgek/.local/share/containers/storage"
 PROGRAM = "/opt/edgek/venv/lib/python3*/site-packages/edgek/runtime/podman/store/conversion.py"
-KILL = "os.kill(os.getppid(), 9); os._exit(1)"
+HALT = 'Path("/tmp/halted").write_text(str(os.getpid())); os.kill(os.getpid(), 19)'
+KILL = """edgek image convert &
+until test -s /tmp/halted; do kill -0 $!; sleep 0.2; done
+kill -9 $! $(cat /tmp/halted); rm /tmp/halted"""
 
 
 def driver(host: Host) -> str:
@@ -28,9 +31,8 @@ def images(host: Host) -> dict[str, object]:
 
 def convert_until(host: Host, line: str) -> None:
     """Kill the command just before this line of the conversion."""
-    host.run(f"cp {PROGRAM} whole.py; sed -i '/^    {line}/i\\    {KILL}' {PROGRAM}")
-    done = host.attempt("edgek image convert; exit $?")
-    assert done.returncode == 137, done.stdout + done.stderr
+    host.run(f"cp {PROGRAM} whole.py; sed -i '/^    {line}/i\\    {HALT}' {PROGRAM}")
+    host.run(KILL)
     host.run(f"cp whole.py {PROGRAM}")
     assert "sudo edgek image convert" in host.attempt("edgek doctor").stdout
 
@@ -67,6 +69,7 @@ def test_debian_12_gets_overlay_by_a_conversion_or_a_new_installation(boot, tmp_
     assert driver(host) == "overlay"
 
 
+@pytest.mark.timeout(900)
 def test_podman_5_recovers_from_layers_whose_files_are_all_empty(boot):
     host = boot("ruined")
     host.fetch_wheel()

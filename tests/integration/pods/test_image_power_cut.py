@@ -17,6 +17,7 @@ from tests.integration.pods.test_image_verbs import Node
 from tests.support import archives, disks
 from tests.support.podman_host import IMAGE, LAUNCHER, USER, PodmanHost, root_archive
 from tests.support.polling import pause
+from tests.support.registry import Registry
 
 pytestmark = [pytest.mark.podman, pytest.mark.timeout(400)]
 APP = "localhost/app:1"
@@ -84,9 +85,9 @@ def machine(tmp_path) -> Iterator[Machine]:
         stack.callback(machine.disk.remove)
         machine.disk.create()
         stack.enter_context(host)
-        subprocess.run(["ip", "netns", "add", netns], check=True)
+        # This names the test's own network namespace, where its registry listens.
+        subprocess.run(["ip", "netns", "attach", netns, str(os.getpid())], check=True)
         stack.callback(subprocess.run, ["ip", "netns", "del", netns], check=True)
-        subprocess.run(["ip", "-n", netns, "link", "set", "lo", "up"], check=True)
         machine.sync()
         yield machine
 
@@ -150,6 +151,23 @@ def test_a_container_on_a_damaged_image_runs_until_the_image_is_imported_again(m
         machine.import_app()
         eventually(lambda: machine.reads_content("web"))
         eventually(lambda: "ImagesDamaged" not in machine.status())
+
+
+@pytest.mark.long
+def test_a_pull_survives_and_a_ruined_one_is_pulled_again(machine):
+    with Registry(layer(), "app:1") as registry:
+        settings = {"registries_insecure": [registry.address]}
+        with machine.agent(**settings):
+            machine.edgek("run", "web", f"--image={registry.address}/app:1", "--", "sleep", "1000")
+            assert machine.outcome("web") == "running"
+            machine.cut_power_and_boot()
+        (file,) = machine.store.glob("overlay/*/diff/content")
+        assert file.read_text() == CONTENT
+        file.write_bytes(b"")
+        shutil.rmtree(machine.store / "overlay-layers/edgek-intact-layers")  # as before an upgrade
+        with machine.agent(**settings):
+            eventually(lambda: machine.reads_content("web"))
+        assert registry.pulls("app") == 2
 
 
 def test_leaked_volumes_give_back_their_locks_and_keep_their_files(machine):
