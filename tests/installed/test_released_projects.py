@@ -203,6 +203,7 @@ def site(released) -> Site:
     return site
 
 
+@pytest.mark.timeout(1800)  # It includes building the site, and four installations.
 def test_the_upgrade_writes_nothing_newer_restarts_no_pod_and_uploads_nothing(site):
     before = lasting(site.pi)
     assert before["updates"] == [updates.PROBATION] * 2
