@@ -171,6 +171,7 @@ class Exchange:
         if self._snapshots.is_from(peer):
             self._snapshots.lose()
             self._end_snapshot()
+        self._statuses.relink(session, frozenset())  # If it has died, its other links closed too.
         self._own.lose(peer)
         self._feeds.lose(peer)
         self.comparisons.lose(peer)
