@@ -164,18 +164,19 @@ def trash_note(place: Place, done: Record) -> str:
     claim = place.name if place.namespace == "default" else f"{place.namespace}/{place.name}"
     name = done.get("spareName") or f"{place.name}-old"  # An older node suggests none.
     if folder := places.one_line(done.get("folder", "")):
-        note = places.one_line(done.get("note", ""))
         replaced = (
             f"The files in {folder} were replaced, also those that you had added or edited. They "
             f"stay in the trash until you run `edgek dismiss pvc/{place.name} -n {place.namespace}`"
             f". To put them back:\n  edgek volume recover {claim} --from {done['copy']}\n"
         )
-        return f"{replaced}{note}\n" if note else replaced
-    return (
-        "Its previous data stays in the trash for a day, or for at least an hour if the disk runs "
-        f"short. To get it back:\n  edgek volume undelete {claim} --entry {done['oldVolume']} "
-        f"--as {name}\n"
-    )
+    else:
+        replaced = (
+            "Its previous data stays in the trash for a day, or for at least an hour if the disk "
+            f"runs short. To get it back:\n  edgek volume undelete {claim} "
+            f"--entry {done['oldVolume']} --as {name}\n"
+        )
+    note = places.one_line(done.get("note", ""))
+    return f"{replaced}{note}\n" if note else replaced
 
 
 def url(action: str, place: Place, **query: object) -> str:

@@ -33,6 +33,22 @@ def find(directories: Sequence[str], pattern: str) -> list[str]:
     return sorted(name for name in names if re.fullmatch(pattern, name))
 
 
+def untouched(folder: str, parts: Sequence[str], spared: Sequence[str]) -> list[str]:
+    """Return the topmost paths in the folder that `in_place.put` would leave as they are."""
+    replaced = [part for part in parts if part not in spared]
+    waiting = [name for name in names_in(folder) if "" not in parts or name in spared]
+    found = []
+    while waiting:
+        path = waiting.pop()
+        if path in replaced:
+            continue
+        if any(part.startswith(f"{path}/") for part in replaced):
+            waiting += (f"{path}/{name}" for name in names_in(f"{folder}/{path}"))
+        else:
+            found.append(path)
+    return sorted(found)
+
+
 def differing(folder: str, source: str, names: Sequence[str]) -> list[str]:
     """Return those of the folder's files or directories whose content the source does not share."""
 

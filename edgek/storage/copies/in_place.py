@@ -7,6 +7,8 @@ are the `spared` names at the top of the folder. Those are only added if the fol
 from __future__ import annotations
 
 import filecmp
+import glob
+import math
 import os
 import stat
 import zlib
@@ -14,11 +16,11 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 
 from edgek.storage.copies import host
-from edgek.storage.copies.listing import chunks_of, lstat
+from edgek.storage.copies.late_edits import DRAFT, Guard, is_partial_copy
+from edgek.storage.copies.listing import lstat
 from edgek.storage.copies.wire import Failed
 
 _LOST = "lost+found"  # At the top of a part, it may belong to the file system.
-_DRAFT = ".edgek-draft"
 _NOBODY = 65534  # is also shown for an owner that the user namespace does not have
 _NAMES_MAX = 2000  # in one command
 DENIED = "denied"  # the hint of a failure that a grant would mend
@@ -54,7 +56,7 @@ def check(
             raise Failed(f"edgek may not replace {name!r}", DENIED)
         old, new = f"{folder}/{name}", f"{source}/{name}"
         if name.partition("/")[0] in unsaved:
-            may_go = is_same(old, new) or _is_start_of(old, new)
+            may_go = is_same(old, new) or is_partial_copy(old, new)
         else:
             may_go = replaces or is_same(old, new)
         if not may_go:
@@ -70,27 +72,43 @@ def put(
     source: str,
     spared: Sequence[str] = (),
     own: Sequence[str] = (),
+    entries: Sequence[str] = (),
+    since: float = math.inf,
 ) -> None:
     """Replace the parts. The project's `own` files at the top are replaced atomically, because a
-    project that is applied automatically must never be read without them."""
+    project that is applied automatically must never be read without them.
+
+    Raises Failed at a file that was changed after `since`, unless the source has it, or one of the
+    `entries`. Those are the paths at which the trash may have the folder, perhaps with a number.
+    """
     os.umask(0o022)
     os.makedirs(folder, exist_ok=True)
-    host.confine(new=source, old=folder)
+    copies = [path for entry in entries for path in glob.glob(f"{glob.escape(entry)}*/")]
+    saved = {f"saved{number}": path for number, path in enumerate(copies)}
+    host.confine(new=source, old=folder, **saved)
+    guard = Guard(
+        folder=f"{host.SCRATCH}/old",
+        source=f"{host.SCRATCH}/new",
+        saved=[f"{host.SCRATCH}/{tree}" for tree in saved],
+        since=since,
+    )
+    for name, _ in walk(guard.folder, parts, spared):
+        guard.check(f"{guard.folder}/{name}")
     for part in parts:
         new, old = (os.path.normpath(f"{host.SCRATCH}/{tree}/{part}") for tree in ("new", "old"))
         if part in spared:
-            _add(new, old)
+            _add(new, old, guard)
         elif part in own and _are_files(new, old):
-            _copy_atomically(new, old)
+            _copy_atomically(new, old, guard)
         elif _is_directory(old) and (_is_directory(new) or not lstat(new)):
             names = {*names_in(new), *names_in(old)}
             kept = {_LOST} if part else {_LOST, *spared}
             atomic = set() if part else {n for n in own if _are_files(f"{new}/{n}", f"{old}/{n}")}
-            _replace(new, old, names - kept - atomic)
+            _replace(new, old, names - kept - atomic, guard)
             for name in atomic - kept:
-                _copy_atomically(f"{new}/{name}", f"{old}/{name}")
+                _copy_atomically(f"{new}/{name}", f"{old}/{name}", guard)
             for name in kept:
-                _add(f"{new}/{name}", f"{old}/{name}")
+                _add(f"{new}/{name}", f"{old}/{name}", guard)
             if found := lstat(new):
                 with suppress(PermissionError):  # The folder itself may be another user's.
                     os.chown(old, found.st_uid, found.st_gid)
@@ -98,32 +116,49 @@ def put(
                     os.utime(old, ns=(found.st_atime_ns, found.st_mtime_ns))
         else:
             os.makedirs(os.path.dirname(old), exist_ok=True)
-            _replace(os.path.dirname(new), os.path.dirname(old), {os.path.basename(old)})
+            _replace(os.path.dirname(new), os.path.dirname(old), {os.path.basename(old)}, guard)
     host.sync_file_system(f"{host.SCRATCH}/old")
 
 
-def _replace(new: str, old: str, names: set[str]) -> None:
+def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
+    """Remove the names and copy them anew. A file that is saved in between is not overwritten."""
     ordered = sorted(names)
-    batches = [ordered[at : at + _NAMES_MAX] for at in range(0, len(ordered), _NAMES_MAX)]
-    for batch in batches:
-        host.remove(*(f"{old}/{name}" for name in batch))
-    for batch in batches:
-        if paths := [path for name in batch if lstat(path := f"{new}/{name}")]:
-            host.run("cp", "--archive", "--reflink=auto", "-t", old, "--", *paths)
+    for name in ordered:
+        _remove(f"{old}/{name}", guard)
+    for at in range(0, len(ordered), _NAMES_MAX):
+        batch = (f"{new}/{name}" for name in ordered[at : at + _NAMES_MAX])
+        if paths := [path for path in batch if lstat(path)]:
+            host.run("cp", "--archive", "--no-clobber", "--reflink=auto", "-t", old, "--", *paths)
 
 
-def _add(new: str, old: str) -> None:
+def _remove(top: str, guard: Guard) -> None:
+    """Remove a file or a tree, and check each file at the last moment."""
+    waiting, directories = [top], list[str]()
+    while waiting:
+        path = waiting.pop()
+        if _is_directory(path):
+            directories.append(path)
+            waiting += (f"{path}/{name}" for name in os.listdir(path))
+        elif lstat(path):
+            guard.check(path)
+            os.unlink(path)
+    for path in reversed(directories):
+        os.rmdir(path)
+
+
+def _add(new: str, old: str, guard: Guard) -> None:
     if lstat(new) and not lstat(old):
-        _copy_atomically(new, old)
+        _copy_atomically(new, old, guard)
 
 
-def _copy_atomically(new: str, old: str) -> None:
+def _copy_atomically(new: str, old: str, guard: Guard) -> None:
     """Copy through a draft with a name of its own, as several claims may share the directory."""
     directory, name = os.path.split(old)
-    draft = f"{directory}/{_DRAFT}-{zlib.crc32(os.fsencode(name)):08x}"
+    draft = f"{directory}/{DRAFT}-{zlib.crc32(os.fsencode(name)):08x}"
     host.remove(draft)
     host.run("cp", "--archive", "--reflink=auto", "-T", "--", new, draft)
     host.sync_file_system(directory)
+    guard.check(old)
     os.rename(draft, old)
 
 
@@ -165,13 +200,6 @@ def _may_replace(path: str, found: os.stat_result) -> bool:
         except PermissionError:
             return False
     return not is_directory or os.access(path, os.R_OK | os.W_OK | os.X_OK)
-
-
-def _is_start_of(short: str, whole: str) -> bool:
-    if not all(found and stat.S_ISREG(found.st_mode) for found in map(lstat, (short, whole))):
-        return False
-    with open(short, "rb") as one, open(whole, "rb") as other:
-        return all(chunk == other.read(len(chunk)) for chunk in chunks_of(one))
 
 
 def is_same(one: str, other: str) -> bool:

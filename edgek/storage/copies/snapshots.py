@@ -46,14 +46,20 @@ COMMITS_MAX = 10
 
 Fill = Callable[[PersistentVolume], Awaitable[None]]
 Prepare = Callable[[PersistentVolume, str], Awaitable[None]]  # a folder, and its new data
+CarryOver = Callable[[PersistentVolume, PersistentVolume], Awaitable[PersistentVolume]]  # old, new
 
 
 class Snapshots:
     def __init__(
-        self, context: Context, volumes: Directories, copies: Copies, prepare_folder: Prepare
+        self,
+        context: Context,
+        volumes: Directories,
+        copies: Copies,
+        prepare_folder: Prepare,
+        carry_over: CarryOver,
     ) -> None:
         self._context, self._volumes, self._copies = context, volumes, copies
-        self._prepare_folder = prepare_folder
+        self._prepare_folder, self._carry_over = prepare_folder, carry_over
         self._noted = volumes.state.snapshots
         self._busy = list[str]()  # copies, directories and uids of claims that are in use
         self._removing = set[str]()
@@ -272,6 +278,8 @@ class Snapshots:
                     if volume.is_folder():
                         await self._prepare_folder(volume, new.path())
                 await stop()
+                pairs = zip(volumes, successors, strict=True)
+                successors = [await self._carry_over(volume, new) for volume, new in pairs]
             except BaseException:
                 with trio.CancelScope(shield=True), suppress(EdgekError):
                     await self._release(volumes)

@@ -17,6 +17,7 @@ from edgek.storage.copies.wire import Failed, Wire
 # The jobs that change nothing, and answer in JSON on stdout.
 QUERIES: dict[str, Callable[..., object]] = {
     "find": differences.find,
+    "untouched": differences.untouched,
     "differing": differences.differing,
     "compare": differences.compare,
 }

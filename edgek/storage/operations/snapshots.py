@@ -79,7 +79,9 @@ def replaced(context: Context, volume: PersistentVolume) -> Document:
             "copy": copy,
             "note": placed_note(volume, snapshot),
         }
-    return {"oldVolume": volume.metadata.name, "spareName": spare}
+    answer = {"oldVolume": volume.metadata.name, "spareName": spare}
+    note = placed_note(volume, snapshot)
+    return {**answer, "note": note} if note else answer
 
 
 class Reporter:

@@ -15,8 +15,10 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.machinery import times
 from edgek.cache import claims
 from edgek.classes import asdict
+from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import folders, placing, project_files
 from edgek.controllers.storage.placing import Findings
 from edgek.controllers.storage.project_files import Scope
@@ -28,6 +30,7 @@ from edgek.storage.copies.in_place import DENIED
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import Snapshots
 from edgek.storage.layout import checks, mounts
+from edgek.storage.layout.on_disk import TRASH
 from edgek.storage.volumes import room
 from edgek.storage.volumes.directories import Directories, directory_of
 from edgek.store.api import Write
@@ -52,6 +55,32 @@ class Placing:
         if await self._exists(folder):
             await self._snapshots.note(_copy_name(folder), "")
             await self._copy(folder)
+
+    async def carry_over(self, volume: PersistentVolume, new: PersistentVolume) -> PersistentVolume:
+        """Give the rewound successor of a volume that is away from its folder those present files
+        which a rewind in the folder would leave. Return it with a note of those that differed."""
+        snapshot = self._context.snapshot
+        claim = claims.claim_of(volume, snapshot)
+        if claim is None or volume.is_folder() or not folders.left_by(volume, snapshot):
+            return new
+        present, pattern = await self._volumes.data_of(volume), project_files.pattern(claim)
+        scope = project_files.rewound(
+            folders.rewound_parts(volume, claim, snapshot),
+            await self._find(pattern, present) if pattern else [],
+            folders.written_paths(claim, snapshot),
+        )
+        if scope.parts == [""] and not scope.spared:
+            return new
+        what = "keep the project's own files"
+        query = partial(self._copies.query, what, folder=present)
+        kept = await query("untouched", parts=scope.parts, spared=scope.spared)
+        if not kept:
+            return new
+        names = listed(shortened(await query("differing", source=new.path(), names=scope.spared)))
+        await self._copies.run(what, "put", folder=new.path(), source=present, parts=kept)
+        note = f"The project's own files were not restored, and these differ: {names}."
+        noted: PersistentVolume = with_annotations(new, {pv.PLACED: note if names else None})
+        return noted
 
     async def check_target(self, volume: PersistentVolume, node: str) -> None:
         """Raise Unavailable if an older member would drop files of a volume that moves home."""
@@ -118,8 +147,20 @@ class Placing:
                 if is_moved:
                     written_at = await volumes.disks.written_at(await volumes.data_of(saved))
                 await self._trash(saved, written_at)
+                if is_moved:  # The trash keeps an edit made during the copy only as a loss.
+                    written_at = await volumes.disks.written_at(await volumes.data_of(saved))
+                    found = await self._compare(volume, scope, source, saved)
             await self._snapshots.commit(partial(begin, saved is not None, written_at, found))
-        await self._copies.run("write", "put", folder=folder, source=source, **asdict(scope))
+        made = volume.metadata.creation_timestamp
+        await self._copies.run(
+            f"write {path}",
+            "put",
+            folder=folder,
+            source=source,
+            entries=self._entries(former) if former else [],
+            since=times.to_epoch(made) if made else 0,
+            **asdict(scope),
+        )
         await self._snapshots.commit(lambda: placing.end(latest(), target, snapshot))
         note = folders.placed_note(volume, snapshot)
         if claim and note:
@@ -131,6 +172,11 @@ class Placing:
                 )
         volumes.problems.pop(former.key.name if former else "", None)
         volumes.recheck()
+
+    def _entries(self, folder: PersistentVolume) -> list[str]:
+        """Return the paths at which this node's trash may have the folder's replaced files."""
+        local = (path for path, is_shared in self._volumes.directories().items() if not is_shared)
+        return [f"{path}/{TRASH}/{folders.entry_name(folder)}" for path in local]
 
     async def _find(self, pattern: str, *directories: str) -> list[str]:
         names: list[str] = await self._copies.query(

@@ -34,7 +34,13 @@ class NodeVolumes(Directories):
     def snapshots(self) -> Snapshots:
         from edgek.storage.copies.snapshots import Snapshots
 
-        return Snapshots(self._context, self, self.copies, lambda *a: self.placing.prepare(*a))
+        return Snapshots(
+            self._context,
+            self,
+            self.copies,
+            lambda *a: self.placing.prepare(*a),
+            lambda *a: self.placing.carry_over(*a),
+        )
 
     @cached_property
     def placing(self) -> Placing:

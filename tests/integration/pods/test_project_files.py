@@ -186,6 +186,7 @@ async def test_a_move_that_an_older_agent_began_brings_everything(site, parts, h
     await site.switch(moved=True)
     await site.mark(site.bound(), {pv.INTO_PARTS: parts})
     if has_begun:
+        shutil.copytree(site.folder, site.rig.directory / ".edgek/trash/pvc-data-e1-replaced")
         await site.commit(placing.begin(site.bound(), site.snapshot, trashed=True))
         tree(site.folder, {".edgek-draft/HEAD": "se", "data/rows": "s"})
     await site.place()
@@ -237,3 +238,61 @@ async def test_an_older_member_gets_no_move_home_that_it_would_damage(site):
         await site.volumes.placing.check_target(site.bound(), NODE)
     await site.mark(site.snapshot.find(key), {levels.ANNOTATION: "5"})
     await site.volumes.placing.check_target(site.bound(), NODE)
+
+
+def edit_before(job, site, monkeypatch, edits):
+    """Write files into the folder once, just before a worker does the job."""
+    run, waiting = site.volumes.copies.run, [edits]
+
+    async def edited(what, do, **arguments):
+        if do == job and waiting:
+            tree(site.folder, waiting.pop())
+        await run(what, do, **arguments)
+
+    monkeypatch.setattr(site.volumes.copies, "run", edited)
+
+
+@pytest.mark.parametrize("name", ["compose.yaml", "data/new"])
+async def test_an_edit_that_the_trash_lacks_is_not_overwritten(site, monkeypatch, name):
+    await site.create(".", WRITTEN)
+    await site.switch(moved=True)
+    after_a_power_cut = {"data/rows": "se", "app.conf": "\0\0\0\0"}
+    edit_before("put", site, monkeypatch, {name: "mine", **after_a_power_cut})
+    for _ in range(2):
+        with pytest.raises(Unavailable, match=f"'{name}' was changed meanwhile"):
+            await site.place()
+        assert files(site.folder) == dict.fromkeys(ALL, "here") | after_a_power_cut | {name: "mine"}
+    (site.folder / name).unlink()
+    assert await site.place() == ALL
+
+
+async def test_an_edit_between_the_comparison_and_the_trash_is_a_loss(site, monkeypatch):
+    await site.create(".", WRITTEN)
+    await site.switch(moved=True)
+    edit_before("check", site, monkeypatch, {"late.env": "mine"})
+    await site.place()
+    (loss,) = losses.of(site.claim())
+    assert "'late.env'" in loss.cause
+    assert site.trashed()["late.env"] == "mine"
+
+
+@pytest.mark.parametrize(
+    ("source", "mounts", "replaced"),
+    [
+        ("data", [WRITTEN], ALL),
+        (".", [READ, {"subPath": "data"}], DATA),
+        (".", [WRITTEN, {"subPath": ".git/hooks"}], ALL - OWN | {".git/hooks/run"}),
+    ],
+)
+async def test_a_rewind_away_from_the_folder_spares_the_same(site, source, mounts, replaced):
+    await site.create(source, *mounts)
+    await site.switch()
+    await site.mark(site.bound(), dict.fromkeys((pv.INTO_FOLDER, pv.INTO_PARTS, pv.FROM_COPY)))
+
+    async def fill(new):
+        tree(Path(new.path()), dict.fromkeys(ALL, "old"))
+
+    await site.volumes.snapshots.replace(site.bound(), fill)
+    wanted = dict.fromkeys(ALL, "sent") | dict.fromkeys(replaced, "old")
+    assert files(Path(site.bound().path())) == wanted
+    assert ("'compose.yaml'" in site.note()) == (source == "." and WRITTEN in mounts)

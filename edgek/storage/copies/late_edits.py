@@ -1,0 +1,60 @@
+"""Recognizes the files that were edited in a folder after it was copied to the trash."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from edgek.storage.copies.listing import chunks_of, lstat
+from edgek.storage.copies.wire import Failed
+
+DRAFT = ".edgek-draft"  # starts the name of a file or directory that edgek is still writing
+_SECTOR_BYTES = 512
+
+
+@dataclass(frozen=True)
+class Guard:
+    folder: str
+    source: str  # has the files that replace the folder's
+    saved: Sequence[str]  # the folder's copies in the trash
+    since: float  # when the replacement was asked for
+
+    def check(self, path: str) -> None:
+        """Raise Failed if a file of the folder has new content that exists nowhere else."""
+        found = lstat(path)
+        if found is None or not stat.S_ISREG(found.st_mode) or found.st_ctime < self.since:
+            return
+        name = path.removeprefix(f"{self.folder}/")
+        if any(part.startswith(DRAFT) for part in name.split("/")):
+            return
+        copies = [f"{top}/{name}" for top in (*self.saved, self.source)]
+        if any(_has_size_and_time(copy, found) for copy in copies):
+            return
+        if not any(is_partial_copy(path, copy) for copy in copies):
+            raise Failed(
+                f"{name!r} was changed meanwhile, and the trash lacks that version",
+                "move that file out of the folder, and edgek goes on",
+            )
+
+
+def is_partial_copy(short: str, whole: str) -> bool:
+    """Return whether a file is what copying another may have left. After a power cut its end may
+    be missing, and any sector may hold zeros."""
+    if not all(found and stat.S_ISREG(found.st_mode) for found in map(lstat, (short, whole))):
+        return False
+    with open(short, "rb") as one, open(whole, "rb") as other:
+        return all(_is_equal_or_zeros(chunk, other.read(len(chunk))) for chunk in chunks_of(one))
+
+
+def _is_equal_or_zeros(chunk: bytes, wanted: bytes) -> bool:
+    if chunk == wanted:
+        return True
+    sectors = (slice(at, at + _SECTOR_BYTES) for at in range(0, len(chunk), _SECTOR_BYTES))
+    return all(chunk[sector] == wanted[sector] or not any(chunk[sector]) for sector in sectors)
+
+
+def _has_size_and_time(path: str, like: os.stat_result) -> bool:
+    found = lstat(path)
+    return bool(found and (found.st_size, found.st_mtime_ns) == (like.st_size, like.st_mtime_ns))
