@@ -50,7 +50,7 @@ def check(
     if not all(os.access(top, os.W_OK | os.X_OK) for top in tops or [nearest]):
         raise Failed("edgek may not write there", DENIED)
     for name, found in walk(folder, parts, spared):
-        if found.st_dev != device:
+        if found.st_dev != device and _is_other_file_system(f"{folder}/{name}"):
             raise Failed(f"{name!r} is on another file system", "unmount it")
         if not _may_replace(f"{folder}/{name}", found):
             raise Failed(f"edgek may not replace {name!r}", DENIED)
@@ -181,6 +181,20 @@ def walk(
 
 def _is_directory(path: str) -> bool:
     return bool((found := lstat(path)) and stat.S_ISDIR(found.st_mode))
+
+
+def _is_other_file_system(path: str) -> bool:
+    """Judge a path with another device number. On overlayfs, every file may have its layer's."""
+    return _is_directory(path) or _mount_id(path) != _mount_id(f"{os.path.dirname(path)}/")
+
+
+def _mount_id(path: str) -> str:
+    fd = os.open(path, os.O_PATH | os.O_NOFOLLOW)
+    try:
+        with open(f"/proc/self/fdinfo/{fd}") as lines:
+            return next(line for line in lines if line.startswith("mnt_id:"))
+    finally:
+        os.close(fd)
 
 
 def _are_files(*paths: str) -> bool:

@@ -79,3 +79,20 @@ def test_a_disk_that_is_too_small_or_mounted_inside_is_refused(tmp_path):
     with mounted(tree(tmp_path / "folder", {"a": ""}) / "disk", "ext4", "8M") as disk:
         assert "lacks the room" in work("check", disk, source, replaces=True)
         assert "another file system" in work("check", disk.parent, source, replaces=True)
+
+
+def test_a_file_on_overlayfs_is_refused_only_if_it_is_a_mount(tmp_path):
+    source = tree(tmp_path / "source", {"rows": "old"})
+    folder = tree(tmp_path / "folder", {"rows": "new"})
+    with mounted(tmp_path / "disk", "ext4", "8M") as disk:
+        for name in ("upper", "work"):
+            (disk / name).mkdir()
+        layers = f"lowerdir={folder},upperdir={disk}/upper,workdir={disk}/work,xino=off"
+        subprocess.run(["mount", "-t", "overlay", "-o", layers, "overlay", folder], check=True)
+        try:
+            assert (folder / "rows").stat().st_dev != folder.stat().st_dev
+            assert work("check", folder, source, replaces=True) == ""
+            subprocess.run(["mount", "--bind", source / "rows", folder / "rows"], check=True)
+            assert "another file system" in work("check", folder, source, replaces=True)
+        finally:
+            subprocess.run(["umount", "--recursive", folder], check=True)
