@@ -101,6 +101,13 @@ class Projects:
         below = os.path.realpath(self._config.manifests_dir / folder) + "/"
         return any(path.startswith(below) for one in self._built.values() for path in one.uses)
 
+    def definitions(self, head: str) -> list[str]:
+        """Return the files that can decide which objects a project has, and what those may do."""
+        inputs = self._built[head].inputs if head in self._built else {}
+        if os.path.basename(head) in KUSTOMIZATIONS:
+            return list(inputs)
+        return [path for path in inputs if path.endswith(("/.env", ".yaml", ".yml"))]
+
     def release(self) -> None:
         for name in self._built.keys() - self._watcher.due():
             self._built[name].manifests = ()

@@ -234,10 +234,34 @@ class FileDrop:
                 self._config, self._watching, self._wall, self._as_applied,
                 self._committer.has_level_4,
             )  # fmt: skip
-        if self._projects is None:
+        if self._projects is not None:
+            applied = name in self._index
+            found = await self._projects.resolve(name, found, applied=applied, parse=known is None)
+        return await self._guarded(name, found)
+
+    async def _guarded(self, name: str, found: Read) -> Read:
+        """Turn a change or removal of a linked file into an error, if a pod may have made it."""
+        applied = self._index.get(name)
+        before = applied.hash if applied and applied.hash else None
+        if found.changing or before == (found.seen.hash if found.seen else None):
             return found
-        applied = name in self._index
-        return await self._projects.resolve(name, found, applied=applied, parse=known is None)
+        directory = self._config.manifests_dir.absolute()
+        link = directory / name.partition("/")[0]
+        if not await trio.to_thread.run_sync(os.path.islink, link, limiter=self._thread):
+            return found
+        from edgek.filedrop import exposure
+
+        paths = [str(directory / name)]
+        if self._projects is not None:
+            paths += self._projects.definitions(name)
+        writer = await exposure.writer(self._config, self._store, paths)
+        if not writer:
+            return found
+        message = (
+            f"{name}: this change is not applied, because {writer}; its objects stay; check the "
+            f"files, copy them to a folder that no pod mounts, and point the link {link} there"
+        )
+        return Read(ManifestFile("", error=shown(message)))
 
     def _lost_head(self, name: str) -> str:
         """For a file without a kustomization beside it: the one whose objects are still there."""

@@ -10,6 +10,7 @@ from edgek.store.api import Create
 from tests.shell.filedrop.test_folder import busy, world  # noqa: F401
 from tests.shell.filedrop.test_task import directory, key, manifest, quick  # noqa: F401
 from tests.support.clients import needs, on_path  # noqa: F401
+from tests.support.mounting import mounting_pod
 from tests.support.prunekit import pod
 from tests.unit.cli.test_tree import write
 
@@ -214,3 +215,41 @@ async def test_an_upgrade_tells_of_compose_file_and_follows_it_at_the_next_chang
         await world.until(lambda: image() == "prod" and len(world.drop.status()) == 1)
         write(project, {"prod.yaml": "services: {web: {image: newer}}"})
         await world.until(lambda: image() == "newer")
+
+
+async def test_linked_files_that_a_pod_can_write_stay_as_they_were_applied(world, tmp_path):
+    site, link = tmp_path / "site", world.directory / "site"
+    text = "services: {app: {image: app, volumes: ['FOLDER:/site']}}".replace("FOLDER", str(site))
+    write(site, {"compose.yaml": text})
+    link.symlink_to(site)
+    app, refusal = ObjectKey("Deployment", "site", "app"), f"Deployment site/app can write {site}"
+    async with world.agent(DEADLINE_S):
+        await world.state_is("site/compose.yaml", "Applied")
+    before = world.store.get(app)
+    async with world.agent(DEADLINE_S):
+        await world.state_is("site/compose.yaml", "Applied")
+        write(site, {"compose.override.yaml": "services: {app: {pid: host}}"})
+        await says(world, "site/compose.yaml", refusal)
+        (site / "compose.override.yaml").unlink()
+        (site / "compose.yaml").unlink()
+        write(site, {"a.yaml": manifest("a")})
+        await says(world, "site/a.yaml", refusal)
+        await world.rest()
+        assert world.store.get(app) == before
+        assert not names(world)
+        write(tmp_path / "copy", {"compose.yaml": text, "a.yaml": manifest("a")})
+        (tmp_path / "link").symlink_to(tmp_path / "copy")
+        (tmp_path / "link").rename(link)
+        await world.value_is("a", "1")
+        await world.state_is("site/compose.yaml", "Applied")
+        assert world.store.get(app)["spec"] == before["spec"]
+
+
+@pytest.mark.parametrize(("mount", "read_only"), [("site/data", False), ("site", True)])
+async def test_a_mount_of_data_or_a_read_only_one_stops_nothing(world, tmp_path, mount, read_only):
+    write(tmp_path, {"site/pod.yaml": mounting_pod(tmp_path / mount, read_only=read_only)})
+    (world.directory / "site").symlink_to(tmp_path / "site")
+    async with world.agent(DEADLINE_S):
+        await world.state_is("site/pod.yaml", "Applied")
+        write(tmp_path, {"site/a.yaml": manifest("a")})
+        await world.value_is("a", "1")

@@ -1,0 +1,73 @@
+"""Finds linked files that a pod can write. Applying them would make that pod an administrator."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Collection, Sequence
+
+import trio
+
+from edgek.compose import needs
+from edgek.compose.trust import is_within, resolve_trusted
+from edgek.config import Config
+from edgek.node import grant_file
+from edgek.store.api import Store
+
+# Pods come last, so that a message names their workload.
+_USERS = ("Deployment", "StatefulSet", "DaemonSet", "CronJob", "Job", "Pod")
+_STORAGE = ("PersistentVolumeClaim", "PersistentVolume")
+_SUBORDINATE_IDS_START = 100_000
+
+
+async def writer(config: Config, store: Store, paths: Collection[str]) -> str:
+    """Say which workload can write one of the paths, or return "" if none can."""
+    claims = needs.claim_paths([doc for kind in _STORAGE for doc in store.list(kind).docs])
+    mounted: dict[str, str] = {}
+    for doc in (doc for kind in _USERS for doc in store.list(kind).docs):
+        if needs.pod_of(doc).get("nodeName", config.node_name) != config.node_name:
+            continue
+        meta = doc["metadata"]
+        for mount in needs.mounts([doc], claims):
+            if mount.is_writable and "\0" not in mount.path:
+                mounted.setdefault(mount.path, f"{doc['kind']} {meta['namespace']}/{meta['name']}")
+    if not mounted:
+        return ""
+    return await trio.to_thread.run_sync(_first_writer, config, mounted, paths)
+
+
+def _first_writer(config: Config, mounted: dict[str, str], paths: Collection[str]) -> str:
+    try:
+        entries = grant_file.read(config.grants_file)
+        granted = [entry.grant.name for entry in entries if entry.grant.type == "folder"]
+    except (OSError, ValueError):
+        granted = ["/"]  # Any folder may be granted.
+    for top, workload in mounted.items():
+        if any(_can_write(os.path.realpath(top), path, granted) for path in paths):
+            return f"{workload} can write {top}"
+    return ""
+
+
+def _can_write(top: str, path: str, granted: Sequence[str]) -> bool:
+    """Return whether a writable mount of `top` can change a file, or a link on the way to it."""
+    if not is_within(resolve_trusted(path, [top]), [top]):
+        return False
+    real = os.path.realpath(path)
+    places = (top, os.path.dirname(path), os.path.dirname(real), real)
+    inside = (place for place in map(os.path.realpath, places) if is_within(place, [top]))
+    return is_within(top, granted) or any(map(_is_open, inside))
+
+
+def _is_open(path: str) -> bool:
+    """Return whether the owner, mode or ACL of a path may let a container write without a grant."""
+    try:
+        status = os.stat(path)
+        if status.st_uid == os.geteuid() or status.st_uid >= _SUBORDINATE_IDS_START:
+            return True
+        if status.st_mode & stat.S_IWOTH:
+            return True
+        if not status.st_mode & stat.S_IWGRP:  # With an ACL, these bits are its mask.
+            return False
+        return status.st_gid == os.getegid() or "system.posix_acl_access" in os.listxattr(path)
+    except OSError:
+        return False
