@@ -84,6 +84,10 @@ class Consent:
         )
         return bool(self.guard.exposed_by(mounted | self._once_writable(self.guard.folder)))
 
+    def is_written_by_pod(self) -> bool:
+        """Return whether any pod is known to write here, whether of a Compose project or not."""
+        return self._cluster is not None and self.guard.is_exposed()
+
     def _lacks_reads(self) -> bool:
         return self._cluster is not None and not (self._record and self._record.has_reads)
 

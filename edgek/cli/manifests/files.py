@@ -16,7 +16,7 @@ import sys
 from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
 
 import click
 
@@ -131,25 +131,44 @@ def _form(file: str) -> str:
 def _built(file: str, form: str, warnings: list[FieldError] | None) -> list[Written]:
     """The objects of a kustomization or a Compose project. Raises Invalid or Failure."""
     from edgek.cli.manifests import compose
-    from edgek.sources import objects
-    from edgek.sources.tree import Tree, kustomization_in
 
     warnings = [] if warnings is None else warnings
     if form == _COMPOSE:
         return compose.read(file, read, warnings)
+    return _kustomized(file, warnings)
+
+
+def _kustomized(file: str, warnings: list[FieldError]) -> list[Written]:
+    """Build a kustomization, and ask about the parts that pods can write.
+
+    kustomize reads the files again by itself, so its output needs an agreement too."""
+    from edgek.sources import objects
+    from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in
+
     head = kustomization_in(file) or file
-    consent = trust.of_file(head)
-    if consent is None:
-        return objects.read(file, Tree(), warnings, objects.Options())
-    consent.check_recipe(head, read(head))
-    found = objects.read(file, Tree(opener=consent.guard.open), warnings, objects.Options())
-    consent.check_output(head, json.dumps([it.value for it in found]).encode())
+    own = trust.of_file(head)
+    consents = [own] if own else []
+
+    def open_part(path: str) -> BinaryIO:
+        consent = own if own and own.guard.is_exposed() else trust.of_part(path) or own
+        if consent is None:
+            return open(path, "rb")
+        if consent not in consents:
+            consents.append(consent)
+        if os.path.basename(path) in KUSTOMIZATIONS:
+            consent.check_recipe(path, read(path))
+        return consent.guard.open(path)
+
+    found = objects.read(file, Tree(opener=open_part), warnings, objects.Options())
+    for consent in consents:
+        consent.check_output(head, json.dumps([it.value for it in found]).encode())
     return found
 
 
-def _manifest(file: str, namespace: str = "") -> bytes:
-    """Read a plain manifest, and ask first if a pod may have written it. The `namespace` is given
-    if its objects are applied as they are. Raises Failure or Invalid."""
+def _manifest(file: str, namespace: str) -> bytes:
+    """Read a plain manifest, and ask first if a pod may have written it.
+
+    Raises Failure or Invalid."""
     from edgek.api.files.documents import read_all
 
     def docs() -> list[Any]:
@@ -417,6 +436,7 @@ def _base(
         return list(_run(str(path), values, place).objects)
     if not path.is_dir():
         raise Failure(f"{folder / OVERLAY}: base: {path} is not a folder")
+    trust.of_part(str(path / OVERLAY))  # A pod that can write the base could add this file.
     return _read_folder(path, warnings, depth + 1)
 
 
@@ -426,7 +446,10 @@ def _read_placed(file: str, warnings: list[FieldError] | None) -> list[Written]:
 
     if form := _form(file):
         return _built(file, form, warnings)
-    found = read_all(_manifest(file), file, warnings=warnings)
+    data = read(file)
+    if consent := trust.of_part(file) or trust.of_file(file):
+        consent.check_manifest(file, data, None)
+    found = read_all(data, file, warnings=warnings)
     return [Written(it.value, in_file(it.place, file)) for it in found]
 
 

@@ -123,6 +123,24 @@ def of_file(file: str) -> Consent | None:
     return _consents().get(folder)
 
 
+def of_part(file: str) -> Consent | None:
+    """Return the checks for a file of a kustomization or an overlay's base, if a pod can write it.
+
+    From then on, `of_file` returns them for all files of that folder."""
+    if click.get_current_context(silent=True) is None:
+        return None
+    folder = str(Path(file).absolute().parent)
+    consent = of_file(file)
+    if consent is None and (_is_granted(folder) or _is_open(folder)):
+        consent = _new(folder)
+    if consent is not None:
+        consent.guard.note_definition(file)
+        if consent.is_written_by_pod():
+            return _consents().setdefault(folder, consent)
+    real = os.path.realpath(file)
+    return of_part(real) if os.path.islink(file) and not os.path.islink(real) else None
+
+
 def open_file(file: str) -> BinaryIO:
     """Raises OSError, or Failure for a link that the person does not agree to."""
     consent = of_file(file)

@@ -16,6 +16,8 @@ from edgek.node import grant_file
 from tests.integration.cli.test_applications import names
 from tests.integration.cli.test_sources import config_map
 from tests.integration.cli.test_verbs import edgek as edgek
+from tests.support.clients import needs, on_path  # noqa: F401
+from tests.support.mounting import mounting_pod
 from tests.unit.cli.test_tree import write
 
 OVERRIDE = "compose.override.yaml"
@@ -209,3 +211,24 @@ async def test_a_claim_on_the_folder_exposes_it_even_when_nothing_else_is_left(s
     await site.invoke("delete", "deploy/app", "-n", "site")
     assert not names(edgek, "Deployment", "site")
     assert "privileged" in await site.refuses()
+
+
+@needs("kubectl")
+@pytest.mark.usefixtures("on_path")
+@pytest.mark.parametrize("recipe", ["kustomization.yaml", "overlay.yaml"])
+async def test_a_base_that_a_pod_can_write_takes_an_agreement(site, edgek, recipe):
+    prod = Site(edgek)
+    prod.folder = edgek.home / "prod"
+    site.write({"base/a.yaml": config_map("a"), "../pod.yaml": mounting_pod(site.folder)})
+    if recipe == "overlay.yaml":
+        prod.write({recipe: "base: ../site/base"})
+    else:
+        prod.write({recipe: "resources: [../site/base]"})
+        site.write({f"base/{recipe}": "resources: [a.yaml]"})
+    await prod.does("apply")  # A grant alone is no reason to ask.
+    await site.invoke("apply", "-f", str(edgek.home / "pod.yaml"))
+    for name in ("b", "c"):
+        site.write({"base/a.yaml": config_map(name)})
+        assert f"pods can write files of {site.folder}/base" in await prod.refuses()
+        await prod.does("apply", "--trust-files")
+        await prod.does("apply")
