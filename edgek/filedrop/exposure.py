@@ -22,9 +22,9 @@ _SUBORDINATE_IDS_START = 100_000
 
 async def writer(config: Config, store: Store, paths: Collection[str]) -> str:
     """Say which workload can write one of the paths, or return "" if none can."""
-    claims = needs.claim_paths([doc for kind in _STORAGE for doc in store.list(kind).docs])
+    claims = needs.claim_paths([dict(doc) for kind in _STORAGE for doc in store.list(kind).docs])
     mounted: dict[str, str] = {}
-    for doc in (doc for kind in _USERS for doc in store.list(kind).docs):
+    for doc in (dict(doc) for kind in _USERS for doc in store.list(kind).docs):
         if needs.pod_of(doc).get("nodeName", config.node_name) != config.node_name:
             continue
         meta = doc["metadata"]

@@ -95,7 +95,7 @@ class Consent:
         if all(need.kind in _READS for need in new):
             if self._lacks_reads():
                 self._unproven.update(new)  # `settle` follows before anything is shown or sent.
-            else:
+            elif self._cluster or self._verb != "validate":  # That verb hands nothing to a pod.
                 self._confirm(new)
         elif self._verb in _PREVIEWING:
             sys.stderr.write(printable(f"Warning: {self._described(new)}\n"))
@@ -104,13 +104,21 @@ class Consent:
 
     def _described(self, new: Iterable[Need]) -> str:
         lines = "".join(f"\n  {repr(str(need))[1:-1]}" for need in sorted(new))
+        if self._cluster is None:
+            return (
+                f"{self.guard.folder} is granted, and this command cannot list the pods that may "
+                f"write there. Its files ask to:{lines}"
+            )
         return f"pods can write files of {self.guard.folder}, which now ask to:{lines}"
 
     def _confirm(self, new: Iterable[Need]) -> None:
         if self._context.meta.get("edgek.trust_files"):
             return
         if not (sys.stdin and sys.stdin.isatty()):
-            raise Failure(self._described(new), "If you wrote that yourself, add --trust-files.")
+            hint = (
+                "If you wrote that yourself, add --trust-files. If not, remove it from the files."
+            )
+            raise Failure(self._described(new), hint)
         question = f"Warning: {self._described(new)}\nDid you write that, and agree?"
         if not click.confirm(printable(question), err=True):
             raise Failure("Nothing was changed.")

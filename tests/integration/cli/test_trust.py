@@ -232,3 +232,10 @@ async def test_a_base_that_a_pod_can_write_takes_an_agreement(site, edgek, recip
         assert f"pods can write files of {site.folder}/base" in await prod.refuses()
         await prod.does("apply", "--trust-files")
         await prod.does("apply")
+
+
+async def test_a_granted_project_is_validated_without_an_agent(site, edgek, monkeypatch):
+    await site.runs("volumes: ['./data:/data'], env_file: ../root.env, environment: [CLOUD_TOKEN]")
+    monkeypatch.setenv("EDGEK_SOCKET", str(edgek.home / "no.sock"))
+    await site.does("validate")
+    assert "cannot list the pods" in await site.refuses("render")
