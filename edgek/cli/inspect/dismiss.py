@@ -20,6 +20,7 @@ from edgek.cli.output import formats as output
 
 DISMISSED, LOSS_PREFIX = "edgek.dev/dismissed-at", "edgek.dev/loss-"
 FOLDER = "edgek.dev/folder"
+BEGINNING = 1  # the start of a loss that reaches back without limit
 TRIES_MAX = 5  # when a claim changes between reading and dismissing it
 
 
@@ -84,10 +85,10 @@ def _losses(claim: dict[str, Any]) -> list[str]:
     for name, text in (claim["metadata"].get("annotations") or {}).items():
         if name.startswith(LOSS_PREFIX):
             with suppress(KeyError, OSError, OverflowError, TypeError, ValueError):
-                ends = (
-                    datetime.fromtimestamp(json.loads(text)[k], UTC) for k in ("since", "until")
-                )
-                spans.append("from {:%FT%TZ} to {:%FT%TZ}".format(*ends))
+                loss = json.loads(text)
+                since, until = (datetime.fromtimestamp(loss[k], UTC) for k in ("since", "until"))
+                start = f"from {since:%FT%TZ} to" if loss["since"] > BEGINNING else "until"
+                spans.append(f"{start} {until:%FT%TZ}")
     return sorted(spans)
 
 

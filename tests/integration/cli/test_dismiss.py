@@ -23,6 +23,9 @@ async def test_it_prints_the_losses_that_it_accepts(edgek):  # noqa: F811
         "persistentvolumeclaim/data dismissed\n"
     )
     assert losses.of(await claim()) == []
+    unbounded = losses.Loss("a test", losses.BEGINNING, 180)
+    await edgek.world.store.commit(losses.report(await claim(), unbounded))
+    assert "any writes until 1970-01-01T00:03:00Z\n" in await edgek("dismiss", "pvc/data")
 
 
 def test_all_leaves_an_oscillating_claim_that_has_a_loss(monkeypatch, capsys):
