@@ -10,6 +10,7 @@ import subprocess
 import sys
 from ipaddress import IPv4Interface
 from pathlib import Path
+from types import SimpleNamespace
 
 import attrs
 import pytest
@@ -288,7 +289,7 @@ def test_without_findings_the_exit_code_is_0_even_if_something_was_not_checked(m
 def test_status_is_not_all_well_while_the_host_cannot_run_pods(changes, well, monkeypatch):
     board = HealthRegistry()
     board.report("runtime", ok=True)
-    report = Report(None, None, board)
+    report = Report(None, SimpleNamespace(presence=SimpleNamespace(behind=None)), board)
 
     def all_well(found):
         monkeypatch.setattr(rootless, "read", lambda *_: found)

@@ -89,7 +89,11 @@ class World:
         context = SimpleNamespace(
             config=SimpleNamespace(node_name=node), snapshot=bench.snapshot,
             store=SimpleNamespace(commit=commit, revision=lambda: 0),
-            cache=SimpleNamespace(attending=nullcontext, wait_revision=trio.sleep),
+            cache=SimpleNamespace(
+                attending=nullcontext,
+                wait_revision=trio.sleep,
+                wait_current=trio.lowlevel.checkpoint,
+            ),
             emit=nothing,
         )  # fmt: skip
         disks = SimpleNamespace(
