@@ -24,6 +24,7 @@ from edgek.runtime.podman.store.records import Record, Records
 
 _FILE = 1  # the type of a tar-split entry; the other type holds headers and padding
 _WHITEOUT = ".wh."
+_OPAQUE = ".wh..wh..opq"  # deletes what its folder had before
 _CHUNK_BYTES = 1 << 20
 
 
@@ -35,9 +36,9 @@ class _File(NamedTuple):
 def is_damaged(store: Records, layer: Record) -> bool:
     """Check a layer that was unpacked from an archive. Raises OSError if it cannot be read."""
     root, split = store.layer_files(layer["id"]), store.tar_split(layer["id"])
-    if not root.is_dir():
+    if not is_folder(root):
         return True
-    if not split.exists() or not layer.get("diff-digest", "").startswith("sha256:"):
+    if _status(split) is None or not layer.get("diff-digest", "").startswith("sha256:"):
         return False
     files, length = [], 0
     try:
@@ -50,12 +51,13 @@ def is_damaged(store: Records, layer: Record) -> bool:
     if length != layer.get("diff-size") or _has_detours(root, files):
         return False  # It has sparse files, or its paths do not say where the files are.
     sizes = {file.path: file.size for file in files}  # The last entry of a path counts.
-    is_plain = _is_plain(files)
+    is_ordered = store.driver != "vfs" or _is_ordered(files)
+    is_plain = is_ordered and _is_plain(files)
     for path, size in sizes.items():
         found = _size(root / path) if size else 0
         if found != size and (found is not None or is_plain):
             return True
-    if store.driver == "vfs" and is_short_copy(store, layer, sizes):
+    if store.driver == "vfs" and is_ordered and is_short_copy(store, layer, sizes):
         return True
     return is_plain and _digest(root, split) != layer["diff-digest"]
 
@@ -67,16 +69,29 @@ def is_short_copy(store: Records, layer: Record, own: Collection[str] = ()) -> b
     if not layer.get("parent"):
         return False
     root, parent = store.layer_files(layer["id"]), store.layer_files(layer["parent"])
-    for folder, subfolders, names in os.walk(root):
-        inside = Path(folder).relative_to(root)
-        subfolders[:] = [name for name in subfolders if not (parent / inside / name).is_symlink()]
-        for name in names:
-            copy, original = _regular(root / inside / name), _regular(parent / inside / name)
-            if copy is None or original is None or str(inside / name) in own:
+    folders = [""]
+    while folders:  # A boot waits for this, and pathlib would take most of the time.
+        folder = folders.pop()
+        originals = {entry.name: entry for entry in os.scandir(f"{parent}/{folder}")}
+        for copy in list(os.scandir(f"{root}/{folder}")):
+            original, path = originals.get(copy.name), folder + copy.name
+            if original is None or original.is_symlink() or copy.is_symlink():
                 continue
-            if copy.st_mtime_ns == original.st_mtime_ns and copy.st_size < original.st_size:
-                return True
+            if copy.is_dir() and original.is_dir():
+                folders.append(f"{path}/")
+            elif copy.is_file() and original.is_file() and path not in own:
+                new, old = copy.stat(), original.stat()
+                if new.st_mtime_ns == old.st_mtime_ns and new.st_size < old.st_size:
+                    return True
     return False
+
+
+def is_folder(path: Path) -> bool:
+    """Unlike `Path.is_dir` of Python 3.14, this raises OSError if the disk cannot be read."""
+    try:
+        return stat.S_ISDIR(os.stat(path).st_mode)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
 
 
 def _entries(split: Path) -> Iterator[_File | bytes]:
@@ -96,6 +111,24 @@ def _is_plain(files: Collection[_File]) -> bool:
     return len(paths) == len(files) and not any(f.size and _WHITEOUT in f.path for f in files)
 
 
+def _is_ordered(files: Collection[_File]) -> bool:
+    """Return whether no entry deletes, empties or replaces a folder after entries inside it.
+
+    vfs applies such an entry to the layer's own files too."""
+    filled: set[str] = set()
+    for file in files:
+        if not file.path:  # The root is never replaced.
+            continue
+        folder, name = os.path.split(file.path)
+        target = folder if name == _OPAQUE else os.path.join(folder, name.removeprefix(_WHITEOUT))
+        if target in filled:
+            return False
+        while folder not in filled:
+            filled.add(folder)
+            folder = os.path.dirname(folder)
+    return True
+
+
 def _has_detours(root: Path, files: Collection[_File]) -> bool:
     """Return whether a path leads through a link, or through a folder that a file has replaced."""
 
@@ -105,7 +138,8 @@ def _has_detours(root: Path, files: Collection[_File]) -> bool:
             return False
         if is_detour(os.path.dirname(folder)):
             return True
-        return os.path.lexists(root / folder) and not stat.S_ISDIR((root / folder).lstat().st_mode)
+        found = _status(root / folder)
+        return found is not None and not stat.S_ISDIR(found.st_mode)
 
     return any(is_detour(os.path.dirname(file.path)) for file in files)
 
@@ -124,13 +158,13 @@ def _digest(root: Path, split: Path) -> str:
 
 
 def _size(path: Path) -> int | None:
-    found = _regular(path)
-    return found.st_size if found else None
+    found = _status(path)
+    return found.st_size if found and stat.S_ISREG(found.st_mode) else None
 
 
-def _regular(path: Path) -> os.stat_result | None:
+def _status(path: Path) -> os.stat_result | None:
+    """Return None only for a path that is missing, and raise OSError for one that is unreadable."""
     try:
-        found = path.lstat()
+        return os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
         return None
-    return found if stat.S_ISREG(found.st_mode) else None

@@ -10,6 +10,7 @@ import base64
 import os
 from pathlib import Path
 
+from edgek.runtime.podman.store.layers import is_folder
 from edgek.runtime.podman.store.records import Records, chain
 from edgek.util import atomic
 
@@ -24,9 +25,9 @@ def restore(store: Records) -> set[str]:
     with store.locked():
         for id, below in _below(store).items():
             folder = store.layer_folder(id)
-            if folder.is_dir() and not _is_right(store, id, below):
+            if is_folder(folder) and not _is_right(store, id, below):
                 _restore(store, id, below)
-            if not folder.is_dir() or (below and not _text(folder / "lower")):
+            if not is_folder(folder) or (below and not _text(folder / "lower")):
                 lacking.add(id)
     return lacking
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import io
 import json
 import os
@@ -45,6 +46,7 @@ LAYERS = (
     layer("x=x", "folder/file=f", "folder=now a file"),
     layer("lib/a=a"),
     layer(".wh.gone=", "d/.wh..wh..opq=", "./d/y=y", "hard&d/y", "s=s", f"{'n' * 200}=n"),
+    layer("late/sub/file=f", "late/.wh..wh..opq="),
     layer("top=content"),
 )
 
@@ -78,6 +80,20 @@ def top(store):
 def test_unusual_layers_are_intact(store):
     assert check.find(store, idle=True)["layers"] == []
     assert len(os.listdir(store.folder("layers") / check.INTACT)) == len(LAYERS)
+
+
+@pytest.mark.parametrize("store", ["vfs"], indirect=True)
+def test_a_read_error_is_no_damage(store, monkeypatch):
+    lstat = os.lstat
+
+    def failing(path, **options):
+        if str(path).endswith("/lib"):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return lstat(path, **options)
+
+    monkeypatch.setattr(os, "lstat", failing)
+    assert check.find(store, idle=True)["layers"] == []
+    assert len(os.listdir(store.folder("layers") / check.INTACT)) < len(LAYERS)
 
 
 @pytest.mark.parametrize("left", [None, b"", b"con", bytes(7)])
