@@ -40,10 +40,11 @@ class Catalog:
         cache: Cache,
         runtime: Runtime,
         imported: Imported,
+        lost: Imported,
         event: Callable[[str, str, str], None],
     ) -> None:
         self._store, self._cache, self._runtime = store, cache, runtime
-        self._imported = imported
+        self._imported, self._lost = imported, lost
         self._event = event
         self.shared = Imported(imported.state_dir, SHARED)
 
@@ -137,6 +138,7 @@ class Catalog:
             await self._runtime.remove_image(stored)
         except RuntimeFailed:  # A container still uses the image.
             await self._runtime.untag(stored)
+        await self._lost.change(remove=[stored])
         await self._imported.change(remove=[stored])
         await self.shared.change(remove=[stored])
 

@@ -154,8 +154,8 @@ class Repair:
         if self._lost.names:
             problems.append(
                 f"These imported images were damaged and removed: {', '.join(self._lost.names)}. "
-                "Unless another host has them, import them again, or forget them with "
-                "`edgek image rm NAME`."
+                "Unless another host has them, import them again, or remove them from every "
+                "host with `edgek image rm NAME`."
             )
         if self._kept:
             problems.append(

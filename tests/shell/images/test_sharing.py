@@ -219,6 +219,17 @@ async def test_a_name_is_replaced_and_removed_everywhere(world, autojump_clock):
     assert not [call for host in hosts for call in host.runtime.calls if call.startswith("pull")]
 
 
+async def test_a_removed_name_is_no_longer_lost_on_any_host(world, autojump_clock):
+    a, b = await world.add("a", "b")
+    await b.load()
+    await rest()
+    await b.runtime.remove_image(APP)
+    await b.images.lost.change(add=[APP])
+    await a.verbs.remove("app:1")
+    await rest()
+    assert b.images.lost.names == ()
+
+
 async def test_a_short_name_means_the_image_that_was_imported_last(world, autojump_clock):
     a, b = await world.add("a", "b")
     for mark, name in enumerate(("localhost/app:1", "app:1", "localhost/app:1")):
