@@ -160,7 +160,12 @@ class Repair:
         if self._kept:
             problems.append(
                 f"These images are damaged but still in use: {', '.join(self._kept)}. "
-                "To have the images replaced, restart this host or import them again."
+                "They are removed when their containers stop, as at a restart of this host, and "
+                "come again from another host or their registry."
+            )
+        if imported := [name for name in self._kept if name in self._imported.names]:
+            problems.append(
+                f"Import these again first, since no registry is asked: {', '.join(imported)}."
             )
         if problems or "images" in self._health.parts:
             self._health.report(

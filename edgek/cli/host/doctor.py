@@ -125,7 +125,8 @@ def _ask_agent(socket: str) -> list[Finding]:
     timer = threading.Timer(ANSWER_S, client.abort)  # A doctor is needed most when it hangs.
     timer.start()
     try:
-        found = _verdict(cluster.get(client, "status"))
+        report = cluster.get(client, "status")
+        found = [*_damaged_images(report), *_verdict(report)]
         with suppress(Failure):  # Only an administrator may list the members.
             if packages.lacks_rsync(cluster.get(client, "membership")):
                 fix = packages.install_command([packages.RSYNC])
@@ -134,6 +135,14 @@ def _ask_agent(socket: str) -> list[Finding]:
     finally:
         timer.cancel()
         client.close()
+
+
+def _damaged_images(report: Doc) -> list[Finding]:
+    """Return a finding if the agent has found damaged images on this host."""
+    images = report.get("health", {}).get("images")
+    if images is None or images["ok"]:
+        return []
+    return [Finding("podman", WARNING, images["message"], ("edgek image ls",))]
 
 
 def _verdict(report: Doc) -> list[Finding]:

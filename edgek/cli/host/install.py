@@ -88,7 +88,7 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
         click.echo("dpkg lists another build as the package edgek. To correct that, run:")
         click.echo(f"  sudo apt install ./edgek_{__version__}_$(dpkg --print-architecture).deb")
     if has_systemd() and storage_driver.needs_conversion(STATE):
-        click.echo(f"{storage_driver.VFS} Run:\n  {storage_driver.CONVERT}")
+        click.echo(f"{storage_driver.VFS} Run: {storage_driver.CONVERT}")
     if packages.lacks_rsync(membership):
         click.echo(f"{packages.RSYNC_REASON} Run: {packages.install_command([packages.RSYNC])}")
     if packages.locate(packages.HAPROXY) is None:

@@ -147,6 +147,7 @@ def test_a_container_on_a_damaged_image_runs_until_the_image_is_imported_again(m
     shutil.rmtree(machine.store / "overlay-layers/edgek-intact-layers")  # as before an upgrade
     with machine.agent():
         eventually(lambda: f"still in use: {APP}" in machine.status())
+        assert "Import these again first" in machine.status()
         assert machine.container("web")["containerID"] == before
         machine.import_app()
         eventually(lambda: machine.reads_content("web"))

@@ -243,6 +243,15 @@ def test_it_is_not_all_well_while_the_cluster_is_unsettled(monkeypatch):
     assert done.output.startswith("WARNING cluster: The cluster is Unsettled: Node n2: unreachable")
 
 
+@pytest.mark.parametrize("ok", [True, False])
+def test_it_names_damaged_images_although_the_cluster_is_settled(monkeypatch, ok):
+    monkeypatch.setattr(facts, "gather", lambda _: WELL)
+    images = {"ok": ok, "message": "app:1 is damaged."}
+    report = {"settled": {"state": "Settled"}, "health": {"images": images}}
+    monkeypatch.setattr(Client, "get", lambda *_: report)
+    assert ("WARNING podman: app:1 is damaged." in CliRunner().invoke(doctor).output) is not ok
+
+
 def test_it_names_and_counts_the_causes_as_status_does(monkeypatch):
     monkeypatch.setattr(facts, "gather", lambda _: WELL)
     web = {"kind": "Deployment", "namespace": "shop", "name": "web", "reason": "no image"}
