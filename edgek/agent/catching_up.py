@@ -2,7 +2,7 @@
 
 `replication/backlog.py` decides it. The tasks read it as `snapshot.presence.behind`, or wait in
 `Cache.wait_current`. An empty file in the state directory exists from before the first replayed
-write until after the last.
+write that must not be acted on until after the last.
 """
 
 from __future__ import annotations

@@ -6,6 +6,10 @@ over, or that never existed. The agent must not act on those (`agent/catching_up
 A peer's Hello says how far the logs reach, and the node is behind until it has that much. If that
 took long, the peer has written more meanwhile. The node then sends a Ping, and also waits for what
 arrives before the Pong. Every release answers that.
+
+A node that loses its peer in the middle stays behind, because the rest may undo an edit that it has
+received. The exception is a backlog of that peer's own routine writes: any part of it is what the
+node would have if the link had failed a little later. So the survivor of a flapping peer goes on.
 """
 
 from __future__ import annotations
@@ -14,7 +18,7 @@ from collections.abc import Collection, Iterable
 from enum import Enum
 
 from edgek.classes import define
-from edgek.replication.foreign import ForeignWrite
+from edgek.replication.foreign import Absorb, Adopt, ForeignWrite
 from edgek.replication.session import Session
 from edgek.replication.streams import Streams
 from edgek.replication.wire import Ping, Pong
@@ -44,7 +48,8 @@ class Backlog:
         """`behind` is the state in which the agent starts."""
         self._streams = streams
         self._joining = behind is Behind.JOINING
-        self._partial = behind is not None  # The store has a part of the backlog.
+        self._partial = behind is not None  # The store has a part that it must not act on.
+        self._routine = True  # All that has arrived for the goals is one peer's routine work.
         self._goals: dict[str, _Goal] = {}  # by node id
         self._expected: Collection[str] = ()
         self._sole_member = False
@@ -57,6 +62,11 @@ class Backlog:
         if not self._streams.held and not self._goals.keys().isdisjoint(self._streams.sessions):
             return Behind.REPLAYING
         return Behind.INTERRUPTED if self._partial else None
+
+    @property
+    def must_finish(self) -> bool:
+        """Whether the node would stay behind if it stored what has arrived, and got no more."""
+        return self._partial or not self._routine
 
     def expect(self, peers: Collection[str], now: float, *, sole_member: bool) -> None:
         """Set the live peers whose streams will be opened again, and whether all others are
@@ -83,6 +93,11 @@ class Backlog:
         self.look(now)
         return ()
 
+    def receive(self, peer: str, writes: Iterable[ForeignWrite]) -> None:
+        """Examine a peer's writes before they are stored."""
+        if self._goals and not self.must_finish:
+            self._routine = all(self._is_routine(peer, write) for write in writes)
+
     def absorbed(self) -> None:
         """Record that a batch of a snapshot was stored, which moves no position."""
         if self._goals:
@@ -97,7 +112,7 @@ class Backlog:
         for peer, goal in list(self._goals.items()):
             session = linked.get(peer)
             if self._lacks(goal, session):
-                self._partial = self._partial or self._has_begun(goal)
+                self._partial = self._partial or (not self._routine and self._has_begun(goal))
                 # What a dead peer alone has is not part of the present for the others either.
                 is_lost = self._sole_member or (bool(linked) and peer not in self._expected)
                 if session is None and (is_lost or not self._partial):
@@ -113,6 +128,16 @@ class Backlog:
             is_complete = any(map(_has_written, linked.values()))
         if is_complete and not self._goals:
             self._joining = self._partial = False
+        if not self._goals:
+            self._routine = True
+
+    def _is_routine(self, peer: str, write: ForeignWrite) -> bool:
+        if not isinstance(write, Adopt):
+            return not isinstance(write, Absorb)
+        lacking = (origin for goal in self._goals.values() for origin in goal.end)
+        if not all(origin.startswith(f"{peer}.") for origin in lacking):
+            return False
+        return not any(self._streams.source.is_edit(entry) for _, entry in write.entries)
 
     def _lacks(self, goal: _Goal, session: Session | None) -> bool:
         """A peer's copy of a forked log can become shorter, and the goal then does too."""

@@ -196,6 +196,7 @@ class Exchange:
             session.end(error.message)
             self.woken.add(peer)
             raise
+        self.backlog.receive(peer, writes)
         return writes
 
     def next_bytes(self, peer: str, now: float) -> bytes:

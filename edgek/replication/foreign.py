@@ -196,6 +196,10 @@ class Source(Protocol):
         """Record contact with a peer whose copy of this node's log matches."""
         ...
 
+    def is_edit(self, entry: bytes) -> bool:
+        """Whether a log entry changes what users ask for, unlike a controller's routine work."""
+        ...
+
     def floor(self) -> int:
         """All dropped tombstones had incarnation numbers below this."""
         ...

@@ -352,7 +352,7 @@ class Replication:
         while data := await stream.receive_some(RECEIVE_BYTES):
             writes = self._exchange.receive(node_id, bytes(data), trio.current_time())
             self._wake_up()
-            if writes and self._follower is not None:
+            if writes and self._follower is not None and self._exchange.backlog.must_finish:
                 await self._follower.before_commit()
             while writes:
                 writes = await self._commit(node_id, writes)

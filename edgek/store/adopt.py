@@ -50,6 +50,7 @@ from edgek.replication.registers import (
     replaced_stamp,
     seen,
 )
+from edgek.store import authors
 from edgek.store.api import Adopted, Document, Event, EventType, Revision, Written
 from edgek.store.batch import Batch, Change, Live
 from edgek.store.documents import materialise
@@ -346,6 +347,16 @@ class _Touched:
             conflicts=tuple(self._conflicts),
             skewed=tuple(self._skewed),
         )
+
+
+def is_edit(data: bytes) -> bool:
+    """See `foreign.Source.is_edit`. A tombstone is none, because nothing undoes it."""
+    try:
+        entry = log.decode_entry(data)
+        delta = decode(entry.delta)
+        return isinstance(delta, Record) and authors.is_edit(decode_key(entry.key).kind, delta)
+    except (*_GARBAGE, struct.error):  # Its commit will report that.
+        return True
 
 
 def _check_origin(origin: str) -> bytes:

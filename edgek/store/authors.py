@@ -43,6 +43,13 @@ def register_for(writer: str, kind: str, record: Record, changed: Iterable[str])
     return f"{_BY}{writer.partition('/')[0]}/"
 
 
+def is_edit(kind: str, delta: Record) -> bool:
+    """Return whether a client or a file made that change, or it sets a user's object's spec."""
+    if any(name.startswith((_BY + CLIENT, _BY + FILE)) for name in delta.registers):
+        return True
+    return "spec" in delta.registers and is_user_object(kind, delta.value("spec"))
+
+
 def author_of(old: Record, new: Record) -> Author | None:
     """Return the newest write that `new` shows and `old` does not."""
     before = old.registers

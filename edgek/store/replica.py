@@ -18,7 +18,7 @@ from edgek.replication import log
 from edgek.replication.foreign import Cursor, ForeignStatus, Progress, SnapshotItem
 from edgek.replication.log import NOWHERE, Position
 from edgek.replication.registers import Conflict, Record, conflicts, decode_record
-from edgek.store import layout
+from edgek.store import adopt, layout
 from edgek.store.api import Document
 from edgek.store.batch import Live
 from edgek.store.core import Core
@@ -152,6 +152,9 @@ class ReplicaSide:
     def alone_from(self) -> int:
         """A lower bound on how much of this node's log other nodes had before this run."""
         return self._alone_from
+
+    def is_edit(self, entry: bytes) -> bool:
+        return adopt.is_edit(entry)
 
     def floor(self) -> int:
         """All dropped tombstones had incarnation numbers below this."""

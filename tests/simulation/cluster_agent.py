@@ -320,7 +320,7 @@ class Agent:
     def hold(self, *, commits: bool = False) -> None:
         """As `CatchingUp.show`, and with `commits` as its `before_commit`."""
         behind = self.exchange.backlog.behind
-        if behind and commits:
+        if behind and commits and self.exchange.backlog.must_finish:
             self.machine.behind = self.machine.behind or Behind.INTERRUPTED
         if behind is not self.cache.presence.behind:
             self.wake()

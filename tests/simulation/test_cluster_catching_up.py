@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import Object, ObjectKey
 from edgek.api.updates import group_of, update_of
 from edgek.cache.cache import Cache
 from edgek.replication.backlog import Behind
@@ -36,8 +36,11 @@ def whole_logs() -> Iterator[None]:
         yield
 
 
-def create(agent: Agent, kind: str, name: str, **body: object) -> str:
+def create(agent: Agent, kind: str, name: str, owner: Object | None = None, **body: object) -> str:
     meta = {"name": name, "namespace": "default"}
+    if owner is not None:
+        named = {"kind": owner.KIND, "name": owner.key.name, "uid": owner.metadata.uid}
+        meta["ownerReferences"] = [{"apiVersion": "v1", "controller": True, **named}]
     doc = _admit(agent, {"apiVersion": "v1", "kind": kind, "metadata": meta, **body}, None)
     (written,) = agent.commit(Create(ObjectKey(kind, "default", name), doc), who="person")
     return written.doc["metadata"]["uid"]
@@ -52,11 +55,11 @@ def delete_pod(agent: Agent, name: str) -> None:
     agent.commit(Delete(ObjectKey("Pod", "default", name)), who="person")
 
 
-def write_much(agent: Agent, name: str, seconds: int) -> None:
-    """Write what takes that long on the slow link."""
+def write_much(agent: Agent, name: str, seconds: int, owner: Object | None = None) -> None:
+    """Write what takes that long on the slow link. With `owner`, it is a controller's work."""
     for number in range(seconds // 5):
         text = agent.world.rng.randbytes(5 * BYTES_PER_S // 2).hex()
-        create(agent, "ConfigMap", f"{name}-{number}", data={"text": text})
+        create(agent, "ConfigMap", f"{name}-{number}", owner, data={"text": text})
 
 
 def until(world: ClusterWorld, holds) -> None:
@@ -180,6 +183,31 @@ def finished_update(seed: int) -> None:
 def test_a_host_acts_on_the_present(trial):
     for seed in seeds(2):
         trial(seed)
+
+
+@pytest.mark.parametrize("reboots", [False, True])
+def test_a_survivor_goes_on_if_its_peer_dies_while_sending_routine_writes(reboots):
+    world, source, holder, _ = _replicated(0)
+    for third in set(world.machines) - {source.name, holder.name}:
+        world.remove(world.machines[third], holder.agent)
+    world.net.run(30.0)
+    world.net.cut([source.place], [holder.place])
+    world.net.run(60.0)
+    node = source.agent.snapshot.find(ObjectKey("Node", "", source.name))
+    write_much(source.agent, "routine", 90, owner=node)
+    holder.bytes_per_s = BYTES_PER_S
+    world.heal_links()
+    until(world, lambda: holder.agent.store.get(ObjectKey("ConfigMap", "default", "routine-0")))
+    assert holder.agent.cache.presence.behind is Behind.REPLAYING
+    world.stop(source, power=True)
+    if reboots:
+        world.stop(holder, power=True)
+        world.start(holder)
+    world.net.run(60.0)
+    assert holder.agent.cache.presence.behind is None
+    assert not holder.containers
+    _do(holder, FORCE)
+    until(world, lambda: holder.containers)
 
 
 def test_a_slow_link_carries_no_entry_twice():

@@ -46,7 +46,8 @@ from edgek.replication.wire import (
     encode,
 )
 from edgek.store import replica as replica_module
-from edgek.store.api import Adopted, Create, Delete, PutStatus, Scale
+from edgek.store.api import Adopted, Create, Delete, PutStatus, Replace, Scale
+from edgek.store.authors import WRITER
 from edgek.store.layout import node_id
 from tests.fakes.store import MemoryStore
 
@@ -401,6 +402,26 @@ def test_half_a_backlog_is_the_present_only_among_peers_and_once_its_source_is_d
     assert backlog.behind is Behind.INTERRUPTED
     backlog.expect({THIRD}, node.now, sole_member=False)
     assert backlog.behind is None
+
+
+@pytest.mark.parametrize(
+    ("writer", "others", "behind"),
+    [
+        ("controller/node", {}, None),
+        ("client/edgek", {}, Behind.INTERRUPTED),
+        ("controller/node", {f"{THIRD}.1": At(1)}, Behind.INTERRUPTED),
+    ],
+)
+def test_only_one_peers_routine_writes_may_end_anywhere(node, other, writer, others, behind):
+    key = ObjectKey("Node", "", "n")
+    (made,) = other.commit_now([Create(key, {"spec": {}})])
+    token = WRITER.set(writer)
+    other.commit_now([Replace(key, {**made.doc, "spec": {"unschedulable": True}})])
+    WRITER.reset(token)
+    node.connect(positions={other.replica.origin: At(3), **others})
+    node.hear(entries_of(other))
+    node.exchange.disconnect(PEER, node.now)
+    assert node.exchange.backlog.behind is behind
 
 
 def test_half_a_snapshot_is_not_the_present(node):
