@@ -50,6 +50,10 @@ class CatchingUp:
         else:
             self._cache.set_behind(behind)
 
+    def show_peers(self, replaying: frozenset[str]) -> None:
+        """Tell the controllers which peers are catching up, so that they do their work."""
+        self._cache.set_replaying(replaying)
+
     async def before_commit(self) -> None:
         """Write the file if replayed history is about to be stored."""
         if self.behind is None:

@@ -40,8 +40,10 @@ _BEHIND = {
     ),
     Behind.INTERRUPTED: (
         "this host was interrupted while catching up. It runs the pods that it ran before, and "
-        "carries out no change until it has the rest. Bring another member back, or run "
-        "`edgek node remove HOST` for each that is gone for good"
+        "carries out no change, not even a promotion, until it has the rest. "
+        "Bring another member back, or run "
+        "`edgek node remove HOST --force` for each that is gone for good. This host then acts on "
+        "what it has, even an edit that was undone later, so apply your files here first"
     ),
 }
 

@@ -165,7 +165,15 @@ class Cache:
 
     def present(self, presence: NodeLiveness) -> None:
         """Apply `presence` to the Nodes, and notify readers of those that changed."""
-        self._present(evolve(presence, behind=self.presence.behind))
+        last = self.presence
+        self._present(evolve(presence, behind=last.behind, replaying=last.replaying))
+
+    def set_replaying(self, peers: frozenset[str]) -> None:
+        """Set the node ids of the peers that are catching up with this node."""
+        if peers != self.presence.replaying:
+            self._index.presence = evolve(self.presence, replaying=peers)
+            for listener in tuple(self._liveness_listeners):
+                listener(frozenset())
 
     def set_behind(self, behind: Behind | None) -> None:
         """Say why the snapshot shows history, or with None that it shows the present again."""
@@ -202,7 +210,7 @@ class Cache:
         """Call `listener(names)` when those nodes become unreachable or return.
 
         It is also called, possibly with no names, when this node becomes or stops being cut off
-        from most others, and when its store begins or ends catching up.
+        from most others, and when its store or a peer's begins or ends catching up.
         """
         self._liveness_listeners.append(listener)
         try:

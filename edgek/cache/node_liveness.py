@@ -76,6 +76,7 @@ class NodeLiveness:
     clock_set: float = field(default=0.0, eq=False)  # when the wall clock was last set, or 0
     stalls: bool = field(default=False, eq=False)  # membership expects a link to stall
     behind: Behind | None = None  # set by the cache while this node's store catches up
+    replaying: frozenset[str] = frozenset()  # likewise, the ids of the peers that catch up
 
     def stable_in_s(self, wait_s: float, now: float) -> float:
         """Return the seconds until the reachable members have been the same for `wait_s`."""

@@ -21,7 +21,7 @@ from edgek.classes import define
 from edgek.replication.foreign import Absorb, Adopt, ForeignWrite
 from edgek.replication.session import Session
 from edgek.replication.streams import Streams
-from edgek.replication.wire import Ping, Pong
+from edgek.replication.wire import At, Ping, Pong
 
 FRESH_S = 2.0  # Positions that are reached within this time still count as the present.
 NONCE = 0  # The pings that keep a stream alive carry the time instead.
@@ -51,6 +51,7 @@ class Backlog:
         self._partial = behind is not None  # The store has a part that it must not act on.
         self._routine = True  # All that has arrived for the goals is one peer's routine work.
         self._goals: dict[str, _Goal] = {}  # by node id
+        self._offered: dict[str, dict[str, int]] = {}  # the positions when each peer was met
         self._expected: Collection[str] = ()
         self._sole_member = False
 
@@ -68,6 +69,14 @@ class Backlog:
         """Whether the node would stay behind if it stored what has arrived, and got no more."""
         return self._partial or not self._routine
 
+    def replaying_peers(self) -> frozenset[str]:
+        """Return the ids of the peers that still lack what this node had when they met."""
+        for peer, offered in list(self._offered.items()):
+            session = self._streams.sessions.get(peer)
+            if session is None or self._has_received(session, offered):
+                del self._offered[peer]
+        return frozenset(self._offered)
+
     def expect(self, peers: Collection[str], now: float, *, sole_member: bool) -> None:
         """Set the live peers whose streams will be opened again, and whether all others are
         removed from the cluster."""
@@ -79,6 +88,7 @@ class Backlog:
         position = self._streams.source.position
         end = {o: at.seq for o, at in session.theirs.items() if at.seq > position(o).seq}
         self._goals[session.peer] = _Goal(now, {o: position(o).seq for o in end}, end)
+        self._offered[session.peer] = self._positions()
         self.look(now)
 
     def pong(self, session: Session, pong: Pong, now: float) -> Iterable[ForeignWrite]:
@@ -121,8 +131,7 @@ class Backlog:
                 del self._goals[peer]
                 is_complete = True
             elif not goal.pinged:
-                here = {o: at.seq for o, at in self._streams.source.positions().items()}
-                self._goals[peer] = _Goal(now, here, {}, pinged=True)
+                self._goals[peer] = _Goal(now, self._positions(), {}, pinged=True)
                 self._streams.say(session, Ping(NONCE))
         if self._joining:
             is_complete = any(map(_has_written, linked.values()))
@@ -130,6 +139,16 @@ class Backlog:
             self._joining = self._partial = False
         if not self._goals:
             self._routine = True
+
+    def _positions(self) -> dict[str, int]:
+        return {origin: at.seq for origin, at in self._streams.source.positions().items()}
+
+    def _has_received(self, session: Session, offered: dict[str, int]) -> bool:
+        position = self._streams.source.position
+        return all(
+            session.theirs.get(origin, At(0)).seq >= min(seq, position(origin).seq)
+            for origin, seq in offered.items()
+        )
 
     def _is_routine(self, peer: str, write: ForeignWrite) -> bool:
         if not isinstance(write, Adopt):

@@ -78,6 +78,7 @@ class Follower(Protocol):
     behind: Behind | None
 
     def show(self, behind: Behind | None) -> None: ...
+    def show_peers(self, replaying: frozenset[str]) -> None: ...
     async def before_commit(self) -> None: ...
 
 
@@ -429,6 +430,7 @@ class Replication:
         """Wake the stream writers and the timer. Call it after every call to the exchange."""
         if self._follower is not None:
             self._follower.show(self._exchange.backlog.behind)
+            self._follower.show_peers(self._exchange.backlog.replaying_peers())
         if self._exchange.current:
             self.current.set()
         for peer in self._exchange.woken:

@@ -319,6 +319,11 @@ class Agent:
 
     def hold(self, *, commits: bool = False) -> None:
         """As `CatchingUp.show`, and with `commits` as its `before_commit`."""
+        replaying = self.exchange.backlog.replaying_peers()
+        if replaying != self.cache.presence.replaying:
+            self.wake()
+            with self.waking:
+                self.cache.set_replaying(replaying)
         behind = self.exchange.backlog.behind
         if behind and commits and self.exchange.backlog.must_finish:
             self.machine.behind = self.machine.behind or Behind.INTERRUPTED
@@ -473,13 +478,14 @@ class Agent:
         dues = [
             d for d in (self.ownership.due(), self.lookout.due(), self.drift.due()) if d is not None
         ]
-        looks_at = self.view, self.exchange.current, self.exchange.linked
+        replaying = self.exchange.backlog.replaying_peers()
+        looks_at = self.view, self.exchange.current, self.exchange.linked, replaying
         if self._looked == looks_at and now < min(dues, default=math.inf):
             return
         self._looked = looks_at
         if self.exchange.current:
             self.ownership.catch_up(now)
-        self.ownership.see(eligible_owners(self.view, unable(self.snapshot)), now)
+        self.ownership.see(eligible_owners(self.view, unable(self.snapshot), replaying), now)
         if self.ownership.settle(now):
             for loop in self.loops:
                 loop.sync(now)

@@ -210,6 +210,21 @@ def test_a_survivor_goes_on_if_its_peer_dies_while_sending_routine_writes(reboot
     until(world, lambda: holder.containers)
 
 
+def test_a_healthy_host_does_the_controllers_work_of_one_that_catches_up():
+    world, _ = half_returned(0)
+    other, away = world.staying
+    before = len(other.containers)
+    for number in range(8):
+        labels = {"app": f"app-{number}"}
+        pod = {"nodeName": other.name, "containers": [{"name": "c", "image": "img:1"}]}
+        template = {"metadata": {"labels": labels}, "spec": pod}
+        spec = {"selector": {"matchLabels": labels}, "template": template}
+        create(other.agent, "Deployment", labels["app"], apiVersion="apps/v1", spec=spec)
+    until(world, lambda: len(other.containers) == before + 8)
+    assert away.agent.cache.presence.behind is Behind.REPLAYING
+    until(world, lambda: away.name in other.agent.ownership.members)
+
+
 def test_a_slow_link_carries_no_entry_twice():
     world = ClusterWorld(0, 2)
     other, away = world.staying

@@ -113,17 +113,20 @@ class Ownership:
         return self.owns(root_of(key, snapshot))
 
 
-def eligible_owners(view: View, unable: frozenset[str] = NOBODY) -> frozenset[str]:
+def eligible_owners(
+    view: View, unable: frozenset[str] = NOBODY, replaying: frozenset[str] = NOBODY
+) -> frozenset[str]:
     """Return the live members that may own keys, or none if this host was removed.
 
     Witnesses and restarting agents are excluded. So are members whose store rejects writes
-    (`unable`), unless that applies to all.
+    (`unable`) or is catching up (`replaying`, by node id), unless that applies to all.
     """
     if view.removed_by:
         return NOBODY
     idle = frozenset(p.name for p in view.peers.values() if p.witness or p.restarting)
     active = view.live - idle
-    return active - unable or active
+    paused = frozenset(p.name for p in view.peers.values() if p.node_id in replaying)
+    return active - unable - paused or active - unable or active
 
 
 def root_of(key: ObjectKey, snapshot: Snapshot) -> str:

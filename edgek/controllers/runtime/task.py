@@ -199,7 +199,8 @@ async def _follow_members(
         now = trio.current_time()
         if current is not None and current.is_set():
             ownership.catch_up(now)
-        if ownership.see(eligible_owners(membership.view, unable(cache.snapshot)), now):
+        owners = eligible_owners(membership.view, unable(cache.snapshot), cache.presence.replaying)
+        if ownership.see(owners, now):
             log.info("ownership.changed members=%s", ",".join(sorted(ownership.members)))
         if ownership.settle(now):
             for runner in tuple(runners):
