@@ -184,7 +184,7 @@ def _cluster(part: Part) -> list[str]:
     if members <= 1 and "replication" not in part:
         out = ["single node (to add a host, run edgek node add USER@HOST)"]
     else:
-        step = _sync_state(part.get("replication") or {})
+        step = _sync_state(part.get("replication") or {}, is_cut_off=live == 1 < members)
         out = [f"{live} of {counted(members, 'member')} live, {step}"]
     problem = (part.get("listener") or {}).get("problem")
     return [*out, *([problem] if problem else []), *_peer_troubles(part.get("replication") or {})]
@@ -221,7 +221,7 @@ def _fencing(part: Part) -> list[str]:
     return [*out, *(f"{p['identity']}: {p['words']}" for p in pods if not p.get("token"))]
 
 
-def _sync_state(part: Part) -> str:
+def _sync_state(part: Part, *, is_cut_off: bool) -> str:
     if part.get("reseedingFrom"):
         return f"the store is being rebuilt from {part['reseedingFrom']}"
     if part.get("behind"):
@@ -230,7 +230,7 @@ def _sync_state(part: Part) -> str:
         return f"{counted(part['lagging'], 'change')} still to send"
     if part.get("differing"):
         return f"the stores differ in {counted(part['differing'], 'object')}"
-    return "all stores in sync"
+    return "no other store to compare with" if is_cut_off else "all stores in sync"
 
 
 def _peer_troubles(part: Part) -> list[str]:

@@ -313,7 +313,8 @@ def test_a_status_gives_no_age_for_a_cause_whose_age_is_unknown():
 
 def test_a_status_counts_the_members_that_gossip_has_not_heard_from():
     cluster = {"gossip": {"counts": {"members": 1, "live": 1}}, "members": 3}
-    assert "1 of 3 members live" in "\n".join(lines(SAID | {"cluster": cluster}))
+    page = "\n".join(lines(SAID | {"cluster": cluster}))
+    assert "1 of 3 members live, no other store to compare with" in page
 
 
 def test_a_status_says_that_no_nameserver_is_known():
