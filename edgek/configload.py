@@ -431,8 +431,14 @@ def _check_encryption(values: Mapping[str, Any]) -> list[FieldError]:
 
 _RANGES: dict[tuple[float, float], tuple[str, ...]] = {
     (1, math.inf): (
-        "image_pulls_max", "container_log_bytes_max", "container_log_files_max", "podman_calls_max",
-        "body_bytes_max", "connections_max", "write_queue_max", "watch_buffer_events_max",
+        "image_pulls_max",
+        "container_log_bytes_max",
+        "container_log_files_max",
+        "podman_calls_max",
+        "body_bytes_max",
+        "connections_max",
+        "write_queue_max",
+        "watch_buffer_events_max",
     ),
     (0, math.inf): ("settle_s", "status_flush_s", "log_revisions_kept", "events_kept_max"),
     (0.001, math.inf): ("idle_timeout_s",),
@@ -442,6 +448,6 @@ _RANGES: dict[tuple[float, float], tuple[str, ...]] = {
     (1, 65535): ("ingress_http_port", "ingress_https_port"),
     (15_360, 131_072): ("ingress_header_bytes_max",),
     (0, 30): ("node_pod_prefix",),
-}  # fmt: skip
+}
 RESTART_BELIEVED_S_MAX = 600  # gossip believes nobody for longer (gossip/extension.py)
 _DEFAULTS = Config(node_name="defaults")

@@ -78,9 +78,17 @@ class Batch:
     ) -> Document:
         """The document to store. `old` is the stored one, if any. Raises as the chain does."""
         request = Request(
-            doc, old, self, self._config, subresource, apply,
-            validated=validated, home=self._home, rights=self._rights, tally=self._tally,
-        )  # fmt: skip
+            doc,
+            old,
+            self,
+            self._config,
+            subresource,
+            apply,
+            validated=validated,
+            home=self._home,
+            rights=self._rights,
+            tally=self._tally,
+        )
         request = await offload(partial(chain.run, request, chain.STEPS[:1]), doc, old)
         addresses = requests_addresses(request.doc)
         namespace = request.key.namespace

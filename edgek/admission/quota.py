@@ -32,9 +32,13 @@ ONE = Quantity.parse("1")
 COUNTED = tuple(kind for kind in KINDS.kinds if kind.namespaced and kind.cls is not Event)
 _OF_CLASS = ".storageclass.storage.k8s.io/"
 _COUNTED_BY_PLURAL = (
-    "services", "configmaps", "secrets", "persistentvolumeclaims", "replicationcontrollers",
+    "services",
+    "configmaps",
+    "secrets",
+    "persistentvolumeclaims",
+    "replicationcontrollers",
     "resourcequotas",
-)  # fmt: skip
+)
 _HINT = "`edgek describe quota` shows what is used; delete something or raise the quota"
 
 

@@ -265,11 +265,17 @@ class _Agent:
         config, trust, cache = self.config, self.trust, self.cache
         membership, health = self.membership, self.health
         peers = Peers(
-            config, trust, store, membership,
+            config,
+            trust,
+            store,
+            membership,
             roster=MemberAdmission(config, self.me, cache, store, self.allocations),
-            address=lambda: self.address.address, now=time.time,
-            interfaces=device_addresses, on_chosen=self.address.check, joined=self._wait_joined,
-        )  # fmt: skip
+            address=lambda: self.address.address,
+            now=time.time,
+            interfaces=device_addresses,
+            on_chosen=self.address.check,
+            joined=self._wait_joined,
+        )
         peers.dialer.listen_removed(membership.hear_removed)
         self.cluster = cluster = Cluster(
             config, trust, peers, store, cache, membership, self.address, health, self.tasks
@@ -280,24 +286,39 @@ class _Agent:
         self.tags = OnDemand(partial(self._build_checker, store))
         self.leases = leases = Leases(config, trust, peers, cache, membership, health)
         admin = ClusterAdmin(
-            config, trust, store, membership, peers, leases,
-            restart=infra.cancel_scope.cancel, now=time.time,
-        )  # fmt: skip
+            config,
+            trust,
+            store,
+            membership,
+            peers,
+            leases,
+            restart=infra.cancel_scope.cancel,
+            now=time.time,
+        )
         self.report = Report(store, cache, health, config.witness, cluster=cluster, fencing=leases)
         if config.network and not config.witness:
             await correct_stale_statuses(cache.snapshot, store, config.node_name, plugged())
         context = Context(
-            config, store, cache, self.pod_io, self.report.document, self.report.level,
-            cluster=admin, remote=peers.open_api,
+            config,
+            store,
+            cache,
+            self.pod_io,
+            self.report.document,
+            self.report.level,
+            cluster=admin,
+            remote=peers.open_api,
             replicas=lambda: self.report.pods.storage.replicas.built if self.report.pods else None,
             port_obstacle=lambda pod: it.foresee(pod) if (it := self.report.dataplane) else "",
             port=Port(trust, health, self._api_addresses),
-        )  # fmt: skip
+        )
         if not config.witness:
             context = evolve(
-                context, images=self._images, volumes=self._volumes, autoscaling=self._loops,
+                context,
+                images=self._images,
+                volumes=self._volumes,
+                autoscaling=self._loops,
                 tags=self.tags.get,
-            )  # fmt: skip
+            )
         self.context = context
         api = await infra.start(server.run, context)
         handlers: dict[str, Handler] = {
@@ -334,16 +355,29 @@ class _Agent:
             watch.listen(lambda _: self.health.nudge())
         jobs = OnDemand(partial(_certificate_jobs, workers))
         host = Host(
-            self.config, self.facts, self.health, lambda: self.address.address,
-            lambda: self.ipv6.address, lambda: self.devices.counts, self.me, self.allocations,
-            self.advertised_key, self.leases, lambda job, done: jobs.get().perform(job, done),
-            grants=lambda: self.grants.all, attached=lambda: self.devices.attached,
+            self.config,
+            self.facts,
+            self.health,
+            lambda: self.address.address,
+            lambda: self.ipv6.address,
+            lambda: self.devices.counts,
+            self.me,
+            self.allocations,
+            self.advertised_key,
+            self.leases,
+            lambda job, done: jobs.get().perform(job, done),
+            grants=lambda: self.grants.all,
+            attached=lambda: self.devices.attached,
             log_end=partial(log_end, self.config),
-        )  # fmt: skip
+        )
         run = partial(
-            runtime.run, later=controllers.later(host, self.cache), host=self.config.node_name,
-            membership=self.membership, settle_s=self.config.settle_s, current=self.cluster.current,
-        )  # fmt: skip
+            runtime.run,
+            later=controllers.later(host, self.cache),
+            host=self.config.node_name,
+            membership=self.membership,
+            settle_s=self.config.settle_s,
+            current=self.cluster.current,
+        )
         made = behaviours.controllers(host, defer=True)
         self.report.controllers = await workers.start(run, made, self.cache, store, time.time)
 
@@ -355,9 +389,16 @@ class _Agent:
         current = self.cluster.current
         wait = None if current is None else partial(self._may_announce, current)
         self.report.dataplane = await workers.start(
-            run_dataplane, config, cache, self.health, membership, wireguard, host_ports,
-            partial(self._wake, store), wait,
-        )  # fmt: skip
+            run_dataplane,
+            config,
+            cache,
+            self.health,
+            membership,
+            wireguard,
+            host_ports,
+            partial(self._wake, store),
+            wait,
+        )
         prefix = self.report.dataplane.ipv6_prefix
         self.report.dns = await workers.start(
             dns.run, config, cache, self.fdstore, membership, prefix, self.health
@@ -377,12 +418,20 @@ class _Agent:
             lambda: self.cluster.current,
         )
         run = partial(
-            podman.run, cluster=self.who.cluster_id, host_ip=lambda: self.address.address,
-            health_registry=self.health, helper=zygote, routing=report.dataplane,
-            leases=self.leases, hooks=HookRunner(zygote), left=read_left, devices=self.devices,
-            image_peers=image_peers, grants=self.grants,
+            podman.run,
+            cluster=self.who.cluster_id,
+            host_ip=lambda: self.address.address,
+            health_registry=self.health,
+            helper=zygote,
+            routing=report.dataplane,
+            leases=self.leases,
+            hooks=HookRunner(zygote),
+            left=read_left,
+            devices=self.devices,
+            image_peers=image_peers,
+            grants=self.grants,
             storage_peers=partial(transfers.connect_volumes, self.peers, self.membership),
-        )  # fmt: skip
+        )
         pods = await workers.start(run, config, store, self.cache, network, Prober(zygote))
         report.pods = self.pod_io.pods = pods
         self.pods_started.set()
@@ -399,9 +448,13 @@ class _Agent:
         from edgek.notifications.task import Sender
 
         return Sender(
-            self.cache, store, self.config.node_name,
-            lambda: behaviours.summary(self.cache.snapshot, time.time()), time.time, started,
-        )  # fmt: skip
+            self.cache,
+            store,
+            self.config.node_name,
+            lambda: behaviours.summary(self.cache.snapshot, time.time()),
+            time.time,
+            started,
+        )
 
     async def run_git_sources(self, store: LmdbStore) -> None:
         await self.cache.wait_for_any((KINDS.by_name["GitSource"].cls,))
@@ -426,9 +479,13 @@ class _Agent:
         from edgek.images.tags.registry import Registries
 
         return Checker(
-            self.cache, store, self.config.node_name, Registries(), time.time,
+            self.cache,
+            store,
+            self.config.node_name,
+            Registries(),
+            time.time,
             lambda: Imported(self.config.state_dir).names,
-        )  # fmt: skip
+        )
 
     async def run_backup_schedules(self, store: LmdbStore) -> None:
         await self.cache.wait_for_any((KINDS.by_name["BackupSchedule"].cls,))

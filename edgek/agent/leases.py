@@ -254,17 +254,26 @@ class Leases:
             "silentSeconds": round(status.silent_s, 1),
             "grants": {i: self._name(n) for i, n in status.grants.items()},
             "pods": [
-                {"identity": p.identity, "token": p.lease.token if p.lease else None,
-                 "words": p.explanation}
+                {
+                    "identity": p.identity,
+                    "token": p.lease.token if p.lease else None,
+                    "words": p.explanation,
+                }
                 for p in status.pods
             ],
-        }  # fmt: skip
+        }
 
     def _document(self) -> dict[str, Any]:
         fencing = self._fencing
         if fencing is None:
-            return {"epoch": 0, "voters": [], "joining": [], "leaseSeconds": self._config.lease_s,
-                    "changing": False, "advice": ""}  # fmt: skip
+            return {
+                "epoch": 0,
+                "voters": [],
+                "joining": [],
+                "leaseSeconds": self._config.lease_s,
+                "changing": False,
+                "advice": "",
+            }
         epoch = fencing.epoch
         return {
             "epoch": epoch.number,

@@ -24,4 +24,4 @@ __all__ = [
     "ReplicaSetSpec",
     "ReplicaSetStatus",
     "RollingUpdateDeployment",
-]  # fmt: skip
+]

@@ -100,9 +100,13 @@ def taken(workload: Workload, digests: Mapping[str, str], node: str) -> Workload
 
 
 def undone(
-    workload: Workload, stamp: str, node: str, failed: Mapping[str, list[str]], *,
+    workload: Workload,
+    stamp: str,
+    node: str,
+    failed: Mapping[str, list[str]],
+    *,
     is_update: bool = True,
-) -> Workload:  # fmt: skip
+) -> Workload:
     """Return the workload with the digests of the earlier revision that had this stamp."""
     old, keys = record_of(workload), keys_of(workload.template())
     others = {key: digest for key, digest in old.taken.items() if key not in keys.values()}

@@ -12,8 +12,15 @@ from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS, RESTORE, PolicyRollba
 from edgek.classes import frozen
 
 PHASES = (
-    "Waiting", "Fetching", "Stopping", "Switching", "Probation", "Reverting", "RolledBack", "Passed"
-)  # fmt: skip
+    "Waiting",
+    "Fetching",
+    "Stopping",
+    "Switching",
+    "Probation",
+    "Reverting",
+    "RolledBack",
+    "Passed",
+)
 WAITING, FETCHING, STOPPING, SWITCHING, PROBATION, REVERTING, ROLLED_BACK, PASSED = PHASES
 # On a member: the number of a passed attempt to roll back. The leader may add why it refuses.
 UNDO = f"{records.PREFIX}undo"

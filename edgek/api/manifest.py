@@ -156,7 +156,13 @@ def _twice(manifests: list[Manifest]) -> list[FieldError]:
             here = m.place.value("metadata.name")
             message = f"{m.key} is defined twice, first at {line}:{column}"
             errors.append(
-                FieldError("metadata.name", message, file=getattr(here, "file", ""), line=here[0],
-                           column=here[1], reason="FieldValueDuplicate")
-            )  # fmt: skip
+                FieldError(
+                    "metadata.name",
+                    message,
+                    file=getattr(here, "file", ""),
+                    line=here[0],
+                    column=here[1],
+                    reason="FieldValueDuplicate",
+                )
+            )
     return errors

@@ -11,6 +11,11 @@ from edgek.api.kinds.networkpolicy import (
 )
 
 __all__ = [
-    "IPBlock", "NetworkPolicy", "NetworkPolicyEgressRule", "NetworkPolicyIngressRule",
-    "NetworkPolicyPeer", "NetworkPolicyPort", "NetworkPolicySpec",
-]  # fmt: skip
+    "IPBlock",
+    "NetworkPolicy",
+    "NetworkPolicyEgressRule",
+    "NetworkPolicyIngressRule",
+    "NetworkPolicyPeer",
+    "NetworkPolicyPort",
+    "NetworkPolicySpec",
+]

@@ -8,6 +8,10 @@ from edgek.api.kinds.poddisruptionbudget import (
 from edgek.api.kinds.workloadpolicy import PolicyTarget, WorkloadPolicy, WorkloadPolicySpec
 
 __all__ = [
-    "PodDisruptionBudget", "PodDisruptionBudgetSpec", "PodDisruptionBudgetStatus", "PolicyTarget",
-    "WorkloadPolicy", "WorkloadPolicySpec",
-]  # fmt: skip
+    "PodDisruptionBudget",
+    "PodDisruptionBudgetSpec",
+    "PodDisruptionBudgetStatus",
+    "PolicyTarget",
+    "WorkloadPolicy",
+    "WorkloadPolicySpec",
+]

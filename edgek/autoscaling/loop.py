@@ -85,9 +85,16 @@ class Loop:
     def report(self, node: str) -> dict[str, Any]:
         current = self._history.replicas if self._history else None
         return report.document(
-            self.autoscaler, node, self._policy, self._demands, self._decision, current,
-            len(self._environment.pods()), self._action, self._series,
-        )  # fmt: skip
+            self.autoscaler,
+            node,
+            self._policy,
+            self._demands,
+            self._decision,
+            current,
+            len(self._environment.pods()),
+            self._action,
+            self._series,
+        )
 
     async def _step(self) -> None:
         snapshot, now = self._cache.snapshot, trio.current_time()
@@ -170,9 +177,11 @@ class Loop:
             self._history = decision.scaled(self._history, made.replicas, trio.current_time())
             self._refusal = None
             self._action = {
-                "time": times.epoch_to_wire(wall), "from": current, "to": made.replicas,
+                "time": times.epoch_to_wire(wall),
+                "from": current,
+                "to": made.replicas,
                 "message": event[2],
-            }  # fmt: skip
+            }
         elif error is not None and not isinstance(error, Conflict | NotFound):
             self._refusal = ("FailedUpdateScale", f"it cannot set the replicas: {error.message}")
             await self._write(autoscaler, was, [status.able(self._refusal), *conditions[1:]])

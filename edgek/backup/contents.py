@@ -35,9 +35,13 @@ async def contents(context: Context, members: Members) -> list[Document]:
         "created": times.epoch_to_wire(context.now()),
     }
     about = {
-        "header": header, "images": found_images, "volumes": found_volumes, "missing": missing,
-        "warnings": warnings, "volumeWarnings": not_saved,
-    }  # fmt: skip
+        "header": header,
+        "images": found_images,
+        "volumes": found_volumes,
+        "missing": missing,
+        "warnings": warnings,
+        "volumeWarnings": not_saved,
+    }
     ca = cluster_of(context).authority()
     keys = {"authority": {"certificate": ca.certificate.decode(), "key": ca.key.decode()}}
     return [about, keys, *docs]

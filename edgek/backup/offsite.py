@@ -90,8 +90,10 @@ async def _listed(context: Context, path: str, repository: str) -> tuple[Path, l
     storage = (await (await context.images()).runtime.info()).storage
     config = evolve(context.config, host_paths_exposed=())
     # A shared class's volumes can only be saved as a path, so only its records and trash are not.
-    classes = [(f"{at}/{MARKER}" if is_shared else at, is_shared)
-               for at, is_shared in local.directories().items()]  # fmt: skip
+    classes = [
+        (f"{at}/{MARKER}" if is_shared else at, is_shared)
+        for at, is_shared in local.directories().items()
+    ]
     absent = {m.point for m in found.tables.fstab if "noauto" not in m.options}
     absent -= {m.point for m in found.tables.host}  # An automount is in that table.
 

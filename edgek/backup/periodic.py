@@ -68,10 +68,20 @@ async def back_up(config: Config, folder: Folder) -> tuple[bool, str]:
     try:
         path = await trio.to_thread.run_sync(folder.next_path, abandon_on_cancel=True)
         argv = [
-            sys.executable, "-P", "-c", _PROGRAM, "--socket", str(config.socket), "backup",
-            str(path), "--partial", "--passphrase-file", config.backup_passphrase_file,
-            "--output=json", *(["--volumes", "--skip-static"] if config.backup_volumes else []),
-        ]  # fmt: skip
+            sys.executable,
+            "-P",
+            "-c",
+            _PROGRAM,
+            "--socket",
+            str(config.socket),
+            "backup",
+            str(path),
+            "--partial",
+            "--passphrase-file",
+            config.backup_passphrase_file,
+            "--output=json",
+            *(["--volumes", "--skip-static"] if config.backup_volumes else []),
+        ]
         # As a child of the agent, age would push the agent to its memory limit.
         async with open_zygote(config.exec_socket) as helper:
             code, output, errors = await helper.run_on_host(argv)

@@ -38,17 +38,28 @@ _SUSPENDED = ("BackupSchedule", "GitSource")  # They would save or change what i
 _RESUME = """-p '{"spec": {"suspend": false}}'"""
 _KEEP_STATUS = ("Namespace", "Service")  # A Service's status has its external address.
 _DROPPED_MARKS = (
-    *HOME_KEYS, pv.HOLD, pv.MOVE, pv.MOVE_CANCELLED, pv.MOVE_FAILED, pv.INTO_PARTS, pv.PLACING,
-    RESTORED_WITHOUT, pv.RESTORED_AT, pv.GRANT_AT, pv.PLACED,
-)  # fmt: skip
+    *HOME_KEYS,
+    pv.HOLD,
+    pv.MOVE,
+    pv.MOVE_CANCELLED,
+    pv.MOVE_FAILED,
+    pv.INTO_PARTS,
+    pv.PLACING,
+    RESTORED_WITHOUT,
+    pv.RESTORED_AT,
+    pv.GRANT_AT,
+    pv.PLACED,
+)
 _DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX)  # They are about the old cluster's volumes.
 _KEPT_META = ("name", "namespace", "generateName", "labels", "finalizers", "ownerReferences")
 # The cluster-wide objects that a namespace's objects may need, by the field that names them.
 _NAMED_BY = {
-    "StorageClass": "storageClassName", "PriorityClass": "priorityClassName",
-    "RuntimeClass": "runtimeClassName", "IngressClass": "ingressClassName",
+    "StorageClass": "storageClassName",
+    "PriorityClass": "priorityClassName",
+    "RuntimeClass": "runtimeClassName",
+    "IngressClass": "ingressClassName",
     "GatewayClass": "gatewayClassName",
-}  # fmt: skip
+}
 
 
 @define
@@ -269,9 +280,14 @@ def _portable(doc: Document, node: str) -> Document:
 
 
 def _for_folder(
-    plan: Plan, created: dict[ObjectKey, Document], key: ObjectKey, node: str, path: str,
-    default_class: str, is_free: bool,
-) -> None:  # fmt: skip
+    plan: Plan,
+    created: dict[ObjectKey, Document],
+    key: ObjectKey,
+    node: str,
+    path: str,
+    default_class: str,
+    is_free: bool,
+) -> None:
     """Turn a volume into a provisioned one whose files go to `path`. A hand-made one also comes
     back itself if its name `is_free`, so that its manifest still applies."""
     doc = created[key]
@@ -294,9 +310,12 @@ def _for_folder(
 
 
 def _note_waiting(
-    plan: Plan, created: dict[ObjectKey, Document], docs: Collection[Document], node: str,
+    plan: Plan,
+    created: dict[ObjectKey, Document],
+    docs: Collection[Document],
+    node: str,
     existing: Callable[[ObjectKey], Document | None],
-) -> None:  # fmt: skip
+) -> None:
     """Mark the workloads whose data the backup lacks, and name those that cannot run."""
     lacking = folders.lacking(docs)
     refs = (doc["spec"].get("claimRef") or {} for doc in plan.filled.values())
@@ -319,9 +338,14 @@ def _note_waiting(
 
 
 def _place_volume(
-    plan: Plan, created: dict[ObjectKey, Document], key: ObjectKey, node: str, has_data: bool,
-    directory: Callable[[str], str], token: str,
-) -> None:  # fmt: skip
+    plan: Plan,
+    created: dict[ObjectKey, Document],
+    key: ObjectKey,
+    node: str,
+    has_data: bool,
+    directory: Callable[[str], str],
+    token: str,
+) -> None:
     """Bind a volume to this node if it has data here, or never had any. Any other stays on its
     node, and is marked so that it is never replaced by an empty directory."""
     doc = created[key]

@@ -18,9 +18,14 @@ _FREE = """-p '{"spec":{"claimRef":{"uid":null}}}'"""
 
 
 async def keep(
-    docs: list[Document], snapshot: Snapshot, has_files: Callable[[str], Awaitable[bool]], *,
-    namespace: str, node: str, moves: Mapping[str, str],
-) -> tuple[list[Document], list[str]]:  # fmt: skip
+    docs: list[Document],
+    snapshot: Snapshot,
+    has_files: Callable[[str], Awaitable[bool]],
+    *,
+    namespace: str,
+    node: str,
+    moves: Mapping[str, str],
+) -> tuple[list[Document], list[str]]:
     """Return the objects with each such claim unbound and without its volumes, and the warnings."""
     warnings = []
     for doc in [d for d in docs if key_of(d)[:2] == (pvc.PersistentVolumeClaim.KIND, namespace)]:

@@ -37,8 +37,11 @@ def _described(cluster: str, schedule: str | None, point: layout.Point) -> Docum
     """A point is `own` if this cluster has made it, by the schedule if one is named."""
     saved = point.saved
     return {
-        "id": saved.id, "time": times.epoch_to_wire(saved.time), "cluster": saved.get("cluster"),
-        "schedule": saved.get("schedule"), "complete": point.complete,
+        "id": saved.id,
+        "time": times.epoch_to_wire(saved.time),
+        "cluster": saved.get("cluster"),
+        "schedule": saved.get("schedule"),
+        "complete": point.complete,
         "own": saved.get("cluster") == cluster and schedule in (None, saved.get("schedule")),
         "leftOut": [*map(unquote, saved.all("without"))],
         "notCrashConsistent": [*map(unquote, saved.all("inconsistent"))],
@@ -47,4 +50,4 @@ def _described(cluster: str, schedule: str | None, point: layout.Point) -> Docum
             f"{tag}s": [{tag: p.get(tag), "snapshot": p.id} for p in point.parts if p.get(tag)]
             for tag in ("claim", "image", "path")
         },
-    }  # fmt: skip
+    }

@@ -53,10 +53,17 @@ def reading() -> Iterator[None]:
 
 
 async def objects(
-    context: Context, docs: list[Document], *, namespace: str, staged: Mapping[str, str],
-    saved_images: Sequence[Document], certificate: bytes, moves: Mapping[str, str],
-    backups: Mapping[str, str] | None = None, dry_run: bool = False,
-) -> Document:  # fmt: skip
+    context: Context,
+    docs: list[Document],
+    *,
+    namespace: str,
+    staged: Mapping[str, str],
+    saved_images: Sequence[Document],
+    certificate: bytes,
+    moves: Mapping[str, str],
+    backups: Mapping[str, str] | None = None,
+    dry_run: bool = False,
+) -> Document:
     """Restore a namespace, or with "" everything. `staged` has the names of the unpacked copies of
     the volumes that have data, and `certificate` is that of the backup's CA. With `backups`, which
     names each volume's source, the answer says what an earlier attempt has `begun`."""
@@ -65,9 +72,13 @@ async def objects(
         if not namespace:
             require_empty(context)
         docs, kept = await released.keep(
-            docs, context.cache.snapshot, partial(_has_files, local), namespace=namespace,
-            node=context.config.node_name, moves=moves,
-        )  # fmt: skip
+            docs,
+            context.cache.snapshot,
+            partial(_has_files, local),
+            namespace=namespace,
+            node=context.config.node_name,
+            moves=moves,
+        )
         plan = _plan(context, docs, namespace, staged, moves, local)
         plan.warnings += kept
         await _check_targets(plan, local, context.config.node_name)
@@ -116,10 +127,17 @@ def _plan(
         return local.class_directory(found)
 
     return planning.make(
-        docs, node=context.config.node_name, namespace=namespace, with_data=staged,
-        existing=context.store.get, directory=directory, token=str(uuid.uuid4()), moves=moves,
-        default_class=claims.default_class(context.cache.snapshot), now=context.now(),
-    )  # fmt: skip
+        docs,
+        node=context.config.node_name,
+        namespace=namespace,
+        with_data=staged,
+        existing=context.store.get,
+        directory=directory,
+        token=str(uuid.uuid4()),
+        moves=moves,
+        default_class=claims.default_class(context.cache.snapshot),
+        now=context.now(),
+    )
 
 
 async def _has_files(local: NodeVolumes, path: str) -> bool:
@@ -180,12 +198,14 @@ def _access(context: Context, plan: Plan, namespace: str) -> Document:
         write.key.name: subjects
         for write in plan.writes
         if namespace and write.key.kind == "RoleBinding"
-        if (subjects := [
-            f"{each['kind'].lower()} {each['name']}"
-            for each in write.doc.get("subjects", ())
-            if each["kind"] != "ServiceAccount"
-        ])
-    }  # fmt: skip
+        if (
+            subjects := [
+                f"{each['kind'].lower()} {each['name']}"
+                for each in write.doc.get("subjects", ())
+                if each["kind"] != "ServiceAccount"
+            ]
+        )
+    }
     return {"users": users, "bindings": bindings}
 
 

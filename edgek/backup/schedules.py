@@ -108,9 +108,14 @@ class _Source(NamedTuple):
 
 class _Leader:
     def __init__(
-        self, me: str, store: Store, cache: Cache, hosts: Hosts, wall: Callable[[], float],
+        self,
+        me: str,
+        store: Store,
+        cache: Cache,
+        hosts: Hosts,
+        wall: Callable[[], float],
         schedule: BackupSchedule,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._me, self._store, self._cache, self._hosts, self._wall = me, store, cache, hosts, wall
         self._schedule = schedule
 
@@ -123,10 +128,15 @@ class _Leader:
                 if (requested := self._schedule.is_requested()) or self._left_s() <= 0:
                     meta, problems = self._schedule.metadata, self._schedule.status.problems
                     await self._report(
-                        phase=RUNNING, start_time=self._now(), requested=requested, sent=(),
-                        point=None, problems=() if requested else problems,
-                        request=meta.annotations.get(RUN), observed_generation=meta.generation,
-                    )  # fmt: skip
+                        phase=RUNNING,
+                        start_time=self._now(),
+                        requested=requested,
+                        sent=(),
+                        point=None,
+                        problems=() if requested else problems,
+                        request=meta.annotations.get(RUN),
+                        observed_generation=meta.generation,
+                    )
                 if self._schedule.status.phase != SUCCEEDED:
                     await self._attempt()
                 failed = self._schedule.status.phase == FAILED

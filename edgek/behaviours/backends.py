@@ -252,9 +252,14 @@ def selector_remedy(service: Service, snapshot: Snapshot) -> str:
 
 
 def _closed(
-    service: Service, ports: Ports, routed: bool, pods: Sequence[Pod], ready: Sequence[Pod],
-    snapshot: Snapshot, now: float,
-) -> Settled:  # fmt: skip
+    service: Service,
+    ports: Ports,
+    routed: bool,
+    pods: Sequence[Pod],
+    ready: Sequence[Pod],
+    snapshot: Snapshot,
+    now: float,
+) -> Settled:
     """Judge a Service whose ready pods answer on none of these ports.
 
     A pod without a readiness probe is ready before it listens. It gets as long as a pod that is not

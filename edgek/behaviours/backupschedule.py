@@ -87,7 +87,10 @@ def _loop(schedule: BackupSchedule, _snapshot: Snapshot, _now: float) -> Control
 
 
 BACKUP_SCHEDULE = Behaviour(
-    kind=BackupSchedule, settled=_settled, why=_why, loop=_loop,
+    kind=BackupSchedule,
+    settled=_settled,
+    why=_why,
+    loop=_loop,
     controllers=lambda host: [home.controller(BackupSchedule, host.config.node_name)],
     columns=(
         NAME,
@@ -98,4 +101,4 @@ BACKUP_SCHEDULE = Behaviour(
         Column("Last Success", at("status", "lastSuccessTime")),
         AGE,
     ),
-)  # fmt: skip
+)

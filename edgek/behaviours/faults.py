@@ -72,9 +72,14 @@ def _is_judged(workload: Workload, update: Update) -> bool:
 
 
 def _fault(
-    pod: Pod, closed: str, since: float, own_since: float, deadline_s: float, snapshot: Snapshot,
+    pod: Pod,
+    closed: str,
+    since: float,
+    own_since: float,
+    deadline_s: float,
+    snapshot: Snapshot,
     now: float,
-) -> tuple[float, str]:  # fmt: skip
+) -> tuple[float, str]:
     """Return the seconds until the pod has failed by its template's fault, and that fault.
     `closed` says that it has no health check, and that its published ports do not answer. A run
     that began before `own_since` may have ended because another member of its group was down."""

@@ -244,21 +244,34 @@ _COLUMNS = {
     ),
 }
 GATEWAY_CLASS = Behaviour(
-    kind=GatewayClass, columns=(NAME, *_COLUMNS[GatewayClass.KIND], AGE), describe=_describe,
+    kind=GatewayClass,
+    columns=(NAME, *_COLUMNS[GatewayClass.KIND], AGE),
+    describe=_describe,
     controllers=lambda host: [controllers.CLASSES],
-)  # fmt: skip
+)
 GATEWAY = Behaviour(
-    kind=Gateway, columns=(NAME, *_COLUMNS[Gateway.KIND], AGE), describe=_describe,
-    controllers=lambda host: [controllers.GATEWAYS], settled=_gateway_settled, why=_gateway_why,
-)  # fmt: skip
+    kind=Gateway,
+    columns=(NAME, *_COLUMNS[Gateway.KIND], AGE),
+    describe=_describe,
+    controllers=lambda host: [controllers.GATEWAYS],
+    settled=_gateway_settled,
+    why=_gateway_why,
+)
 HTTP_ROUTE = Behaviour(
-    kind=HTTPRoute, columns=(NAME, *_COLUMNS[HTTPRoute.KIND], AGE), describe=_describe,
-    controllers=lambda host: [controllers.ROUTES], settled=_route_settled, why=_route_why,
-)  # fmt: skip
+    kind=HTTPRoute,
+    columns=(NAME, *_COLUMNS[HTTPRoute.KIND], AGE),
+    describe=_describe,
+    controllers=lambda host: [controllers.ROUTES],
+    settled=_route_settled,
+    why=_route_why,
+)
 BACKEND_TLS_POLICY = Behaviour(
-    kind=BackendTLSPolicy, columns=(NAME, *_COLUMNS[BackendTLSPolicy.KIND], AGE),
-    describe=_describe, controllers=lambda host: [controllers.POLICIES], settled=_policy_settled,
-)  # fmt: skip
+    kind=BackendTLSPolicy,
+    columns=(NAME, *_COLUMNS[BackendTLSPolicy.KIND], AGE),
+    describe=_describe,
+    controllers=lambda host: [controllers.POLICIES],
+    settled=_policy_settled,
+)
 _FROM = _listed("From", "spec", "from", "namespace", "kind")
 _TO = _listed("To", "spec", "to", "kind", "name")
 REFERENCE_GRANT = Behaviour(kind=ReferenceGrant, columns=(NAME, _FROM, _TO, AGE))

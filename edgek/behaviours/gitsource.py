@@ -73,10 +73,12 @@ def presented(doc: Document, snapshot: Snapshot) -> Document:
     if source is None or not (away := snapshot.presence.away.get(home.home_of(source, snapshot))):
         return doc
     ready = {
-        "type": READY, "status": "Unknown", "reason": HOME_AWAY,
+        "type": READY,
+        "status": "Unknown",
+        "reason": HOME_AWAY,
         "message": home.waiting(source, snapshot),
         "lastTransitionTime": times.epoch_to_wire(away.since),
-    }  # fmt: skip
+    }
     return {**doc, "status": {**doc.get("status", {}), "conditions": [ready]}}
 
 
@@ -104,7 +106,10 @@ def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:
 
 
 GIT_SOURCE: Behaviour = Behaviour(
-    kind=GitSource, settled=_settled, why=_why, describe=_describe,
+    kind=GitSource,
+    settled=_settled,
+    why=_why,
+    describe=_describe,
     controllers=lambda host: [home.controller(GitSource, host.config.node_name)],
     columns=(
         NAME,
@@ -114,4 +119,4 @@ GIT_SOURCE: Behaviour = Behaviour(
         Column("Status", _state),
         AGE,
     ),
-)  # fmt: skip
+)

@@ -29,9 +29,13 @@ Problems = Mapping[tuple[ObjectKey, str], str]  # why the check of a workload's 
 
 
 def item(
-    workload: Workload, snapshot: Snapshot, now: float, problems: Problems | None, *,
+    workload: Workload,
+    snapshot: Snapshot,
+    now: float,
+    problems: Problems | None,
+    *,
     named: bool = False,
-) -> Document:  # fmt: skip
+) -> Document:
     """Without `problems`, those of the last scheduled check are shown. `named` is as for `take`."""
     key, known, newer = workload.key, offers.known(workload), offers.of(workload, failed=True)
     record, due = digests.record_of(workload), offers.of(workload, failed=named)
@@ -54,10 +58,13 @@ def item(
         entry: dict[str, object] = {"image": image, "running": running, "problem": problem}
         if image in newer or (image in failed and failed[image] == offer.digest):
             entry |= {
-                "offered": offer.version or _short(offer.digest), "digest": offer.digest,
-                "age": human(max(0, int(now - offer.seen))), "seen": offer.seen,
-                "size": binary_size(offer.size) if offer.size else "", "sizeBytes": offer.size,
-            }  # fmt: skip
+                "offered": offer.version or _short(offer.digest),
+                "digest": offer.digest,
+                "age": human(max(0, int(now - offer.seen))),
+                "seen": offer.seen,
+                "size": binary_size(offer.size) if offer.size else "",
+                "sizeBytes": offer.size,
+            }
         images.append(entry)
     state, message = _progress(workload, snapshot, now)
     update = update_of(workload)
@@ -79,9 +86,15 @@ def item(
         if update.data or (update.group and update.group.claims):
             notes.append(f"`{command('why', key)}` says what became of the data")
     return {
-        "namespace": key.namespace, "kind": key.kind, "name": key.name, "state": state or "Current",
-        "message": message, "notes": notes, "images": images, "checked": problems is not None,
-    }  # fmt: skip
+        "namespace": key.namespace,
+        "kind": key.kind,
+        "name": key.name,
+        "state": state or "Current",
+        "message": message,
+        "notes": notes,
+        "images": images,
+        "checked": problems is not None,
+    }
 
 
 def _progress(workload: Workload, snapshot: Snapshot, now: float) -> tuple[str, str]:

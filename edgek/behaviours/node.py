@@ -71,9 +71,17 @@ _PRESSURES = {
 
 def _controllers(host: Host) -> Iterator[Controller]:
     yield make(
-        host.config, host.facts, host.health, host.address, host.me, host.allocations,
-        devices=host.devices, ipv6=host.ipv6, attached=host.attached, grants=host.grants,
-    )  # fmt: skip
+        host.config,
+        host.facts,
+        host.health,
+        host.address,
+        host.me,
+        host.allocations,
+        devices=host.devices,
+        ipv6=host.ipv6,
+        attached=host.attached,
+        grants=host.grants,
+    )
     yield disk_pressure.make(host.config.node_name)
 
 
@@ -235,10 +243,14 @@ def _node_pods(page: Page, doc: Document, reader: Reader, now: float) -> None:
     for other in reader.list("Pod").docs:
         if (other.get("spec") or {}).get("nodeName") == doc["metadata"]["name"]:
             meta = other["metadata"]
-            rows.append((
-                meta.get("namespace", ""), meta["name"], pod_status(other),
-                age(meta.get("creationTimestamp"), now),
-            ))  # fmt: skip
+            rows.append(
+                (
+                    meta.get("namespace", ""),
+                    meta["name"],
+                    pod_status(other),
+                    age(meta.get("creationTimestamp"), now),
+                )
+            )
     page.table(f"Pods ({len(rows)} in total)", ("Namespace", "Name", "Status", "Age"), rows)
 
 

@@ -89,11 +89,19 @@ RESTART_QUIET_S = 600.0  # The loop is over once the container has run for this 
 EARLY_QUIET_S = 20.0  # Before its third crash, this or twice its last run is enough.
 STATUS_LAG_S = 5.0  # A container's start can be this much older than the status that reports it.
 # Waiting reasons that retrying alone does not fix.
-STUCK_WAITING = frozenset((
-    "CrashLoopBackOff", "ImagePullBackOff", "ErrImagePull", "ErrImageNeverPull",
-    "InvalidImageName", "CreateContainerConfigError", "CreateContainerError",
-    "RunContainerError", "ContainerCannotRun",
-))  # fmt: skip
+STUCK_WAITING = frozenset(
+    (
+        "CrashLoopBackOff",
+        "ImagePullBackOff",
+        "ErrImagePull",
+        "ErrImageNeverPull",
+        "InvalidImageName",
+        "CreateContainerConfigError",
+        "CreateContainerError",
+        "RunContainerError",
+        "ContainerCannotRun",
+    )
+)
 MESSAGE_CHARS_MAX = 300  # of a termination message or a waiting message
 NODES_SHOWN_MAX = 5  # nodes listed with their scores or readiness
 POLICIES_SHOWN_MAX = 3  # policies listed for one pod

@@ -18,9 +18,12 @@ from edgek.printers.tables import AGE, NAME, Cell, Column, at
 from edgek.store.api import Document
 
 _BOUNDS = {
-    "Min": "min", "Max": "max", "Default Request": "defaultRequest", "Default Limit": "default",
+    "Min": "min",
+    "Max": "max",
+    "Default Request": "defaultRequest",
+    "Default Limit": "default",
     "Max Limit/Request Ratio": "maxLimitRequestRatio",
-}  # fmt: skip
+}
 
 
 def _settled(quota: ResourceQuota, snapshot: Snapshot, now: float) -> Settled:

@@ -18,9 +18,12 @@ from edgek.store.api import Document
 # Charts bind these roles, which every Kubernetes has, and mostly work without them.
 _OF_KUBERNETES = ("system:", "extension-apiserver-authentication-reader")
 _RULE = {
-    "API Groups": "apiGroups", "Resources": "resources", "Non-Resource URLs": "nonResourceURLs",
-    "Resource Names": "resourceNames", "Verbs": "verbs",
-}  # fmt: skip
+    "API Groups": "apiGroups",
+    "Resources": "resources",
+    "Non-Resource URLs": "nonResourceURLs",
+    "Resource Names": "resourceNames",
+    "Verbs": "verbs",
+}
 
 
 def _settled(binding: RoleBinding | ClusterRoleBinding, snapshot: Snapshot, now: float) -> Settled:

@@ -110,13 +110,17 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return Settled(UNSETTLED, holds, remedy=remedy)
     where = f" on node {volume.node()}" if volume.node() else ""
     if left := stale(claim, snapshot):
-        return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=tuple(
-            Caution(
-                f"its folder {each.data_path()} on node {each.node()} is stale: pods do not use it",
-                _how_to_return(volume, each, snapshot),
-            )
-            for each in left
-        ))  # fmt: skip
+        return Settled(
+            SETTLED,
+            f"bound to volume {volume.key.name}{where}",
+            warnings=tuple(
+                Caution(
+                    f"its folder {each.data_path()} on node {each.node()} is stale: pods do not use it",
+                    _how_to_return(volume, each, snapshot),
+                )
+                for each in left
+            ),
+        )
     return Settled(SETTLED, f"bound to volume {volume.metadata.name}{where}")
 
 

@@ -79,9 +79,15 @@ class Series:
         if abs(now - last) >= quiet_s:  # The clock may have been set back.
             return None
         return Finding(
-            self.type, self.what, self.count, self.since, last + quiet_s, quiet_s, self.remedy,
+            self.type,
+            self.what,
+            self.count,
+            self.since,
+            last + quiet_s,
+            quiet_s,
+            self.remedy,
             self.writers,
-        )  # fmt: skip
+        )
 
 
 @define

@@ -158,9 +158,17 @@ class LivenessTracker:
         unheard_of, changed = not self._heard_most, wall - (mono - self._changed)
         away, removed = dict(self._away), bool(view.removed_by)
         return NodeLiveness(
-            away, back, self._cut_off, restarting, unheard_of, me, changed, removed,
-            self._clock_set, any(p.stalls for p in view.others()),
-        )  # fmt: skip
+            away,
+            back,
+            self._cut_off,
+            restarting,
+            unheard_of,
+            me,
+            changed,
+            removed,
+            self._clock_set,
+            any(p.stalls for p in view.others()),
+        )
 
     def due(self) -> float | None:
         """Return when `look` must be called again even if nothing changes, or None."""

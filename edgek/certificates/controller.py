@@ -154,9 +154,12 @@ def _status(
     ):
         said = found.reason if kind == READY or found.state != SETTLED else None
         new = Condition(
-            type=kind, status=str(holds), reason=reason, message=said,
+            type=kind,
+            status=str(holds),
+            reason=reason,
+            message=said,
             observed_generation=certificate.metadata.generation,
-        )  # fmt: skip
+        )
         conditions = set_condition(conditions, new, from_epoch(int(now)))
     failures = record.failures - record.open
     return CertificateStatus(

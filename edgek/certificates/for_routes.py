@@ -108,9 +108,11 @@ def _tuning(route: Route) -> dict[str, Any]:
     given = {name: route.metadata.annotations.get(f"{GROUP}/{name}") for name in kind.TUNING}
     duration, before, percentage, algorithm, size, encoding, rotation = given.values()
     key = CertificatePrivateKey(
-        algorithm=algorithm, size=int(size) if size else None, encoding=encoding,
+        algorithm=algorithm,
+        size=int(size) if size else None,
+        encoding=encoding,
         rotation_policy=rotation,
-    )  # fmt: skip
+    )
     return {
         "duration": Duration.parse(duration) if duration else None,
         "renew_before": Duration.parse(before) if before else None,

@@ -84,10 +84,14 @@ def account_of(issuer: AnyIssuer, snapshot: Snapshot) -> Account:
     except ValueError:
         raise Unusable("spec.acme.caBundle is not base64", "correct it") from None
     return Account(
-        acme.server, _value(issuer, acme.private_key_secret_ref, snapshot), acme.email or "",
-        roots, bool(acme.skip_tls_verify), binding.key_id if binding else "",
+        acme.server,
+        _value(issuer, acme.private_key_secret_ref, snapshot),
+        acme.email or "",
+        roots,
+        bool(acme.skip_tls_verify),
+        binding.key_id if binding else "",
         _value(issuer, binding.key_secret_ref if binding else None, snapshot),
-    )  # fmt: skip
+    )
 
 
 def dns_of(issuer: AnyIssuer, dns: DNS01Solver, snapshot: Snapshot) -> Dns01:
@@ -204,9 +208,12 @@ def reconcile(mine: Attempts, snapshot: Snapshot, key: ObjectKey, now: float) ->
         return Result(mine.write(issuer, record.cleared(at=now, account=account)))
     ready = found.state == SETTLED
     condition = Condition(
-        type=READY, status=str(ready), reason=READY if ready else found.state,
-        message=found.reason or None, observed_generation=issuer.metadata.generation,
-    )  # fmt: skip
+        type=READY,
+        status=str(ready),
+        reason=READY if ready else found.state,
+        message=found.reason or None,
+        observed_generation=issuer.metadata.generation,
+    )
     status = IssuerStatus(
         conditions=set_condition(issuer.status.conditions, condition, from_epoch(int(now))),
         acme=ACMEIssuerStatus(uri=record.account[0], thumbprint=record.account[1])

@@ -98,17 +98,26 @@ def plan(certificate: Certificate, snapshot: Snapshot, now: float) -> Plan:
     elif issuer.spec.ca:
         signer = issuers.authority_of(issuer, snapshot, now)
     content = evolve(
-        spec, secret_name="", secret_template=None, renew_before=None, renew_before_percentage=None,
+        spec,
+        secret_name="",
+        secret_template=None,
+        renew_before=None,
+        renew_before_percentage=None,
         issuer_ref=IssuerReference(name=key.name, kind=key.kind),
-    )  # fmt: skip
+    )
     origin = signer.account.server if isinstance(signer, Order) else signer and signer.chain
     wanted = digest(unstructure_part(content), origin)
-    used = (snapshot.get(Secret, issuer.secret_namespace, ref.name)
-            for ref in issuer.spec.secrets().values())  # fmt: skip
+    used = (
+        snapshot.get(Secret, issuer.secret_namespace, ref.name)
+        for ref in issuer.spec.secrets().values()
+    )
     inputs = digest(
-        wanted, unstructure_part(issuer.spec), [dict(each.data) for each in used if each],
-        certificate.metadata.annotations.get(RETRY), unstructure_part(spec),
-    )  # fmt: skip
+        wanted,
+        unstructure_part(issuer.spec),
+        [dict(each.data) for each in used if each],
+        certificate.metadata.annotations.get(RETRY),
+        unstructure_part(spec),
+    )
     data = secret.data if secret else {}
     stored, dates = data.get("tls.crt", ""), _fitting(secret, spec, wanted) if secret else None
     if dates and isinstance(signer, Order):

@@ -30,11 +30,17 @@ from edgek.classes import field, frozen
 BACKDATE_S = 60  # for clients whose clock is a little behind
 REFUSALS = (ValueError, TypeError, UnsupportedAlgorithm)  # what the library raises for bad input
 _CURVES = {256: ec.SECP256R1(), 384: ec.SECP384R1(), 521: ec.SECP521R1()}
-_TYPES = {"RSA": rsa.RSAPrivateKey, "ECDSA": ec.EllipticCurvePrivateKey,
-          "Ed25519": ed25519.Ed25519PrivateKey}  # fmt: skip
-_PURPOSES = {"server auth": Purpose.SERVER_AUTH, "client auth": Purpose.CLIENT_AUTH,
-             "code signing": Purpose.CODE_SIGNING, "email protection": Purpose.EMAIL_PROTECTION,
-             }  # fmt: skip
+_TYPES = {
+    "RSA": rsa.RSAPrivateKey,
+    "ECDSA": ec.EllipticCurvePrivateKey,
+    "Ed25519": ed25519.Ed25519PrivateKey,
+}
+_PURPOSES = {
+    "server auth": Purpose.SERVER_AUTH,
+    "client auth": Purpose.CLIENT_AUTH,
+    "code signing": Purpose.CODE_SIGNING,
+    "email protection": Purpose.EMAIL_PROTECTION,
+}
 
 
 @frozen
@@ -89,9 +95,12 @@ def sign(spec: CertificateSpec, key: str, authority: Bundle | None, now: float) 
     start = now - BACKDATE_S
     end = start + (spec.duration.seconds if spec.duration else DURATION_S)
     builder = x509.CertificateBuilder(
-        above[0].subject if above else subject, subject, own.public_key(),
-        x509.random_serial_number(), *(datetime.fromtimestamp(t, UTC) for t in (start, end)),  # type: ignore[arg-type]
-    )  # fmt: skip
+        above[0].subject if above else subject,
+        subject,
+        own.public_key(),
+        x509.random_serial_number(),
+        *(datetime.fromtimestamp(t, UTC) for t in (start, end)),  # type: ignore[arg-type]
+    )
     for extension, critical in _extensions(spec):
         builder = builder.add_extension(extension, critical)
     identifier = x509.SubjectKeyIdentifier.from_public_key(own.public_key())
@@ -132,11 +141,16 @@ def _extensions(spec: CertificateSpec) -> list[tuple[x509.ExtensionType, bool]]:
     is_ca = bool(spec.is_ca)
     asked = spec.usages or (() if is_ca else SERVER_USAGES)
     usage = x509.KeyUsage(
-        digital_signature=True, content_commitment=False, encipher_only=False, decipher_only=False,
-        key_encipherment="key encipherment" in asked, key_agreement="key agreement" in asked,
+        digital_signature=True,
+        content_commitment=False,
+        encipher_only=False,
+        decipher_only=False,
+        key_encipherment="key encipherment" in asked,
+        key_agreement="key agreement" in asked,
         data_encipherment="data encipherment" in asked,
-        key_cert_sign=is_ca or "cert sign" in asked, crl_sign=is_ca or "crl sign" in asked,
-    )  # fmt: skip
+        key_cert_sign=is_ca or "cert sign" in asked,
+        crl_sign=is_ca or "crl sign" in asked,
+    )
     found: list[tuple[x509.ExtensionType, bool]] = [(usage, True)]
     found.append((x509.BasicConstraints(is_ca, None), True))
     if purposes := [oid for name, oid in _PURPOSES.items() if name in asked]:

@@ -20,11 +20,14 @@ _DURATION = re.compile(r"(\d+(?:\.\d+)?)(ms|[dhms])")
 
 def namespace_option(command: F) -> F:
     return click.option(
-        "-n", "--namespace", metavar="NAME", envvar="EDGEK_NAMESPACE",
+        "-n",
+        "--namespace",
+        metavar="NAME",
+        envvar="EDGEK_NAMESPACE",
         default=destination.namespace,
         help="The namespace.  [env: EDGEK_NAMESPACE; default: the context's, or default]",
         shell_complete=complete.namespaces,
-    )(command)  # fmt: skip
+    )(command)
 
 
 def all_namespaces_option(command: F) -> F:
@@ -35,17 +38,26 @@ def all_namespaces_option(command: F) -> F:
 
 def selector_option(command: F) -> F:
     return click.option(
-        "-l", "--selector", metavar="LABELS", default="",
+        "-l",
+        "--selector",
+        metavar="LABELS",
+        default="",
         help="Only objects with these labels: app=web,tier in (a,b),!old",
-    )(command)  # fmt: skip
+    )(command)
 
 
 def files_option(command: F) -> F:
     return click.option(
-        "-f", "--filename", "-k", "--kustomize", "files", metavar="FILE|DIR|-", multiple=True,
+        "-f",
+        "--filename",
+        "-k",
+        "--kustomize",
+        "files",
+        metavar="FILE|DIR|-",
+        multiple=True,
         help="A manifest, a directory, a Compose file, a kustomization, an overlay, an application "
         "(.py), or - for standard input. May be repeated.",
-    )(recursive_option(trust_option(command)))  # fmt: skip
+    )(recursive_option(trust_option(command)))
 
 
 def trust_option(command: F) -> F:
@@ -65,9 +77,13 @@ def _keep(ctx: click.Context, param: click.Parameter, value: object) -> None:
 
 def recursive_option(command: F) -> F:
     return click.option(
-        "-R", "--recursive", is_flag=True, expose_value=False, callback=_keep,
+        "-R",
+        "--recursive",
+        is_flag=True,
+        expose_value=False,
+        callback=_keep,
         help="Also read the subdirectories of a directory of manifests.",
-    )(command)  # fmt: skip
+    )(command)
 
 
 def values_options(command: F) -> F:
@@ -89,17 +105,22 @@ def compose_options(command: F) -> F:
         (["-p", "--project-name"], "NAME", "The Compose project's name, which is its namespace."),
     ):
         command = click.option(
-            *names, metavar=metavar, multiple="-p" not in names, expose_value=False,
-            callback=_keep, help=text,
-        )(command)  # fmt: skip
+            *names,
+            metavar=metavar,
+            multiple="-p" not in names,
+            expose_value=False,
+            callback=_keep,
+            help=text,
+        )(command)
     return command
 
 
 def prune_option(command: F) -> F:
     return click.option(
-        "--prune", is_flag=True,
+        "--prune",
+        is_flag=True,
         help="Delete what an earlier apply of the same files made and this one does not.",
-    )(command)  # fmt: skip
+    )(command)
 
 
 def all_option(command: F) -> F:
@@ -118,9 +139,14 @@ def change_options(command: F) -> F:
 
 def timeout_option(default: str) -> Callable[[F], F]:
     return click.option(
-        "--timeout", "timeout_s", callback=duration, default=default, show_default=True,
-        metavar="TIME", help="Give up after this time: 90s, 5m, 1h30m; 0 means never.",
-    )  # fmt: skip
+        "--timeout",
+        "timeout_s",
+        callback=duration,
+        default=default,
+        show_default=True,
+        metavar="TIME",
+        help="Give up after this time: 90s, 5m, 1h30m; 0 means never.",
+    )
 
 
 def duration(_ctx: click.Context, _param: click.Parameter, value: str) -> float:

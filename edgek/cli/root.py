@@ -22,14 +22,32 @@ from edgek.cli.verbs import VERBS, overview
 NEAREST_MAX = 3
 # The verbs of kubectl and Docker that have another name here
 ELSEWHERE = {
-    "api-versions": "api-resources", "cluster-info": "status", "compose": "help from-docker",
-    "up": "apply", "down": "delete", "ps": "get pods", "restart": "rollout restart", "stats": "top",
-}  # fmt: skip
+    "api-versions": "api-resources",
+    "cluster-info": "status",
+    "compose": "help from-docker",
+    "up": "apply",
+    "down": "delete",
+    "ps": "get pods",
+    "restart": "rollout restart",
+    "stats": "top",
+}
 # These ignore -n, as in kubectl. Other verbs without it refuse it, lest it seem to confine them.
-_IGNORE_NAMESPACE = frozenset({
-    "api-resources", "completion", "cordon", "drain", "explain", "help", "members", "status",
-    "taint", "uncordon", "version", "whoami",
-})  # fmt: skip
+_IGNORE_NAMESPACE = frozenset(
+    {
+        "api-resources",
+        "completion",
+        "cordon",
+        "drain",
+        "explain",
+        "help",
+        "members",
+        "status",
+        "taint",
+        "uncordon",
+        "version",
+        "whoami",
+    }
+)
 _OF_THE_VERB = ("-n", "--namespace", "--as", "--as-group")  # They may also stand before it.
 _TRUE = frozenset({"true", "client", "server"})  # the latter two of --dry-run
 _FALSE = frozenset({"false", "none"})

@@ -194,6 +194,14 @@ def _router(draft: Draft, unit: Unit, others: list[routers.Router]) -> routers.R
         notes |= {f"{NGINX}auth-type": "basic", f"{NGINX}auth-secret": login.value}
     port = routers.port_of(draft, unit, given["port"], host, "add `port`")
     return routers.Router(
-        unit.name, host, [Match(host.value.lower())], len(f"Host(`{host.value}`)"),
-        {443} if tls else {80, 443}, unit, port, notes, tls, bool(login),
-    )  # fmt: skip
+        unit.name,
+        host,
+        [Match(host.value.lower())],
+        len(f"Host(`{host.value}`)"),
+        {443} if tls else {80, 443},
+        unit,
+        port,
+        notes,
+        tls,
+        bool(login),
+    )

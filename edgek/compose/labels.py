@@ -157,9 +157,17 @@ def _router(draft: Draft, name: str, group: _Group, groups: _Groups) -> routers.
     notes = {MIDDLEWARES: ",".join(refs), f"{NGINX}backend-protocol": _PROTOCOLS.get(scheme, "")}
     guarded = any(n not in own or any(k.startswith(_GUARDS) for k in own[n].labels) for n in names)
     return routers.Router(
-        dns_name(name), rule, matches, int(rank) or len(rule.value), ports, target.unit, port,
-        {key: value for key, value in notes.items() if value}, tls or ports == {443}, guarded,
-    )  # fmt: skip
+        dns_name(name),
+        rule,
+        matches,
+        int(rank) or len(rule.value),
+        ports,
+        target.unit,
+        port,
+        {key: value for key, value in notes.items() if value},
+        tls or ports == {443},
+        guarded,
+    )
 
 
 def _target(draft: Draft, router: _Group, groups: _Groups) -> _Group | None:

@@ -27,9 +27,18 @@ _FILES_MAX = 10
 _INSTALL = ("sudo edgek install",)
 _LIMITS = ("cpu", "memory", "pids")
 _NETWORK_MODULES = (
-    "veth", "bridge", "nf_tables", "nf_conntrack_netlink", "nft_chain_nat", "nft_ct",
-    "nft_fib_ipv4", "nft_masq", "nft_nat", "nft_numgen", "nft_reject_ipv4",
-)  # fmt: skip
+    "veth",
+    "bridge",
+    "nf_tables",
+    "nf_conntrack_netlink",
+    "nft_chain_nat",
+    "nft_ct",
+    "nft_fib_ipv4",
+    "nft_masq",
+    "nft_nat",
+    "nft_numgen",
+    "nft_reject_ipv4",
+)
 _NOT_FOR_PODS = ("passwd", "iproute2", "util-linux", "age", "kustomize")
 
 

@@ -28,9 +28,16 @@ def run(*argv: str, env: dict[str, str] | None = None) -> tuple[bool, str]:
     """Return whether the program succeeded, and its output or the last line of its errors."""
     try:
         done = subprocess.run(
-            argv, capture_output=True, text=True, errors="replace", env=env, cwd="/",
-            stdin=subprocess.DEVNULL, timeout=PROGRAM_TIMEOUT_S, check=False,
-        )  # fmt: skip
+            argv,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            env=env,
+            cwd="/",
+            stdin=subprocess.DEVNULL,
+            timeout=PROGRAM_TIMEOUT_S,
+            check=False,
+        )
     except OSError as error:
         return False, f"{argv[0]}: {error.strerror}"
     except subprocess.TimeoutExpired:

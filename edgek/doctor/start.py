@@ -17,10 +17,20 @@ from edgek.node.findings import ERROR, Finding
 PYTHON_FUNCTIONS = ("os.pidfd_open", "os.memfd_create", "os.eventfd", "signal.pidfd_send_signal")
 NET_ADMIN = 1 << 12
 # The errors that a host's setup causes, rather than a bug.
-_REFUSALS = frozenset({
-    errno.EPERM, errno.EACCES, errno.EROFS, errno.ENOSPC, errno.EDQUOT, errno.EADDRINUSE,
-    errno.EPROTONOSUPPORT, errno.EAFNOSUPPORT, errno.ENOSYS, errno.EMFILE,
-})  # fmt: skip
+_REFUSALS = frozenset(
+    {
+        errno.EPERM,
+        errno.EACCES,
+        errno.EROFS,
+        errno.ENOSPC,
+        errno.EDQUOT,
+        errno.EADDRINUSE,
+        errno.EPROTONOSUPPORT,
+        errno.EAFNOSUPPORT,
+        errno.ENOSYS,
+        errno.EMFILE,
+    }
+)
 
 
 def missing_functions() -> list[str]:

@@ -116,10 +116,16 @@ class _Graph:
         if quoted and key in self._edges:  # Only a pod knows better than its owner what helps.
             remedies.insert(len(remedies) * (source.kind == Pod.KIND), self._verdicts[key].remedy)
         return Cause(
-            key, source, verdict.state, verdict.reason, next(filter(None, remedies), ""),
+            key,
+            source,
+            verdict.state,
+            verdict.reason,
+            next(filter(None, remedies), ""),
             max(self._verdicts[each].since_s for each in (source, *roots)),
-            tuple(sorted(reached - {key})), bool(verdict.findings), topic,
-        )  # fmt: skip
+            tuple(sorted(reached - {key})),
+            bool(verdict.findings),
+            topic,
+        )
 
     def warnings(self) -> Iterable[Cause]:
         found: dict[str, Cause] = {}

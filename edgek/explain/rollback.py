@@ -39,10 +39,13 @@ def verdict(
         retry = command("rollout retry", workload.key)
         correction = _correction(workload, update, running, snapshot)
         return Settled(
-            UNSETTLED, f"its update was rolled back: {update.fault}", since_s,
+            UNSETTLED,
+            f"its update was rolled back: {update.fault}",
+            since_s,
             remedy=f"{correction}, or try this one again: {retry}",
-            warnings=running.warnings, topic=f"rollback {update.number} of {workload.key}",
-        )  # fmt: skip
+            warnings=running.warnings,
+            topic=f"rollback {update.number} of {workload.key}",
+        )
     is_tried = update.is_open and update.good and probation.to_update(workload)
     if running.state == SETTLED and is_tried:
         reason = f"{running.reason}; the new template is on probation"

@@ -310,9 +310,18 @@ def _write_refused(w: _Writer, refused: m.Refused) -> None:
 
 # A type's index is its `kind` on the wire, so only append to this list.
 _KINDS: tuple[type, ...] = (
-    m.Ask, m.Release, m.Query, m.Learn, m.Prepare, m.Accept,
-    m.Answer, m.Known, m.Promise, m.Accepted, m.Refused,
-)  # fmt: skip
+    m.Ask,
+    m.Release,
+    m.Query,
+    m.Learn,
+    m.Prepare,
+    m.Accept,
+    m.Answer,
+    m.Known,
+    m.Promise,
+    m.Accepted,
+    m.Refused,
+)
 _WRITERS: tuple[Callable[[_Writer, Any], None], ...] = (
     _write_ask,
     _write_release,

@@ -44,9 +44,13 @@ class _Project:
 
 class Projects:
     def __init__(
-        self, config: Config, watcher: watching.DirectoryWatcher, wall: Callable[[], float],
-        applied: Callable[[str], ManifestFile | None], has_level_4: Callable[[], bool],
-    ) -> None:  # fmt: skip
+        self,
+        config: Config,
+        watcher: watching.DirectoryWatcher,
+        wall: Callable[[], float],
+        applied: Callable[[str], ManifestFile | None],
+        has_level_4: Callable[[], bool],
+    ) -> None:
         self._applied, self._has_level_4 = applied, has_level_4
         self._config = config
         self._watcher = watcher

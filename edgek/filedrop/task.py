@@ -231,9 +231,12 @@ class FileDrop:
             from edgek.filedrop.projects import Projects
 
             self._projects = Projects(
-                self._config, self._watching, self._wall, self._as_applied,
+                self._config,
+                self._watching,
+                self._wall,
+                self._as_applied,
                 self._committer.has_level_4,
-            )  # fmt: skip
+            )
         if self._projects is not None:
             applied = name in self._index
             found = await self._projects.resolve(name, found, applied=applied, parse=known is None)

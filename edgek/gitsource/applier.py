@@ -99,9 +99,11 @@ class Applier:
         before, wanted = self.applied, commit.manifests
         (action,) = core.plan(
             {before.file: core.ManifestFile(commit.digest, tuple(wanted))},
-            {before.file: before}, before.directory, again={before.file},
+            {before.file: before},
+            before.directory,
+            again={before.file},
             is_kept=self._awaited(wanted, wanted.values() if only is None else ()),
-        )  # fmt: skip
+        )
         assert isinstance(action, core.Apply)  # A source has fewer objects than the plan's limit.
         # The record of an earlier release omits the kustomizations, so it is written again.
         is_noted = self._projects or not any(commit.units.values())

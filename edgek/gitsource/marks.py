@@ -28,11 +28,15 @@ _NEVER = {(f"{_FLUX}reconcile", "disabled"), (f"{_FLUX}ssa", "ignore")}
 _ONCE = {(f"{_FLUX}ssa", "ifnotpresent")}
 # These need no warning, because edgek does what they ask.
 _MET = {
-    *_NEVER, *_ONCE, (f"{_FLUX}ssa", "override"), (f"{_FLUX}substitute", "disabled"),
-    (f"{_FLUX}force", "disabled"), (f"{_FLUX}reconcile", "enabled"),
+    *_NEVER,
+    *_ONCE,
+    (f"{_FLUX}ssa", "override"),
+    (f"{_FLUX}substitute", "disabled"),
+    (f"{_FLUX}force", "disabled"),
+    (f"{_FLUX}reconcile", "enabled"),
     *_all(f"{_FLUX}prune", "enabled disabled"),
     *_all(_OPTIONS, "prune=false prune=confirm delete=false delete=confirm"),
-}  # fmt: skip
+}
 
 
 def _marks(obj: Object | None) -> _Marks:

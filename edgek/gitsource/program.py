@@ -70,11 +70,15 @@ def environment(url: str, secret: Mapping[str, bytes]) -> Iterator[dict[str, str
 
         settings = dict(_SETTINGS)
         env = {
-            "PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C",
-            "GIT_DIR": "/nonexistent", "GIT_CONFIG_NOSYSTEM": "1", "GIT_TERMINAL_PROMPT": "0",
+            "PATH": packages.PROGRAM_DIRECTORIES,
+            "HOME": "/nonexistent",
+            "LC_ALL": "C",
+            "GIT_DIR": "/nonexistent",
+            "GIT_CONFIG_NOSYSTEM": "1",
+            "GIT_TERMINAL_PROMPT": "0",
             "GIT_NO_LAZY_FETCH": "1",
             "GIT_ALLOW_PROTOCOL": "http:https" if scheme == "http" else scheme,
-        }  # fmt: skip
+        }
         if scheme == "ssh":
             require(packages.SSH)
             identity, hosts = (file(secret.get(key, b"")) for key in ("identity", "known_hosts"))
@@ -104,15 +108,25 @@ def _login(username: bytes, password: bytes) -> bytes:
 async def run(what: str, env: Mapping[str, str], limit_s: float, *command: str) -> bytes:
     """Returns the output. `what` begins the message of an error. No process outlives the call."""
     limits = (
-        "timeout", "--signal=KILL", str(limit_s + 60),  # in case the agent dies
-        "prlimit", f"--fsize={BYTES_MAX}", f"--data={_MEMORY_BYTES_MAX}",
-    )  # fmt: skip
+        "timeout",
+        "--signal=KILL",
+        str(limit_s + 60),  # in case the agent dies
+        "prlimit",
+        f"--fsize={BYTES_MAX}",
+        f"--data={_MEMORY_BYTES_MAX}",
+    )
     try:
         # Python ignores SIGXFSZ. If git does too, it reports a file that is too large.
         child = await trio.lowlevel.open_process(
-            [*limits, *command], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE, env=env, cwd="/", start_new_session=True, restore_signals=False,
-        )  # fmt: skip
+            [*limits, *command],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            env=env,
+            cwd="/",
+            start_new_session=True,
+            restore_signals=False,
+        )
     except OSError as error:
         raise Unavailable(f"{what}: {error.strerror}") from None
     assert child.stdout is not None

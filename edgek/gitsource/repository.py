@@ -24,9 +24,12 @@ class Repositories:
         self._config, self._turn = config, trio.Lock()
 
     async def read(
-        self, source: GitSource, secret: Mapping[str, bytes], variables: Mapping[str, bytes],
+        self,
+        source: GitSource,
+        secret: Mapping[str, bytes],
+        variables: Mapping[str, bytes],
         dialect: process.Dialect = process.NEWEST,
-    ) -> tuple[str, process.Built]:  # fmt: skip
+    ) -> tuple[str, process.Built]:
         spec, folder = source.spec, self._config.state_dir / ".checkout"
         remove = partial(trio.to_thread.run_sync, shutil.rmtree, folder, True)
         async with self._turn:
@@ -35,11 +38,14 @@ class Repositories:
                 await trio.Path(folder).mkdir(0o700)
                 commit = await git.checkout(spec, secret, folder / "tree")
                 built = await process.build(
-                    folder / "tree", spec.path or ".", name=source.key.name,
-                    namespace=spec.namespace or "default", bytes_max=self._config.body_bytes_max,
+                    folder / "tree",
+                    spec.path or ".",
+                    name=source.key.name,
+                    namespace=spec.namespace or "default",
+                    bytes_max=self._config.body_bytes_max,
                     variables={name: v.decode(errors="replace") for name, v in variables.items()},
                     dialect=dialect,
-                )  # fmt: skip
+                )
             except OSError as error:
                 raise Unavailable(f"check out the repository: {error.strerror}") from error
             finally:

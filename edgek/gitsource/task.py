@@ -53,9 +53,13 @@ Data = Mapping[str, bytes]
 
 class Sources:
     def __init__(
-        self, config: Config, store: Store, cache: Cache, git: Repositories,
+        self,
+        config: Config,
+        store: Store,
+        cache: Cache,
+        git: Repositories,
         wall: Callable[[], float],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.config, self.store, self.cache, self.git, self.wall = config, store, cache, git, wall
         self._followers: dict[str | None, _Follower] = {}  # by uid
         cache.observe(self._observe)
@@ -151,11 +155,15 @@ class _Follower:
             notes = map(self._hidden, marks.warnings(objects, agent.cache.snapshot.find))
             warnings = (*self._good.warnings, *_listed([*notes]))
         status = GitSourceStatus(
-            commit=applier.commit or None, objects=len(applier.listed),
-            drift=_listed(drift), kept=_listed(applier.kept()), conditions=self._conditions,
-            observed_generation=source.metadata.generation, last_handled_sync=request,
+            commit=applier.commit or None,
+            objects=len(applier.listed),
+            drift=_listed(drift),
+            kept=_listed(applier.kept()),
+            conditions=self._conditions,
+            observed_generation=source.metadata.generation,
+            last_handled_sync=request,
             warnings=warnings,
-        )  # fmt: skip
+        )
         events, self._events = self._events, []
         if status != source.status:
             write = PutStatus(source.key, unstructure_part(status), source.metadata.uid, None, True)
@@ -264,9 +272,12 @@ class _Follower:
         if same and reason == Unreachable.reason:
             return  # The words of a network error vary, and each change would be a write.
         new = Condition(
-            type=type_, status=status, reason=reason, message=shown(message) or None,
+            type=type_,
+            status=status,
+            reason=reason,
+            message=shown(message) or None,
             observed_generation=generation,
-        )  # fmt: skip
+        )
         if new.message and new.message != (old and old.message):
             self._event(reason, new.message, "Normal" if status == "True" else "Warning")
         now = times.from_epoch(int(self._agent.wall()))

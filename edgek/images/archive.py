@@ -33,8 +33,10 @@ NOTES_BYTES_MAX = 16 << 20  # a config takes about 10 kB
 _DOCKER, _OCI = "manifest.json", "index.json"
 _OCI_NAME, _CONTAINERD_NAME = "org.opencontainers.image.ref.name", "io.containerd.image.name"
 _COMPRESSED: dict[bytes, Callable[[Any], Any]] = {
-    b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open,
-}  # fmt: skip
+    b"\x1f\x8b": gzip.open,
+    b"BZh": bz2.open,
+    b"\xfd7zXZ": lzma.open,
+}
 _ZSTD = b"\x28\xb5\x2f\xfd"
 _DESCRIPTION = re.compile(rb'\s*\{.*"(rootfs|schemaVersion)"', re.DOTALL)
 _SPLIT = "save one image at a time"

@@ -69,9 +69,12 @@ class Catalog:
             if old is not None and old.spec.id != local.id and not replace:
                 name = self._aside(name, local.id)
             spec = ImageSpec(
-                name=name, architecture=architecture, id=local.id, size_bytes=local.size,
+                name=name,
+                architecture=architecture,
+                id=local.id,
+                size_bytes=local.size,
                 precedence=self._precedence(name),
-            )  # fmt: skip
+            )
             image = Image(metadata=ObjectMeta(name=object_name(name, architecture)), spec=spec)
             if (proper := stored_name(image)) != stored:
                 await self._imported.change(add=[proper])

@@ -379,9 +379,13 @@ class Sharing:
         digests = [d for d in image.digests if d.partition("@")[0] in repositories]
         grants = self._images.access.grants(image.id)
         return HeldImage(
-            id=image.id, names=tuple(sorted({*pulled, *digests})), size_bytes=image.size,
-            created=image.created, private=grants is not None or None, grants=grants or (),
-        )  # fmt: skip
+            id=image.id,
+            names=tuple(sorted({*pulled, *digests})),
+            size_bytes=image.size,
+            created=image.created,
+            private=grants is not None or None,
+            grants=grants or (),
+        )
 
     def _wake_pods(self, holdings: Holdings) -> None:
         """End the back-off of pods whose image a reachable host has now."""

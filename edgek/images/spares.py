@@ -28,9 +28,12 @@ from edgek.scheduling.topology import Topology
 
 COPIES = 2
 _LASTING = (
-    filters.leaving, filters.unschedulable, filters.taints, filters.node_affinity,
+    filters.leaving,
+    filters.unschedulable,
+    filters.taints,
+    filters.node_affinity,
     filters.host_network,
-)  # fmt: skip
+)
 
 
 @frozen

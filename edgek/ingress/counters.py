@@ -24,9 +24,13 @@ TABLE = "counters"
 REQUESTS = "requests"
 # The buckets' upper bounds. Above 10 ms, each is at most a third larger than the one before.
 BOUNDS_MS = (
-    1, 2, 3, 5, 7,
+    1,
+    2,
+    3,
+    5,
+    7,
     *(n * 10**e for e in range(4) for n in (10, 12, 15, 20, 25, 30, 40, 50, 60, 80)),
-)  # fmt: skip
+)
 WAITED_MS = 900  # A connection that took this long had to repeat its SYN.
 # A key holds a namespace (63), a name (253) and a bucket. Entries are allocated on use.
 SECTION = f"backend {TABLE}\n  stick-table type string len 328 size 64k store http_req_cnt\n"

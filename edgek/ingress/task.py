@@ -53,9 +53,19 @@ PART = INGRESS  # this component's name in the health registry
 SOURCES = (Ingress, Gateway, IngressRoute, Certificate)  # Without one there is nothing to serve.
 FOR_GATEWAYS = (GatewayClass, HTTPRoute, BackendTLSPolicy, ConfigMap, Namespace)
 FOLLOWED = (
-    *SOURCES, *FOR_GATEWAYS, IngressClass, Middleware, ReferenceGrant, Issuer, ClusterIssuer,
-    Service, Secret, Node, Autoscaler, EndpointSlice,
-)  # fmt: skip
+    *SOURCES,
+    *FOR_GATEWAYS,
+    IngressClass,
+    Middleware,
+    ReferenceGrant,
+    Issuer,
+    ClusterIssuer,
+    Service,
+    Secret,
+    Node,
+    Autoscaler,
+    EndpointSlice,
+)
 # Changes that come together make one reload, each of which costs a new worker.
 GATHER_S = 0.3
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 60.0  # after a refusal; doubles

@@ -44,9 +44,16 @@ def root_tar() -> bytes:
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w") as tar:
         for directory, mode in (
-            ("bin", 0o755), ("etc", 0o755), ("tmp", 0o1777), ("www", 0o1777),
-            ("proc", 0o755), ("sys", 0o755), ("dev", 0o755), ("root", 0o700), ("run", 0o755),
-        ):  # fmt: skip
+            ("bin", 0o755),
+            ("etc", 0o755),
+            ("tmp", 0o1777),
+            ("www", 0o1777),
+            ("proc", 0o755),
+            ("sys", 0o755),
+            ("dev", 0o755),
+            ("root", 0o700),
+            ("run", 0o755),
+        ):
             _add(tar, directory, mode, kind=tarfile.DIRTYPE)
         _add(tar, "bin/busybox", 0o755, Path(busybox).read_bytes())
         for applet in run(busybox, "--list").stdout.split():
@@ -62,9 +69,13 @@ def root_tar() -> bytes:
 
 
 def _add(
-    tar: tarfile.TarFile, name: str, mode: int, data: bytes = b"",
-    kind: bytes = tarfile.REGTYPE, link: str = "",
-) -> None:  # fmt: skip
+    tar: tarfile.TarFile,
+    name: str,
+    mode: int,
+    data: bytes = b"",
+    kind: bytes = tarfile.REGTYPE,
+    link: str = "",
+) -> None:
     info = tarfile.TarInfo(name)
     info.mode, info.size, info.type, info.linkname = mode, len(data), kind, link
     tar.addfile(info, io.BytesIO(data))

@@ -73,18 +73,40 @@ def launch(host: Host) -> None:
     # The fencer has its own supervisor, so that whatever ends the agent leaves it alone.
     if _live_pid(host.run_dir / "fencer-supervisor.pid") is None:
         _spawn(
-            host, "fencer-supervisor.pid", host.state_dir / "fencer.log",
-            "--no-net-admin", "--", *supervise, host.run_dir / "fencer-sup", "--",
-            python, "-P", "-m", "edgek.fencer", "--dir", host.run_dir / "fencer",
-        )  # fmt: skip
+            host,
+            "fencer-supervisor.pid",
+            host.state_dir / "fencer.log",
+            "--no-net-admin",
+            "--",
+            *supervise,
+            host.run_dir / "fencer-sup",
+            "--",
+            python,
+            "-P",
+            "-m",
+            "edgek.fencer",
+            "--dir",
+            host.run_dir / "fencer",
+        )
     process = _spawn(
-        host, "supervisor.pid", host.log,
-        *(("--netns", host.netns) if host.netns else ()), "--", *supervise, host.run_dir, "--",
-        host.venv / "bin" / "edgek", "agent", *([f"--node-name={host.name}"] if host.name else ()),
-        f"--state-dir={host.state_dir}", f"--run-dir={host.run_dir}",
-        f"--manifests-dir={host.manifests_dir}", "--podman-spawn=true",
-        f"--podman-socket={host.runtime}/podman/podman.sock", *host.flags,
-    )  # fmt: skip
+        host,
+        "supervisor.pid",
+        host.log,
+        *(("--netns", host.netns) if host.netns else ()),
+        "--",
+        *supervise,
+        host.run_dir,
+        "--",
+        host.venv / "bin" / "edgek",
+        "agent",
+        *([f"--node-name={host.name}"] if host.name else ()),
+        f"--state-dir={host.state_dir}",
+        f"--run-dir={host.run_dir}",
+        f"--manifests-dir={host.manifests_dir}",
+        "--podman-spawn=true",
+        f"--podman-socket={host.runtime}/podman/podman.sock",
+        *host.flags,
+    )
     return wait_ready(host, process)
 
 
@@ -98,9 +120,13 @@ def _spawn(host: Host, pid_file: str, log: Path, *argv: str | Path) -> subproces
         user = pwd.getpwnam(USER)
         os.fchown(output.fileno(), user.pw_uid, user.pw_gid)
         process = subprocess.Popen(
-            [*tool, *argv], stdin=subprocess.DEVNULL, stdout=output, stderr=output,
-            start_new_session=True, env=clean_environment(),
-        )  # fmt: skip
+            [*tool, *argv],
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,
+            env=clean_environment(),
+        )
     atomic.write(host.run_dir / pid_file, f"{process.pid}\n".encode(), mode=0o644, synced=False)
     prefer(process.pid)
     return process

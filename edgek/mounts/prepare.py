@@ -165,8 +165,10 @@ def _volume(
     if source.medium == MEMORY:
         place = run_pod_dir(config, uid) / "memory" / name
         size = memory_size(pod, name, objects.allocatable)
-        _ask(root, {"do": "memory", "target": str(place), "size": size, "mode": mode,
-                    "gid": group or 0})  # fmt: skip
+        _ask(
+            root,
+            {"do": "memory", "target": str(place), "size": size, "mode": mode, "gid": group or 0},
+        )
         return place, False
     _link_volumes(config, uid)
     return _empty_dir(empty_dir(config, uid, name), mode, group, root), False
@@ -241,9 +243,12 @@ def _write(
 
 
 def _host_path(
-    source: HostPathVolumeSource, config: Config, reach: Callable[[Path], Path], root: Root | None,
+    source: HostPathVolumeSource,
+    config: Config,
+    reach: Callable[[Path], Path],
+    root: Root | None,
     workload: Object | None,
-) -> Path:  # fmt: skip
+) -> Path:
     named, kind = Path(source.path), source.type or ""
     if not named.is_absolute() or ".." in named.parts:
         raise ConfigError(f"hostPath {source.path} must be absolute and without '..'")

@@ -52,11 +52,17 @@ class Protected:
         sockets = config.podman_socket.parent
         runtime = (sockets.parent,) if sockets.name == "podman" else (sockets / "libpod",)
         places: tuple[Path | str, ...] = (
-            config.state_dir, config.run_dir, config.manifests_dir, _ETC, *storage,
-            config.podman_socket, *runtime, VIEWS,
+            config.state_dir,
+            config.run_dir,
+            config.manifests_dir,
+            _ETC,
+            *storage,
+            config.podman_socket,
+            *runtime,
+            VIEWS,
             *(Path.home() / name for name in _IN_HOME),
             *filter(None, (os.environ.get("CREDENTIALS_DIRECTORY"),)),
-        )  # fmt: skip
+        )
         return cls(
             _real(config.state_dir),
             _real(config.run_dir),

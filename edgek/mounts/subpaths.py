@@ -66,11 +66,16 @@ async def bind_sub_paths(
             volumes = dict.fromkeys((mount.maker if makes else None, mount.source))
             for volume in filter(None, volumes):
                 asked.append(
-                    {"do": "bind", "volume": str(volume), "target": str(place / name),
-                     "path": _path(mount, env) if mount.part else "", "make": makes,
-                     **({"exact": True} if pin else {}),
-                     **({"mode": mount.part.mode} if mount.part and mount.part.mode else {})}
-                )  # fmt: skip
+                    {
+                        "do": "bind",
+                        "volume": str(volume),
+                        "target": str(place / name),
+                        "path": _path(mount, env) if mount.part else "",
+                        "make": makes,
+                        **({"exact": True} if pin else {}),
+                        **({"mode": mount.part.mode} if mount.part and mount.part.mode else {}),
+                    }
+                )
             out.append(evolve(mount, source=place / name, part=None))
         else:
             out.append(mount)

@@ -59,9 +59,17 @@ if TYPE_CHECKING:
     from edgek.network.wakeup import Wakeup
 
 KINDS: tuple[type[Object], ...] = (
-    Service, EndpointSlice, Pod, Node, Member, Namespace, NetworkPolicy, ServiceAccount,
-    IPAddressPool, L2Advertisement,
-)  # fmt: skip
+    Service,
+    EndpointSlice,
+    Pod,
+    Node,
+    Member,
+    Namespace,
+    NetworkPolicy,
+    ServiceAccount,
+    IPAddressPool,
+    L2Advertisement,
+)
 DNS_OWNER = ObjectKey("", "", "dns")  # sorts before every Service: nobody takes its address
 INGRESS_OWNER = ObjectKey(Service.KIND, "", "ingress-proxy")  # sorts before every real Service
 DNS_INDEX = 10  # 10.43.0.10, when the configuration does not say

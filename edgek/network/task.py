@@ -434,9 +434,11 @@ class _Reconciler:
         peers = [p.address for n, p in view.peers.items() if n != view.me] if view else []
         owners = self.tracker.open.keys()
         return _FeaturesInUse(
-            tuple(sorted(peers)), bool(owners - {INGRESS_OWNER}), INGRESS_OWNER in owners,
+            tuple(sorted(peers)),
+            bool(owners - {INGRESS_OWNER}),
+            INGRESS_OWNER in owners,
             bool(self._cache.snapshot.list(User)),
-        )  # fmt: skip
+        )
 
     async def _check_firewalls(self) -> None:
         if not self._foreign_dirty or self._uses is None:

@@ -367,5 +367,9 @@ def _unheard(name: str, doc: Document) -> dict[str, Any]:
     """A member that gossip has not heard of since this agent started."""
     spec = doc.get("spec") or {}
     peer = Peer(name=name, node_id=str(spec.get("nodeID") or ""), level=recorded(doc))
-    return {**_row(peer, doc, 0.0), "state": "unheard", "sinceSeconds": None,
-            "witness": bool(spec.get("witness"))}  # fmt: skip
+    return {
+        **_row(peer, doc, 0.0),
+        "state": "unheard",
+        "sinceSeconds": None,
+        "witness": bool(spec.get("witness")),
+    }

@@ -95,9 +95,12 @@ class Dialer:
                 hint="an IP address has moved to another host, or two hosts have the same address",
             )
         return authenticate(
-            said, self._directory, cluster_id=self._cluster_id, now=self._now(),
+            said,
+            self._directory,
+            cluster_id=self._cluster_id,
+            now=self._now(),
             remote=peer.address,
-        )  # fmt: skip
+        )
 
     async def _await_ready(self, stream: TLSStream, peer: Peer, who: str) -> None:
         """Waits for the peer's "ready". Raises PeerRefused with the peer's reason otherwise."""

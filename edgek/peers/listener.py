@@ -284,8 +284,15 @@ def _release(counter: Counter[str], key: str) -> None:
 
 async def _refuse(stream: TLSStream, protocol: str, error: EdgekError) -> None:
     if protocol == HTTP:
-        said = {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
-                "message": str(error), "reason": error.reason, "code": error.status}  # fmt: skip
+        said = {
+            "kind": "Status",
+            "apiVersion": "v1",
+            "metadata": {},
+            "status": "Failure",
+            "message": str(error),
+            "reason": error.reason,
+            "code": error.status,
+        }
         body = orjson.dumps(said)
         head = (
             f"HTTP/1.1 {error.status} {error.reason}\r\nconnection: close\r\n"

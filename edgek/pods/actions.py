@@ -191,11 +191,17 @@ class ActionRunner:
             pod = monitoring.with_log_volumes(pod, deps)
         state.claims = await self._claims(first=not state.observed.containers)
         write = partial(
-            prepare, pod, objects, deps.config,
-            pod_ips=state.addresses, root=_from_thread(deps.root), fenced=state.fenced,
-            claims=state.claims, reach=folders.reach if (folders := self._folders()) else Path,
+            prepare,
+            pod,
+            objects,
+            deps.config,
+            pod_ips=state.addresses,
+            root=_from_thread(deps.root),
+            fenced=state.fenced,
+            claims=state.claims,
+            reach=folders.reach if (folders := self._folders()) else Path,
             workload=top_workload(pod, deps.snapshot),
-        )  # fmt: skip
+        )
         try:
             prepared = await self._write(write)
         except OSError as error:
@@ -476,9 +482,15 @@ class ActionRunner:
         await self._give_volumes(id, mounts, user)
 
     async def _inputs(
-        self, action: CreateContainer, spec: Container, sandbox: Sandbox, image: Image,
-        env: Mapping[str, str], mounts: Sequence[Mount], ids: Ids | None,
-    ) -> payload.ContainerInputs:  # fmt: skip
+        self,
+        action: CreateContainer,
+        spec: Container,
+        sandbox: Sandbox,
+        image: Image,
+        env: Mapping[str, str],
+        mounts: Sequence[Mount],
+        ids: Ids | None,
+    ) -> payload.ContainerInputs:
         """Make the container's log files, take its devices, and return what Podman needs."""
         state, deps = self._state, self._deps
         log_path, termination_file = await self._write(
@@ -574,10 +586,16 @@ class ActionRunner:
     def _environment(self, spec: Container) -> Mapping[str, str]:
         state, deps = self._state, self._deps
         return resolve_env(
-            state.pod, spec, state.objects.configmap, state.objects.secret,
-            pod_ips=state.addresses, host_ip=deps.host_ip(),
-            node_name=deps.config.node_name, allocatable=deps.allocatable, links=self._links(),
-        )  # fmt: skip
+            state.pod,
+            spec,
+            state.objects.configmap,
+            state.objects.secret,
+            pod_ips=state.addresses,
+            host_ip=deps.host_ip(),
+            node_name=deps.config.node_name,
+            allocatable=deps.allocatable,
+            links=self._links(),
+        )
 
     def _links(self) -> Mapping[str, str]:
         """Return the variables of the API's Service and, if the pod asks, of its namespace's."""
@@ -602,9 +620,15 @@ class ActionRunner:
             mounts = monitoring.with_log_files(mounts, self._deps)
             protected = await self._protected()
         return await bind_sub_paths(
-            mounts, env, config, self._state.uid, spec.name, self._deps.root, protected,
+            mounts,
+            env,
+            config,
+            self._state.uid,
+            spec.name,
+            self._deps.root,
+            protected,
             folders.sharing(user.uid, env) if user and (folders := self._folders()) else None,
-        )  # fmt: skip
+        )
 
     async def _bind_again(self, c: ObservedContainer) -> None:
         """Mount the container's subPaths and pins again, because a reboot removed the mounts."""

@@ -108,8 +108,15 @@ class Helper(UserNamespace, MountNamespace, Protocol):
 
 # They decide what ports pods need.
 ROUTING = (
-    Service, Ingress, IngressClass, IngressRoute, HTTPRoute, Gateway, GatewayClass, ReferenceGrant,
-)  # fmt: skip
+    Service,
+    Ingress,
+    IngressClass,
+    IngressRoute,
+    HTTPRoute,
+    Gateway,
+    GatewayClass,
+    ReferenceGrant,
+)
 ROUTING_KINDS = tuple(cls.KIND for cls in ROUTING)
 
 
@@ -145,10 +152,18 @@ async def run(
         events, users = Events(store, config.node_name), VolumeUsers()
         root = RootWork(helper, lambda: pause_pid(config)) if helper is not None else None
         context = Context(
-            config=config, store=store, cache=cache, health=health_registry or HealthRegistry(),
-            emit=events.emit, pods=users, connect=storage_peers, root=root, leases=leases,
-            helper=helper if isinstance(helper, Zygote) else None, grants=grants,
-        )  # fmt: skip
+            config=config,
+            store=store,
+            cache=cache,
+            health=health_registry or HealthRegistry(),
+            emit=events.emit,
+            pods=users,
+            connect=storage_peers,
+            root=root,
+            leases=leases,
+            helper=helper if isinstance(helper, Zygote) else None,
+            grants=grants,
+        )
         storage = Storage(context)
         deps = Dependencies(
             config=config,
@@ -206,16 +221,25 @@ class _PodManager:
         self._nursery = nursery
         imported = deps.images.imported
         self._collector = ImageCollector(
-            deps.config, deps.runtime, pods.health_registry, self._images_in_use, self._node_event,
+            deps.config,
+            deps.runtime,
+            pods.health_registry,
+            self._images_in_use,
+            self._node_event,
             imported=imported,
-        )  # fmt: skip
+        )
         self._image_peers = peers
         self._has_skipped = False  # A pod got no worker because the store was catching up.
         self._kept_images: Callable[[], Iterable[str]] = tuple  # the ids that rollbacks need
         pods.images = ImageStore(
-            deps.runtime, imported, self._image_users, self._images_changed,
-            deps.config.node_name, self._sharing, deps.images,
-        )  # fmt: skip
+            deps.runtime,
+            imported,
+            self._image_users,
+            self._images_changed,
+            deps.config.node_name,
+            self._sharing,
+            deps.images,
+        )
         self._repair: Repair | None = None
         if isinstance(deps.runtime, Client) and deps.root is not None:
             self._repair = Repair(
@@ -255,9 +279,18 @@ class _PodManager:
 
     async def run(self) -> None:
         kinds: tuple[type, ...] = (
-            Pod, ConfigMap, Secret, Node, WorkloadPolicy, PersistentVolume, PersistentVolumeClaim,
-            ServiceAccount, Job, *ROUTING, *_REVISIONED.values(),
-        )  # fmt: skip
+            Pod,
+            ConfigMap,
+            Secret,
+            Node,
+            WorkloadPolicy,
+            PersistentVolume,
+            PersistentVolumeClaim,
+            ServiceAccount,
+            Job,
+            *ROUTING,
+            *_REVISIONED.values(),
+        )
         cache = self._deps.cache
         with cache.changes(kinds) as changes, cache.attending(self._presence_changed):
             self._adopt(await self._list_repaired())
@@ -538,10 +571,17 @@ class _PodManager:
         deps, collector, peers = self._deps, self._collector, self._image_peers
         assert peers is not None
         collector.sharing = sharing = Sharing(
-            deps.config, deps.store, deps.cache, deps.runtime, deps.images, collector,
-            self._pods.health_registry or HealthRegistry(), peers, self._images_changed,
+            deps.config,
+            deps.store,
+            deps.cache,
+            deps.runtime,
+            deps.images,
+            collector,
+            self._pods.health_registry or HealthRegistry(),
+            peers,
+            self._images_changed,
             self._node_event,
-        )  # fmt: skip
+        )
         self._nursery.start_soon(sharing.run)
         return sharing
 

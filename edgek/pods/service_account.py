@@ -72,10 +72,14 @@ def with_tokens(pod: Pod, sources: Sources, deps: Dependencies) -> tuple[Pod, So
         if uid is None:
             raise ConfigError(f'serviceaccount "{account.name}" not found')
         return tokens.issue(
-            signer, account, uid, now=time.time(), lifetime_s=_lifetime_s(source),
+            signer,
+            account,
+            uid,
+            now=time.time(),
+            lifetime_s=_lifetime_s(source),
             audiences=(source.audience,) if source.audience else (),
             bound=(pod.key, pod.metadata.uid or ""),
-        )  # fmt: skip
+        )
 
     mounted = _with_volume(pod) if automounts(pod, account_of(pod, deps.snapshot)) else pod
     return mounted, evolve(sources, configmaps=configmap, token=token)

@@ -294,12 +294,17 @@ def _conditions(
     out = pod.status.conditions
     for new in (
         Condition(type="PodScheduled", status="True"),
-        _condition("Initialized", initialized, done or "ContainersNotInitialized",
-                   _names("incomplete", incomplete)),
-        _condition("ContainersReady", not unready, done or "ContainersNotReady",
-                   _names("unready", unready)),
+        _condition(
+            "Initialized",
+            initialized,
+            done or "ContainersNotInitialized",
+            _names("incomplete", incomplete),
+        ),
+        _condition(
+            "ContainersReady", not unready, done or "ContainersNotReady", _names("unready", unready)
+        ),
         _condition("Ready", not unready, done or "ContainersNotReady", _names("unready", unready)),
-    ):  # fmt: skip
+    ):
         out = set_condition(out, new, now)
     out = _with_devices(out, inputs)
     if inputs.leased:

@@ -76,12 +76,14 @@ def _events(page: Page, doc: Document, reader: Reader, now: float, far: Sequence
     found.sort(key=lambda e: str(e.get("lastTimestamp") or ""))
     rows = [
         (
-            str(e.get("type") or ""), str(e.get("reason") or ""), _seen(e, now),
+            str(e.get("type") or ""),
+            str(e.get("reason") or ""),
+            _seen(e, now),
             event_source(e, now),
             str(e.get("message") or "").strip(),
         )
         for e in found[-EVENTS_MAX:]
-    ]  # fmt: skip
+    ]
     page.table("Events", ("Type", "Reason", "Age", "From", "Message"), rows)
 
 

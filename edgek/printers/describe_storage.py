@@ -20,9 +20,11 @@ from edgek.store.api import Document
 from edgek.util.humanize import binary_size
 
 _MODES = {
-    "ReadWriteOnce": "RWO", "ReadOnlyMany": "ROX", "ReadWriteMany": "RWX",
+    "ReadWriteOnce": "RWO",
+    "ReadOnlyMany": "ROX",
+    "ReadWriteMany": "RWX",
     "ReadWriteOncePod": "RWOP",
-}  # fmt: skip
+}
 
 
 def facts(volume: PersistentVolume, nodes: Iterable[Node]) -> Iterator[tuple[str, str]]:

@@ -123,12 +123,14 @@ def selector_text(selector: Mapping[str, Any] | None) -> str:
         plain = selector.get("matchLabels") or {}
         for rule in selector.get("matchExpressions") or ():
             key, values = rule["key"], ",".join(rule.get("values") or ())
-            terms.append({
-                "Exists": key,
-                "DoesNotExist": f"!{key}",
-                "In": f"{key} in ({values})",
-                "NotIn": f"{key} notin ({values})",
-            }.get(rule["operator"], key))  # fmt: skip
+            terms.append(
+                {
+                    "Exists": key,
+                    "DoesNotExist": f"!{key}",
+                    "In": f"{key} in ({values})",
+                    "NotIn": f"{key} notin ({values})",
+                }.get(rule["operator"], key)
+            )
     return ",".join([*(f"{k}={v}" for k, v in sorted(plain.items())), *terms]) or NONE
 
 

@@ -172,9 +172,24 @@ class Bye:
 
 
 Message = (
-    Hello | Have | Want | Unwant | Entries | Status | WantSnapshot | Snapshot | SnapshotAck
-    | Trace | Traced | Compare | Compared | Repair | Ping | Pong | Bye
-)  # fmt: skip
+    Hello
+    | Have
+    | Want
+    | Unwant
+    | Entries
+    | Status
+    | WantSnapshot
+    | Snapshot
+    | SnapshotAck
+    | Trace
+    | Traced
+    | Compare
+    | Compared
+    | Repair
+    | Ping
+    | Pong
+    | Bye
+)
 
 
 def encode(message: Message) -> bytes:

@@ -156,9 +156,15 @@ def _routes(
         timeout_s = min(filter(None, limits), default=0) if limits else None
         for host, ports in hosts.items():
             yield Route(
-                route.key, host, match, (*closed, *filters), backends, ports,
-                subdomains=True, timeout_s=timeout_s,
-            )  # fmt: skip
+                route.key,
+                host,
+                match,
+                (*closed, *filters),
+                backends,
+                ports,
+                subdomains=True,
+                timeout_s=timeout_s,
+            )
 
 
 def _filters(

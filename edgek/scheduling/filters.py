@@ -83,8 +83,15 @@ def resources(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
 
 
 FILTERS: tuple[Filter, ...] = (
-    leaving, unschedulable, taints, node_affinity, host_network, ports, resources, topology,
-)  # fmt: skip
+    leaving,
+    unschedulable,
+    taints,
+    node_affinity,
+    host_network,
+    ports,
+    resources,
+    topology,
+)
 
 
 def refusals(pod: Pod, room: NodeUsage, around: Topology | None = None) -> tuple[str, ...]:

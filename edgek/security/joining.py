@@ -198,9 +198,13 @@ def read_seed(found: Any) -> Seed:
     if not all(type(port) is int and 0 < port < 65536 for port in ports):
         raise BadRequest("read peer: expected two ports")
     return Seed(
-        _text(found, "name"), _text(found, "nodeID"), _text(found, "address"),
-        int(ports[0] or 0), int(ports[1] or 0), _text(found, "publicKey"),
-    )  # fmt: skip
+        _text(found, "name"),
+        _text(found, "nodeID"),
+        _text(found, "address"),
+        int(ports[0] or 0),
+        int(ports[1] or 0),
+        _text(found, "publicKey"),
+    )
 
 
 @frozen

@@ -215,8 +215,9 @@ def redeem(
 def _unusable(record: Record, now: float) -> EdgekError | None:
     if len(record.used) >= record.uses:
         by = ", ".join(use.node_name for use in record.used[-3:])
-        return TokenRefused(f"redeem token {record.id}: it was already used by {by}",
-                            hint=_CREATE_AGAIN)  # fmt: skip
+        return TokenRefused(
+            f"redeem token {record.id}: it was already used by {by}", hint=_CREATE_AGAIN
+        )
     if now < record.created_s - CLOCK_SLACK_S:
         return TokenRefused(
             f"redeem token {record.id}: the issuer's clock is wrong: it shows a time "

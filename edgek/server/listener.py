@@ -83,9 +83,14 @@ class Server:
     def open(self, stream: trio.abc.Stream, peer: Peer) -> Connection:
         """Registers a connection. It is shielded, so only `finish` and timeouts end it."""
         connection = Connection(
-            stream, self._handler, self._limits, self.counters, peer=peer, on_idle=self._note_idle,
+            stream,
+            self._handler,
+            self._limits,
+            self.counters,
+            peer=peer,
+            on_idle=self._note_idle,
             screen=self._screen,
-        )  # fmt: skip
+        )
         connection.scope.shield = True
         self._open.add(connection)
         return connection

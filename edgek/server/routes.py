@@ -46,10 +46,12 @@ _NATIVE = {"apply": ("POST",), "conflicts": ("GET", "HEAD", "POST")}
 
 ACCESS = ("authorization.k8s.io", "v1")  # group and version of reviews; none is kept
 REVIEWS = {  # resource -> group
-    "selfsubjectaccessreviews": ACCESS[0], "selfsubjectrulesreviews": ACCESS[0],
-    "subjectaccessreviews": ACCESS[0], "localsubjectaccessreviews": ACCESS[0],
+    "selfsubjectaccessreviews": ACCESS[0],
+    "selfsubjectrulesreviews": ACCESS[0],
+    "subjectaccessreviews": ACCESS[0],
+    "localsubjectaccessreviews": ACCESS[0],
     "selfsubjectreviews": "authentication.k8s.io",
-}  # fmt: skip
+}
 METRICS = ("metrics.k8s.io", "v1beta1")  # group and version; its objects are made when asked for
 
 AUTOSCALING_V1 = ("autoscaling", "v1")  # `rest/hpa_v1.py` converts it to and from the stored v2
@@ -63,9 +65,12 @@ _NODE_LEASES = ("coordination.k8s.io", "v1", "namespaces", "kube-node-lease", "l
 _COLLECTION = {"GET": "list", "HEAD": "list", "POST": "create", "DELETE": "deletecollection"}
 _ITEM = {"GET": "get", "HEAD": "get", "PUT": "replace", "PATCH": "patch", "DELETE": "delete"}
 _CONNECT = {
-    "log": ("GET", "HEAD"), "exec": ("GET", "POST"), "attach": ("GET", "POST"),
-    "portforward": ("GET", "POST"), "eviction": ("POST",),
-}  # fmt: skip
+    "log": ("GET", "HEAD"),
+    "exec": ("GET", "POST"),
+    "attach": ("GET", "POST"),
+    "portforward": ("GET", "POST"),
+    "eviction": ("POST",),
+}
 _PROXIED = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 _PAGES = {"version", "healthz", "livez", "readyz", "api", "apis", "openapi"}
 CLUSTER_VERBS = frozenset(

@@ -19,11 +19,21 @@ WARNINGS_MAX = 50  # Python's http.client refuses a response with more than 100 
 RETRY_AFTER_S = 1
 
 _REASONS = {
-    400: "BadRequest", 403: "Forbidden", 404: "NotFound", 405: "MethodNotAllowed",
-    406: "NotAcceptable", 408: "Timeout", 413: "RequestEntityTooLarge",
-    415: "UnsupportedMediaType", 429: "TooManyRequests", 431: "RequestHeaderFieldsTooLarge",
-    401: "Unauthorized", 500: "InternalError", 501: "NotImplemented", 503: "ServiceUnavailable",
-}  # fmt: skip
+    400: "BadRequest",
+    403: "Forbidden",
+    404: "NotFound",
+    405: "MethodNotAllowed",
+    406: "NotAcceptable",
+    408: "Timeout",
+    413: "RequestEntityTooLarge",
+    415: "UnsupportedMediaType",
+    429: "TooManyRequests",
+    431: "RequestHeaderFieldsTooLarge",
+    401: "Unauthorized",
+    500: "InternalError",
+    501: "NotImplemented",
+    503: "ServiceUnavailable",
+}
 
 
 def resource(kind: Kind) -> str:

@@ -96,9 +96,11 @@ class TLSListener:
             enable_keepalive(accepted)
             allow_slow_reader(accepted)
             stream = trio.SSLStream(
-                trio.SocketStream(accepted), self._tls_context(), server_side=True,
+                trio.SocketStream(accepted),
+                self._tls_context(),
+                server_side=True,
                 https_compatible=True,
-            )  # fmt: skip
+            )
             if await self._handshake(stream):
                 certificate = stream.getpeercert(binary_form=True) or b""
                 peer = Peer(address=address, certificate=certificate)

@@ -34,13 +34,21 @@ _INLINE = (*_PLUGINS, "patchesstrategicmerge", "paths")  # An entry may be the t
 _DATA = ("files", "envs", "env", "crds", "configurations", "targetfilepath")
 _PATHS = (*_OBJECTS, *_INLINE, *_DATA, "path")
 _NESTED = (
-    "patches", "patchesjson6902", "replacements", "openapi", "configmapgenerator",
-    "secretgenerator", "items",
-)  # fmt: skip
+    "patches",
+    "patchesjson6902",
+    "replacements",
+    "openapi",
+    "configmapgenerator",
+    "secretgenerator",
+    "items",
+)
 _TYPES = {
-    "int": "a number without quotes", "bool": "true or false", "string": "text in quotes",
-    "[]": "a list", "": "a mapping",
-}  # fmt: skip
+    "int": "a number without quotes",
+    "bool": "true or false",
+    "string": "text in quotes",
+    "[]": "a list",
+    "": "a mapping",
+}
 _REMOTE = re.compile(r"(?i)(git::)?([a-z]+://|[\w.-]+@[\w.-]+:|github\.com[:/])")
 # Where kustomize's message quotes its input, which may be the content of a Secret.
 _QUOTED = re.compile(
@@ -100,9 +108,12 @@ def _run(folder: str, file: str, *, confined: bool) -> subprocess.CompletedProce
 
     def run(word: str) -> subprocess.CompletedProcess[bytes]:
         return subprocess.run(
-            [*command, word], input=b"", capture_output=True, env=env if confined else None,
+            [*command, word],
+            input=b"",
+            capture_output=True,
+            env=env if confined else None,
             check=False,
-        )  # fmt: skip
+        )
 
     done = run(os.path.realpath(folder))
     if done.returncode and (usage := run("--help").stdout) and b"--load-restrictor" not in usage:

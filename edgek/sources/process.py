@@ -89,10 +89,15 @@ async def build(
             try:
                 done = await trio.run_process(
                     [sys.executable, "-P", "-c", _START, *paths, __file__.rsplit("/", 3)[0]],
-                    stdin=json.dumps(question).encode(), capture_stdout=True, capture_stderr=True,
-                    env={"PATH": os.environ.get("PATH", os.defpath), "PYTHONUTF8": "1"}, cwd="/",
-                    check=False, start_new_session=True, deliver_cancel=_kill,
-                )  # fmt: skip
+                    stdin=json.dumps(question).encode(),
+                    capture_stdout=True,
+                    capture_stderr=True,
+                    env={"PATH": os.environ.get("PATH", os.defpath), "PYTHONUTF8": "1"},
+                    cwd="/",
+                    check=False,
+                    start_new_session=True,
+                    deliver_cancel=_kill,
+                )
             except OSError as error:
                 cause = f"start a process: {error.strerror}"
             else:

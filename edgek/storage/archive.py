@@ -34,13 +34,17 @@ DEPTH_MAX = 200
 XATTR = "SCHILY.xattr."  # the pax keyword of GNU tar and libarchive
 KEPT_XATTRS = ("user.", "system.posix_acl_", "security.capability")
 _TYPES = {
-    stat.S_IFREG: tarfile.REGTYPE, stat.S_IFDIR: tarfile.DIRTYPE, stat.S_IFLNK: tarfile.SYMTYPE,
-    stat.S_IFIFO: tarfile.FIFOTYPE, stat.S_IFCHR: tarfile.CHRTYPE,
-}  # fmt: skip
+    stat.S_IFREG: tarfile.REGTYPE,
+    stat.S_IFDIR: tarfile.DIRTYPE,
+    stat.S_IFLNK: tarfile.SYMTYPE,
+    stat.S_IFIFO: tarfile.FIFOTYPE,
+    stat.S_IFCHR: tarfile.CHRTYPE,
+}
 _DECOMPRESSORS: dict[bytes, Callable[[Any], Any]] = {
-    b"\x1f\x8b\x08": gzip.open, b"\xfd7zXZ\0": lzma.open,
+    b"\x1f\x8b\x08": gzip.open,
+    b"\xfd7zXZ\0": lzma.open,
     **{b"BZh%d1AY&SY" % level: bz2.open for level in range(1, 10)},
-}  # fmt: skip
+}
 _OTHER_FORMATS = {
     b"\x28\xb5\x2f\xfd": "the archive is compressed with zstd; pipe it through `zstd -dc`",
     b"PK\x03\x04": "this is a zip file; unzip it, and pack the files with tar",
@@ -112,8 +116,9 @@ def _pack_file(path: str, info: tarfile.TarInfo, size: int) -> Iterator[bytes]:
             table += bytes(-len(table) % BLOCK)
             sparse = {"major": "1", "minor": "0", "name": info.name, "realsize": str(size)}
             info.pax_headers = {
-                **info.pax_headers, **{f"GNU.sparse.{k}": v for k, v in sparse.items()}
-            }  # fmt: skip
+                **info.pax_headers,
+                **{f"GNU.sparse.{k}": v for k, v in sparse.items()},
+            }
             info.name = f"./GNUSparseFile.0/{zlib.crc32(os.fsencode(info.name)):08x}"
         info.size = len(table) + stored
         yield info.tobuf(tarfile.PAX_FORMAT, "utf-8") + table

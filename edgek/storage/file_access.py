@@ -40,15 +40,33 @@ UNMAPPED_ID = 65534  # How the kernel shows an id that the user namespace lacks.
 
 # `chown` refuses everything in _SYSTEM_TREES, and _SYSTEM_DIRS themselves.
 _SYSTEM_TREES = (
-    "/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/opt/edgek", "/proc", "/root", "/run",
-    "/sbin", "/sys", "/usr", "/var/lib/edgek", "/var/log",
-)  # fmt: skip
+    "/bin",
+    "/boot",
+    "/dev",
+    "/etc",
+    "/lib",
+    "/lib64",
+    "/opt/edgek",
+    "/proc",
+    "/root",
+    "/run",
+    "/sbin",
+    "/sys",
+    "/usr",
+    "/var/lib/edgek",
+    "/var/log",
+)
 _SYSTEM_DIRS = ("/", "/home", "/media", "/mnt", "/opt", "/srv", "/tmp", "/var")
 _PARENTS_OF_OTHERS = ("/home", "/var")  # It also refuses /home/pi and /var/lib.
 _TYPES = {
-    stat.S_IFREG: "file", stat.S_IFDIR: "directory", stat.S_IFLNK: "link", stat.S_IFIFO: "fifo",
-    stat.S_IFSOCK: "socket", stat.S_IFCHR: "device", stat.S_IFBLK: "device",
-}  # fmt: skip
+    stat.S_IFREG: "file",
+    stat.S_IFDIR: "directory",
+    stat.S_IFLNK: "link",
+    stat.S_IFIFO: "fifo",
+    stat.S_IFSOCK: "socket",
+    stat.S_IFCHR: "device",
+    stat.S_IFBLK: "device",
+}
 
 
 class Refused(Exception):
@@ -166,9 +184,11 @@ class _Level(NamedTuple):
 
 
 def walk(
-    directory: int, name: str, path: str,
+    directory: int,
+    name: str,
+    path: str,
     leave: Callable[[int, str, str, os.stat_result], None] = lambda *_: None,
-) -> Iterator[tuple[int, os.stat_result, str]]:  # fmt: skip
+) -> Iterator[tuple[int, os.stat_result, str]]:
     """Yield an O_PATH descriptor, the status and the path of a file and of everything below it.
     Like `du -x`, it enters no other file system. `leave` gets each file's directory, name, path
     and status after the file's contents.
@@ -357,9 +377,15 @@ class Receiver:
                 raise
 
     def _directory(
-        self, record: Record, parent: int, name: str, path: str, depth: int,
-        new_owner: Owner | None, mode: int,
-    ) -> None:  # fmt: skip
+        self,
+        record: Record,
+        parent: int,
+        name: str,
+        path: str,
+        depth: int,
+        new_owner: Owner | None,
+        mode: int,
+    ) -> None:
         if new_owner:
             os.mkdir(name, 0o700, dir_fd=parent)
         with opened(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, parent) as fd:
@@ -525,10 +551,16 @@ def _ls(records: Records, job: Record, request: Record) -> None:
                     continue
                 raise
             records.send(
-                "entry", name=child, type=_TYPES[stat.S_IFMT(found.st_mode)],
-                mode=stat.filemode(found.st_mode), uid=found.st_uid, gid=found.st_gid,
-                sizeBytes=found.st_size, modified=int(found.st_mtime), **link,
-            )  # fmt: skip
+                "entry",
+                name=child,
+                type=_TYPES[stat.S_IFMT(found.st_mode)],
+                mode=stat.filemode(found.st_mode),
+                uid=found.st_uid,
+                gid=found.st_gid,
+                sizeBytes=found.st_size,
+                modified=int(found.st_mtime),
+                **link,
+            )
 
 
 def _du(records: Records, job: Record, request: Record) -> None:
@@ -612,9 +644,13 @@ def _chown(records: Records, job: Record, request: Record) -> None:
         if error.errno not in (errno.EPERM, errno.EACCES):
             raise
         records.send(
-            "needsRoot", path=path, file=error.filename, owner=host_owner, node=job["node"],
+            "needsRoot",
+            path=path,
+            file=error.filename,
+            owner=host_owner,
+            node=job["node"],
             local=job["local"],
-        )  # fmt: skip
+        )
 
 
 VERBS = {"ls": _ls, "du": _du, "download": _download, "upload": _upload, "rm": _rm, "chown": _chown}

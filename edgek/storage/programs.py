@@ -20,9 +20,13 @@ Source = Callable[[Send], Awaitable[None]]  # It writes a program's input.
 
 
 async def run(
-    start: Start, argv: Sequence[str], source: Source | None = None, output: Send | None = None,
-    *, errors_max: int = 2048,
-) -> tuple[int, bytes, str]:  # fmt: skip
+    start: Start,
+    argv: Sequence[str],
+    source: Source | None = None,
+    output: Send | None = None,
+    *,
+    errors_max: int = 2048,
+) -> tuple[int, bytes, str]:
     """Return the exit code, the output unless `output` takes it, and the end of the errors."""
     kept, errors, left = bytearray(), b"", False
 

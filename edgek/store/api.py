@@ -177,9 +177,7 @@ class Restore:
     stamp: WriteStamp
 
 
-Write = (
-    Create | Replace | Apply | PutStatus | Scale | Bind | Allocate | Delete | PutEvent | Restore
-)  # fmt: skip
+Write = Create | Replace | Apply | PutStatus | Scale | Bind | Allocate | Delete | PutEvent | Restore
 
 
 AnyWrite = Write | ForeignWrite  # what others wrote: replication/foreign.py

@@ -226,10 +226,13 @@ class ReadSide:
     ) -> Iterator[tuple[ObjectKey, Document | bytes]]:
         """Keys with their stored value, or their document where the overlay has one, in order."""
         over = sorted(
-            ((layout.encode_key(k), k) for k in {**self._shown, **self._overlay}
-             if k.kind == kind and (not namespace or k.namespace == namespace)),
+            (
+                (layout.encode_key(k), k)
+                for k in {**self._shown, **self._overlay}
+                if k.kind == kind and (not namespace or k.namespace == namespace)
+            ),
             reverse=True,
-        )  # fmt: skip
+        )
         while over and over[-1][0] < start:
             over.pop()
         for key_bytes, value in self._reader.range(layout.RECORDS, start, stop):

@@ -117,9 +117,11 @@ class Drain:
         if grace_s is not None:
             options["gracePeriodSeconds"] = grace_s
         body = {
-            "apiVersion": "policy/v1", "kind": "Eviction", "deleteOptions": options,
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "deleteOptions": options,
             "metadata": {"name": meta["name"], "namespace": meta["namespace"]},
-        }  # fmt: skip
+        }
         path = f"/api/v1/namespaces/{meta['namespace']}/pods/{meta['name']}/eviction"
         path += "?dryRun=All" if dry_run else ""
         # Conflict means that another pod has its name now.

@@ -17,11 +17,15 @@ STAMP = "edgek.dev/config-version"  # as in `api/restarts.py`; no spec has it
 DIGESTS = "edgek.dev/image-digests"  # as in `api/digests.py`; no spec has it
 RESTORE_IMAGES = "edgek.dev/restore-images"  # asks for the digests of a stamp: `admission/undo.py`
 RESTORE_DATA = "edgek.dev/restore-data"  # asks for the data of this revision: `admission/undo.py`
-BOOKKEEPING = frozenset((
-    REVISION, "deployment.kubernetes.io/revision-history",
-    "deployment.kubernetes.io/desired-replicas", "deployment.kubernetes.io/max-replicas",
-    "kubectl.kubernetes.io/last-applied-configuration",
-))  # fmt: skip
+BOOKKEEPING = frozenset(
+    (
+        REVISION,
+        "deployment.kubernetes.io/revision-history",
+        "deployment.kubernetes.io/desired-replicas",
+        "deployment.kubernetes.io/max-replicas",
+        "kubectl.kubernetes.io/last-applied-configuration",
+    )
+)
 
 
 def holder_kind(workload: Document) -> str:

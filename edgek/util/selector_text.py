@@ -11,9 +11,11 @@ def selector_text(selector: Mapping[str, Any]) -> str:
     terms = [f"{k}={v}" for k, v in (selector.get("matchLabels") or {}).items()]
     for rule in selector.get("matchExpressions") or ():
         key, values = rule["key"], ",".join(rule.get("values") or ())
-        terms.append({
-            "In": f"{key} in ({values})",
-            "NotIn": f"{key} notin ({values})",
-            "DoesNotExist": f"!{key}",
-        }.get(rule["operator"], key))  # fmt: skip
+        terms.append(
+            {
+                "In": f"{key} in ({values})",
+                "NotIn": f"{key} notin ({values})",
+                "DoesNotExist": f"!{key}",
+            }.get(rule["operator"], key)
+        )
     return ",".join(terms)

@@ -50,9 +50,11 @@ async def host_is_stopping() -> bool:
     with trio.move_on_after(STATE_TIMEOUT_S):
         try:
             told = await trio.run_process(
-                ["systemctl", "is-system-running"], capture_stdout=True, capture_stderr=True,
+                ["systemctl", "is-system-running"],
+                capture_stdout=True,
+                capture_stderr=True,
                 check=False,
-            )  # fmt: skip
+            )
         except OSError as error:
             log.warning("systemd.not_asked error=%r", str(error))
             return False

@@ -171,8 +171,10 @@ def decode(data: bytes, bytes_max: int, errors: list[FieldError]) -> str | None:
         errors.append(FieldError("", message, hint, line=line, column=column))
 
     if len(data) > bytes_max:
-        no(f"more than the limit of {bytes_max} bytes for one file",
-           hint="split it into several files")  # fmt: skip
+        no(
+            f"more than the limit of {bytes_max} bytes for one file",
+            hint="split it into several files",
+        )
         return None
     if data[:2] in (b"\xff\xfe", b"\xfe\xff"):  # as YAML allows, and some editors always write
         try:

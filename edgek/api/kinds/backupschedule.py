@@ -158,6 +158,13 @@ def _validate(found: rules.Findings, schedule: BackupSchedule) -> None:
 
 
 KIND = Kind(
-    BackupSchedule, "backupschedules", "backupschedule", namespaced=False, status=True, level=3,
-    home=True, default=_default, validate=_validate,
-)  # fmt: skip
+    BackupSchedule,
+    "backupschedules",
+    "backupschedule",
+    namespaced=False,
+    status=True,
+    level=3,
+    home=True,
+    default=_default,
+    validate=_validate,
+)

@@ -16,8 +16,15 @@ from edgek.classes import field, frozen
 ISSUER, CLUSTER_ISSUER, ISSUER_KIND = (
     f"{GROUP}/{name}" for name in ("issuer", "cluster-issuer", "issuer-kind")
 )
-TUNING = ("duration", "renew-before", "renew-before-percentage", "private-key-algorithm",
-          "private-key-size", "private-key-encoding", "private-key-rotation-policy")  # fmt: skip
+TUNING = (
+    "duration",
+    "renew-before",
+    "renew-before-percentage",
+    "private-key-algorithm",
+    "private-key-size",
+    "private-key-encoding",
+    "private-key-rotation-policy",
+)
 TLS_ACME = "kubernetes.io/tls-acme"  # "false" turns the default issuer off
 ROUTE_ANNOTATIONS = (
     ISSUER,
@@ -31,8 +38,17 @@ ISSUED_FOR = f"{GROUP}/certificate-name"  # on a Secret: the Certificate that ma
 DURATION_S = 90 * 86_400
 KEY_SIZES = {"RSA": (2048, 3072, 4096), "ECDSA": (256, 384, 521), "Ed25519": (0,)}  # default first
 SERVER_USAGES = ("digital signature", "key encipherment", "server auth")
-USAGES = (*SERVER_USAGES, "client auth", "code signing", "email protection", "signing",
-          "key agreement", "data encipherment", "cert sign", "crl sign")  # fmt: skip
+USAGES = (
+    *SERVER_USAGES,
+    "client auth",
+    "code signing",
+    "email protection",
+    "signing",
+    "key agreement",
+    "data encipherment",
+    "cert sign",
+    "crl sign",
+)
 
 
 @frozen(kw_only=True)

@@ -51,9 +51,19 @@ KIND = Kind(
     "event",
     ("ev",),
     payload=(
-        "involvedObject", "reason", "message", "source", "firstTimestamp", "lastTimestamp",
-        "count", "type", "reportingComponent", "reportingInstance", "action", "related",
+        "involvedObject",
+        "reason",
+        "message",
+        "source",
+        "firstTimestamp",
+        "lastTimestamp",
+        "count",
+        "type",
+        "reportingComponent",
+        "reportingInstance",
+        "action",
+        "related",
     ),
     volatile=True,
     validate=_validate,
-)  # fmt: skip
+)

@@ -329,18 +329,33 @@ def to_v1(doc: dict[str, Any]) -> dict[str, Any]:
 gateway_kind = partial(Kind, level=3, status=True, upgrade=to_v1, categories=("gateway-api",))
 KINDS = (
     gateway_kind(
-        GatewayClass, "gatewayclasses", "gatewayclass", ("gc",), namespaced=False,
-        validate=_validate_class, validate_update=_validate_class_update, warnings=_class_warnings,
+        GatewayClass,
+        "gatewayclasses",
+        "gatewayclass",
+        ("gc",),
+        namespaced=False,
+        validate=_validate_class,
+        validate_update=_validate_class_update,
+        warnings=_class_warnings,
     ),
     gateway_kind(
-        Gateway, "gateways", "gateway", ("gtw",), validate=_validate_gateway, warnings=_warnings,
+        Gateway,
+        "gateways",
+        "gateway",
+        ("gtw",),
+        validate=_validate_gateway,
+        warnings=_warnings,
         indexes={
             "name": lambda gateway: (name for _, name in listener_names(gateway)),
             "Secret": lambda gateway: (f"{key.namespace}/{key.name}" for key in gateway.secrets()),
         },
     ),
     gateway_kind(
-        ReferenceGrant, "referencegrants", "referencegrant", ("refgrant",), status=False,
+        ReferenceGrant,
+        "referencegrants",
+        "referencegrant",
+        ("refgrant",),
+        status=False,
         validate=_validate_grant,
     ),
-)  # fmt: skip
+)

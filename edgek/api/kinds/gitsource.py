@@ -102,6 +102,13 @@ def _validate(found: rules.Findings, source: GitSource) -> None:
 
 
 KIND = Kind(
-    GitSource, "gitsources", "gitsource", namespaced=False, status=True, level=3, home=True,
-    default=_default, validate=_validate,
-)  # fmt: skip
+    GitSource,
+    "gitsources",
+    "gitsource",
+    namespaced=False,
+    status=True,
+    level=3,
+    home=True,
+    default=_default,
+    validate=_validate,
+)

@@ -369,7 +369,10 @@ def _place(key: ObjectKey) -> str:
 
 KINDS = (
     gateway_kind(
-        HTTPRoute, "httproutes", "httproute", validate=_validate_route,
+        HTTPRoute,
+        "httproutes",
+        "httproute",
+        validate=_validate_route,
         indexes={
             "name": lambda route: route.spec.hostnames or (ANY_HOST,),
             "Gateway": lambda route: (_place(route.target(p)) for p in route.spec.parent_refs),
@@ -377,7 +380,10 @@ KINDS = (
         },
     ),
     gateway_kind(
-        BackendTLSPolicy, "backendtlspolicies", "backendtlspolicy", ("btlspolicy",),
+        BackendTLSPolicy,
+        "backendtlspolicies",
+        "backendtlspolicy",
+        ("btlspolicy",),
         validate=_validate_policy,
     ),
-)  # fmt: skip
+)

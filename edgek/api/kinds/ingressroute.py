@@ -45,9 +45,11 @@ class IngressRouteService:
         "middlewares": "name them in the rule",
     }
     IGNORED = {
-        "passHostHeader": (True,), "strategy": ("RoundRobin", "wrr"), "nativeLB": (False, True),
+        "passHostHeader": (True,),
+        "strategy": ("RoundRobin", "wrr"),
+        "nativeLB": (False, True),
         "responseForwarding": (dict,),
-    }  # fmt: skip
+    }
 
 
 @frozen(kw_only=True)
@@ -174,11 +176,15 @@ def _validate_service(found: Findings, at: str, ref: IngressRouteService) -> Non
 
 
 KIND = Kind(
-    IngressRoute, "ingressroutes", "ingressroute", level=4, validate=_validate,
+    IngressRoute,
+    "ingressroutes",
+    "ingressroute",
+    level=4,
+    validate=_validate,
     upgrade=from_older_group,
     indexes={
         "name": lambda route: (name for _, name in route.names()),
         "Service": lambda route: ("/".join(route.target(s)[1:]) for s in route.backends()),
         "Secret": lambda route: (f"{route.key.namespace}/{n}" for n in route.hosts_by_secret()),
     },
-)  # fmt: skip
+)

@@ -35,8 +35,12 @@ class HTTP01Ingress:
     ingress_class_name: str | None = None  # It has no effect.
 
     UNSUPPORTED = {"name serviceType podTemplate ingressTemplate": _NO_POD}
-    IGNORED = {"name": (str,), "serviceType": (str,), "podTemplate": (dict,),
-               "ingressTemplate": (dict,)}  # fmt: skip
+    IGNORED = {
+        "name": (str,),
+        "serviceType": (str,),
+        "podTemplate": (dict,),
+        "ingressTemplate": (dict,),
+    }
 
 
 @frozen(kw_only=True)

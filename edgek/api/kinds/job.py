@@ -35,9 +35,14 @@ UID_LABELS = ("batch.kubernetes.io/controller-uid", "controller-uid")
 COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"  # a pod's label and annotation
 RULES_MAX = 20  # of a policy, as in Kubernetes
 _IMMUTABLE = (
-    "selector", "completion_mode", "pod_failure_policy", "backoff_limit_per_index",
-    "success_policy", "completions", "template",
-)  # fmt: skip
+    "selector",
+    "completion_mode",
+    "pod_failure_policy",
+    "backoff_limit_per_index",
+    "success_policy",
+    "completions",
+    "template",
+)
 
 
 @frozen(kw_only=True)

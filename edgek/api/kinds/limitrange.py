@@ -62,9 +62,11 @@ def _validate_item(found: Findings, at: str, item: LimitRangeItem) -> None:
     found.one_of(f"{at}.type", item.type, ("Container", "Pod", "PersistentVolumeClaim"))
     is_claim = item.type == "PersistentVolumeClaim"
     ascending = {
-        "min": item.min, "defaultRequest": item.default_request,
-        "default": item.default, "max": item.max,
-    }  # fmt: skip
+        "min": item.min,
+        "defaultRequest": item.default_request,
+        "default": item.default,
+        "max": item.max,
+    }
     known = ("storage",) if is_claim else CONTAINER_RESOURCES
     ratios = {"maxLimitRequestRatio": item.max_limit_request_ratio}
     for part, amounts in (ascending | ratios).items():

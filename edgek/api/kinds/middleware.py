@@ -277,12 +277,21 @@ class Middleware(Object):
 def _validate(found: Findings, middleware: Middleware) -> None:
     spec = middleware.spec
     found.exactly_one(
-        "spec", redirectScheme=spec.redirect_scheme, basicAuth=spec.basic_auth,
-        forwardAuth=spec.forward_auth, headers=spec.headers, ipAllowList=spec.ip_allow_list,
-        ipWhiteList=spec.ip_white_list, stripPrefix=spec.strip_prefix, chain=spec.chain,
-        addPrefix=spec.add_prefix, buffering=spec.buffering, compress=spec.compress,
-        retry=spec.retry, errors=spec.errors,
-    )  # fmt: skip
+        "spec",
+        redirectScheme=spec.redirect_scheme,
+        basicAuth=spec.basic_auth,
+        forwardAuth=spec.forward_auth,
+        headers=spec.headers,
+        ipAllowList=spec.ip_allow_list,
+        ipWhiteList=spec.ip_white_list,
+        stripPrefix=spec.strip_prefix,
+        chain=spec.chain,
+        addPrefix=spec.add_prefix,
+        buffering=spec.buffering,
+        compress=spec.compress,
+        retry=spec.retry,
+        errors=spec.errors,
+    )
     if redirect := spec.redirect_scheme:
         found.one_of("spec.redirectScheme.scheme", redirect.scheme, ("https",))
         if re.fullmatch(r"[0-9]{1,5}", port := str(redirect.port or 443)):
@@ -368,6 +377,11 @@ def from_older_group(doc: dict[str, Any]) -> dict[str, Any]:
 
 
 KIND = Kind(
-    Middleware, "middlewares", "middleware", level=3, validate=_validate, upgrade=from_older_group,
+    Middleware,
+    "middlewares",
+    "middleware",
+    level=3,
+    validate=_validate,
+    upgrade=from_older_group,
     warnings=_warnings,
-)  # fmt: skip
+)

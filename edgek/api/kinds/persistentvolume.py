@@ -227,9 +227,11 @@ def _validate_update(found: Findings, old: PersistentVolume, new: PersistentVolu
     if not (old.claim_uid() or old.is_provisioned()):
         return
     for wire, name in (
-        ("hostPath", "host_path"), ("local", "local"), ("nfs", "nfs"),
+        ("hostPath", "host_path"),
+        ("local", "local"),
+        ("nfs", "nfs"),
         ("nodeAffinity", "node_affinity"),
-    ):  # fmt: skip
+    ):
         if getattr(old.spec, name) != getattr(new.spec, name):
             message = "cannot be changed, because a claim has used the volume"
             found.forbidden(f"spec.{wire}", message, "create another volume")

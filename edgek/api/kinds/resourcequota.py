@@ -17,9 +17,16 @@ from edgek.classes import field, frozen
 CONTAINER_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 _PREFIXES = ("", "requests.", "limits.")
 _COUNTS = (
-    "pods", "services", "services.nodeports", "services.loadbalancers", "configmaps", "secrets",
-    "persistentvolumeclaims", "replicationcontrollers", "resourcequotas",
-)  # fmt: skip
+    "pods",
+    "services",
+    "services.nodeports",
+    "services.loadbalancers",
+    "configmaps",
+    "secrets",
+    "persistentvolumeclaims",
+    "replicationcontrollers",
+    "resourcequotas",
+)
 _QUOTA = (
     *(p + name for name in CONTAINER_RESOURCES for p in _PREFIXES),
     "requests.storage",

@@ -116,9 +116,11 @@ def _validate_parameters(found: Findings, it: StorageClass) -> None:
 
 def _validate_update(found: Findings, old: StorageClass, new: StorageClass) -> None:
     for wire, name in (
-        ("provisioner", "provisioner"), ("parameters", "parameters"),
-        ("reclaimPolicy", "reclaim_policy"), ("volumeBindingMode", "volume_binding_mode"),
-    ):  # fmt: skip
+        ("provisioner", "provisioner"),
+        ("parameters", "parameters"),
+        ("reclaimPolicy", "reclaim_policy"),
+        ("volumeBindingMode", "volume_binding_mode"),
+    ):
         if getattr(old, name) != getattr(new, name):
             hint = "delete the class and create it again; its volumes stay"
             found.forbidden(wire, "cannot be changed", hint)
@@ -142,12 +144,17 @@ KIND = Kind(
     ("sc",),
     namespaced=False,
     payload=(
-        "provisioner", "parameters", "reclaimPolicy", "allowVolumeExpansion", "allowedTopologies",
-        "mountOptions", "volumeBindingMode",
+        "provisioner",
+        "parameters",
+        "reclaimPolicy",
+        "allowVolumeExpansion",
+        "allowedTopologies",
+        "mountOptions",
+        "volumeBindingMode",
     ),
     level=2,
     default=_default,
     validate=_validate,
     validate_update=_validate_update,
     warnings=_warnings,
-)  # fmt: skip
+)

@@ -24,10 +24,16 @@ from edgek.api.registry import KINDS
 from edgek.errors import FieldError, Invalid
 
 # The server maintains these fields. Clients only send back what they read, so they are dropped.
-BOOKKEEPING = frozenset((
-    "managedFields", "selfLink", "creationTimestamp", "deletionTimestamp",
-    "deletionGracePeriodSeconds", "generation",
-))  # fmt: skip
+BOOKKEEPING = frozenset(
+    (
+        "managedFields",
+        "selfLink",
+        "creationTimestamp",
+        "deletionTimestamp",
+        "deletionGracePeriodSeconds",
+        "generation",
+    )
+)
 
 
 def admit(

@@ -75,9 +75,10 @@ KINDS: Mapping[str, str] = {
     if registry.KINDS.get(name) is None
 }
 SHORT: Mapping[str, str] = {  # kubectl's short names
-    "crd": "CustomResourceDefinition", "cs": "ComponentStatus",
+    "crd": "CustomResourceDefinition",
+    "cs": "ComponentStatus",
     "csr": "CertificateSigningRequest",
-}  # fmt: skip
+}
 
 
 def refusal(word: str) -> str:

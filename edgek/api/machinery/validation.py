@@ -102,11 +102,16 @@ def _metadata(found: Findings, meta: ObjectMeta, kind: Kind) -> None:
 
 def _labels_and_owners(found: Findings, meta: ObjectMeta) -> None:
     for field, marks in (
-        ("labels", meta.labels), ("annotations", meta.annotations), ("finalizers", meta.finalizers)
-    ):  # fmt: skip
+        ("labels", meta.labels),
+        ("annotations", meta.annotations),
+        ("finalizers", meta.finalizers),
+    ):
         if len(marks) > MARKS_MAX:
-            found.bad(f"metadata.{field}", f"expected at most {MARKS_MAX}, got {len(marks)}",
-                      reason="FieldValueTooMany")  # fmt: skip
+            found.bad(
+                f"metadata.{field}",
+                f"expected at most {MARKS_MAX}, got {len(marks)}",
+                reason="FieldValueTooMany",
+            )
             return
     labels(found, "metadata.labels", meta.labels)
     # Records do not count towards the size, or they could keep a user from changing the object.

@@ -36,8 +36,9 @@ def _of_maps(old: Mapping[str, Any], new: Mapping[str, Any], cls: type | None) -
         if isinstance(value, Mapping) and not fields.is_replaced(cls, key):
             patch[key] = _of_maps(before if isinstance(before, Mapping) else {}, value, inner)
         elif merge_key is not None and isinstance(value, list):
-            patch |= _of_lists(key, before if isinstance(before, list) else [], value, merge_key,
-                               inner)  # fmt: skip
+            patch |= _of_lists(
+                key, before if isinstance(before, list) else [], value, merge_key, inner
+            )
         else:
             patch[key] = value
     return patch
@@ -46,8 +47,11 @@ def _of_maps(old: Mapping[str, Any], new: Mapping[str, Any], cls: type | None) -
 def _of_lists(key: str, old: list[Any], new: list[Any], merge_key: str, cls: type | None) -> Patch:
     if merge_key == PRIMITIVE:
         gone = [value for value in old if value not in new]
-        return {key: new, f"$setElementOrder/{key}": new,
-                **({f"$deleteFromPrimitiveList/{key}": gone} if gone else {})}  # fmt: skip
+        return {
+            key: new,
+            f"$setElementOrder/{key}": new,
+            **({f"$deleteFromPrimitiveList/{key}": gone} if gone else {}),
+        }
     before, after = _by_key(old, merge_key), _by_key(new, merge_key)
     if before is None or after is None:  # the entries cannot be matched
         return {key: [*new, {"$patch": "replace"}]}

@@ -67,10 +67,12 @@ def refusal(status: Doc, text: str) -> Refused:
 
 
 def _placed(causes: Iterable[tuple[str, str]], place: Place) -> Refused:
-    return Refused([
-        (place.find(field)[0], _one_line(f"{field}: {text}")) if field else (0, _one_line(text))
-        for field, text in causes
-    ])  # fmt: skip
+    return Refused(
+        [
+            (place.find(field)[0], _one_line(f"{field}: {text}")) if field else (0, _one_line(text))
+            for field, text in causes
+        ]
+    )
 
 
 def _one_line(message: str, hint: str = "") -> str:

@@ -29,12 +29,24 @@ PARENT = "\0parent"  # the value of a field whose parts are fields themselves
 METADATA = ("labels", "annotations", "finalizers", "ownerReferences", "generateName")  # with owners
 _NO_OWNER = ("apiVersion", "kind", "metadata", "status")
 
-_ATOMIC_CLASSES = frozenset({
-    "ConfigMapKeySelector", "LabelSelector", "LocalObjectReference", "NodeSelector",
-    "ObjectFieldSelector", "ObjectReference", "OwnerReference", "ResourceFieldSelector", "RoleRef",
-    "ScopeSelector", "SecretKeySelector", "SecretReference", "ServiceBackendPort",
-    "TypedLocalObjectReference",
-})  # fmt: skip
+_ATOMIC_CLASSES = frozenset(
+    {
+        "ConfigMapKeySelector",
+        "LabelSelector",
+        "LocalObjectReference",
+        "NodeSelector",
+        "ObjectFieldSelector",
+        "ObjectReference",
+        "OwnerReference",
+        "ResourceFieldSelector",
+        "RoleRef",
+        "ScopeSelector",
+        "SecretKeySelector",
+        "SecretReference",
+        "ServiceBackendPort",
+        "TypedLocalObjectReference",
+    }
+)
 # By field name, where the class does not decide it.
 _IS_ATOMIC = {"selector": True, "nodeSelector": True, "scaleTargetRef": True, "claimRef": False}
 # By merge key: the second key of a list that has two, with its default.

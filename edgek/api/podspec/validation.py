@@ -59,9 +59,16 @@ STOP_SIGNALS = (
 )
 _RESOURCES = ("cpu", "memory", "ephemeral-storage", "pids")
 _FIELD_PATHS = (
-    "metadata.name", "metadata.namespace", "metadata.uid", "spec.nodeName",
-    "spec.serviceAccountName", "status.hostIP", "status.hostIPs", "status.podIP", "status.podIPs",
-)  # fmt: skip
+    "metadata.name",
+    "metadata.namespace",
+    "metadata.uid",
+    "spec.nodeName",
+    "spec.serviceAccountName",
+    "status.hostIP",
+    "status.hostIPs",
+    "status.podIP",
+    "status.podIPs",
+)
 
 
 def pod_spec(found: Findings, path: str, spec: PodSpec) -> None:
@@ -89,10 +96,14 @@ def pod_spec(found: Findings, path: str, spec: PodSpec) -> None:
         _container(found, at, debugger, names)
         _ephemeral(found, at, debugger, spec)
     found.unique(
-        ((f"{at}.ports[{n}].hostPort", (p.host_port, p.protocol, p.host_ip or ""))
-         for at, c in placed for n, p in enumerate(c.ports) if p.host_port),
+        (
+            (f"{at}.ports[{n}].hostPort", (p.host_port, p.protocol, p.host_ip or ""))
+            for at, c in placed
+            for n, p in enumerate(c.ports)
+            if p.host_port
+        ),
         "host port",
-    )  # fmt: skip
+    )
     for at, c in placed:
         init = at.startswith(f"{path}.init")
         _container(found, at, c, names)

@@ -21,10 +21,23 @@ CAPABILITIES = (
     "SYS_TTY_CONFIG", "WAKE_ALARM",
 )  # fmt: skip
 # The capabilities that the Pod Security Standards allow at the level baseline.
-BASELINE_CAPABILITIES = frozenset((
-    "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD",
-    "NET_BIND_SERVICE", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
-))  # fmt: skip
+BASELINE_CAPABILITIES = frozenset(
+    (
+        "AUDIT_WRITE",
+        "CHOWN",
+        "DAC_OVERRIDE",
+        "FOWNER",
+        "FSETID",
+        "KILL",
+        "MKNOD",
+        "NET_BIND_SERVICE",
+        "SETFCAP",
+        "SETGID",
+        "SETPCAP",
+        "SETUID",
+        "SYS_CHROOT",
+    )
+)
 # What Docker and containerd give a container, and Podman does not. NET_RAW is safe here: a pod has
 # a link of its own, on which the host drops forged sources and ignores router advertisements.
 DOCKER_CAPABILITIES = frozenset(("AUDIT_WRITE", "MKNOD", "NET_RAW"))

@@ -31,9 +31,15 @@ from edgek.api.volume import (
 
 ACCESS_MODES = ("ReadWriteOnce", "ReadWriteOncePod", "ReadWriteMany", "ReadOnlyMany")
 HOST_PATH_TYPES = (
-    "", "DirectoryOrCreate", "Directory", "FileOrCreate", "File", "Socket",
-    "CharDevice", "BlockDevice",
-)  # fmt: skip
+    "",
+    "DirectoryOrCreate",
+    "Directory",
+    "FileOrCreate",
+    "File",
+    "Socket",
+    "CharDevice",
+    "BlockDevice",
+)
 FILE_MODE_MAX, DIRECTORY_MODE_MAX = 0o777, 0o1777
 AMOUNT_MAX = 2**63 - 1  # as Kubernetes
 MEDIA_REFUSED = dict.fromkeys(
@@ -43,9 +49,12 @@ PROPAGATIONS = ("None", "HostToContainer")
 PROPAGATIONS_REFUSED = {"Bidirectional": "mounts do not propagate out of rootless containers"}
 # The pod fields that a file can hold. Addresses are not yet known when volumes are created.
 OWN_FIELDS = (
-    "metadata.name", "metadata.namespace", "metadata.uid", "metadata.labels",
+    "metadata.name",
+    "metadata.namespace",
+    "metadata.uid",
+    "metadata.labels",
     "metadata.annotations",
-)  # fmt: skip
+)
 
 TOKEN_LIFETIMES_S = (600, 1 << 32)  # the shortest and the longest, as in Kubernetes
 

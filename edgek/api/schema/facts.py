@@ -28,9 +28,13 @@ from edgek.classes import evolve, frozen
 
 Steps = tuple[WireField, ...]  # from a kind down to a field
 _PLAIN: Mapping[Any, Any] = {
-    str: "x", int: 1, bool: True, Quantity: Quantity.parse("1"), Duration: Duration.parse("1s"),
+    str: "x",
+    int: 1,
+    bool: True,
+    Quantity: Quantity.parse("1"),
+    Duration: Duration.parse("1s"),
     datetime: datetime(2026, 1, 1, tzinfo=UTC),
-}  # fmt: skip
+}
 _EMPTY: tuple[Any, ...] = (None, "", (), {})
 
 

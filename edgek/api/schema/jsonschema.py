@@ -69,8 +69,10 @@ def _ref(cls: type) -> Schema:
 
 def _class(cls: type) -> Schema:
     facts = of_classes()
-    properties = {f.wire: _field(cls, f, facts.get((cls.__name__, f.wire), NOTHING))
-                  for f in fields.table(cls)}  # fmt: skip
+    properties = {
+        f.wire: _field(cls, f, facts.get((cls.__name__, f.wire), NOTHING))
+        for f in fields.table(cls)
+    }
     for wire, values in unsupported.ignored_values(cls).items():
         types = [_JSON_TYPES[value] for value in values if isinstance(value, type)]
         allowed = {"type": [*types, "null"]} if types else {"enum": [*values, None]}

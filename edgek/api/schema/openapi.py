@@ -20,9 +20,11 @@ from edgek.api.registry import KINDS, Kind
 from edgek.api.schema.descriptions import describe
 
 _PATCHES = (
-    "application/json-patch+json", "application/merge-patch+json",
-    "application/strategic-merge-patch+json", "application/apply-patch+yaml",
-)  # fmt: skip
+    "application/json-patch+json",
+    "application/merge-patch+json",
+    "application/strategic-merge-patch+json",
+    "application/apply-patch+yaml",
+)
 
 
 def openapi(group: str, version: str) -> dict[str, Any]:
@@ -129,9 +131,11 @@ def gvk(kind: Kind) -> dict[str, str]:
 
 
 def _paths(base: str, kind: Kind) -> dict[str, Any]:
-    many = f"{base}/namespaces/{{namespace}}/{kind.plural}" if kind.namespaced else (
-        f"{base}/{kind.plural}"
-    )  # fmt: skip
+    many = (
+        f"{base}/namespaces/{{namespace}}/{kind.plural}"
+        if kind.namespaced
+        else (f"{base}/{kind.plural}")
+    )
     one = f"{many}/{{name}}"
     collection = {
         "parameters": _path_parameters(many),
@@ -148,8 +152,14 @@ def _paths(base: str, kind: Kind) -> dict[str, Any]:
     return {many: collection, one: item}
 
 
-_ACTIONS = {"list": "list", "create": "post", "get": "get", "replace": "put", "patch": "patch",
-            "delete": "delete"}  # fmt: skip
+_ACTIONS = {
+    "list": "list",
+    "create": "post",
+    "get": "get",
+    "replace": "put",
+    "patch": "patch",
+    "delete": "delete",
+}
 
 
 def _operation(kind: Kind, verb: str, body: tuple[str, ...] = ()) -> dict[str, Any]:

@@ -19,9 +19,14 @@ from edgek.errors import FieldError
 UNSET: Any = object()
 WRONG: Any = object()  # takes the place of a value whose error was reported
 _GOT = {
-    str: "a string", int: "an integer", float: "a number", bool: "a boolean", list: "a list",
-    dict: "a mapping", type(None): "no value",
-}  # fmt: skip
+    str: "a string",
+    int: "an integer",
+    float: "a number",
+    bool: "a boolean",
+    list: "a list",
+    dict: "a mapping",
+    type(None): "no value",
+}
 
 
 @frozen
@@ -95,9 +100,14 @@ def unknown(shape: Group, key: str, path: str, origin: Origin) -> FieldError:
 
 
 def put(
-    shape: Shape, draft: Draft, key: Any, given: Any, path: str, origin: Origin,
+    shape: Shape,
+    draft: Draft,
+    key: Any,
+    given: Any,
+    path: str,
+    origin: Origin,
     errors: list[FieldError],
-) -> None:  # fmt: skip
+) -> None:
     """Lays `given` over one member of a draft. `path` is the member's."""
     inner, before = member(shape, draft, key)
     if isinstance(shape, Entries) and not inner.optional and _is_null(given, origin):

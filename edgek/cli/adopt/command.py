@@ -42,9 +42,14 @@ sudo edgek adopt --undo ~/apps/blog           back to Docker, with the data writ
 @click.option("-y", "--yes", is_flag=True, help="Ask only where something is in doubt.")
 @options.timeout_option("5m")
 def adopt(
-    wanted: tuple[str, ...], undo: bool, without: tuple[str, ...], name: str | None, dry_run: bool,
-    yes: bool, timeout_s: float,
-) -> None:  # fmt: skip
+    wanted: tuple[str, ...],
+    undo: bool,
+    without: tuple[str, ...],
+    name: str | None,
+    dry_run: bool,
+    yes: bool,
+    timeout_s: float,
+) -> None:
     """Take over the Compose projects that Docker runs on this host.
 
     It shows a plan and asks. Each project then keeps its images and its data, and runs in Docker

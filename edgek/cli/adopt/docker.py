@@ -86,9 +86,13 @@ def run(*words: str, timeout_s: float | None = None) -> str:
     """Raises Failure."""
     try:
         done = subprocess.run(
-            ["docker", *words], stdin=subprocess.DEVNULL, capture_output=True, text=True,
-            errors="replace", timeout=timeout_s,
-        )  # fmt: skip
+            ["docker", *words],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=timeout_s,
+        )
     except subprocess.TimeoutExpired:
         raise Failure(f"docker {words[0]} did not answer") from None
     if done.returncode:

@@ -84,9 +84,12 @@ class Plan:
 
 
 def make(
-    every: Sequence[Container], project: str, name: str, without: Collection[str],
+    every: Sequence[Container],
+    project: str,
+    name: str,
+    without: Collection[str],
     records: Mapping[str, Record],
-) -> Plan:  # fmt: skip
+) -> Plan:
     """`name` is the project's in edgek. Raises Failure if it cannot be adopted."""
     found, old = [each for each in every if each.project == project], records.get(project)
     record = Record(project, dns_name(name), found[0].folder)

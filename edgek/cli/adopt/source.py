@@ -99,9 +99,11 @@ def _read(
     request = selection.Request(find.compose_files_in(folder), env_files, folder)
     flags = {
         "-f": [folder] if files == selection.files_for(request, Tree(), variables) else files,
-        "-p": [name] * (name != usual), "--profile": profiles, "--without": left_out,
+        "-p": [name] * (name != usual),
+        "--profile": profiles,
+        "--without": left_out,
         "--env-file": [file for file in env_files if env_files != [f"{folder}/.env"]],
-    }  # fmt: skip
+    }
     words = (word for flag, values in flags.items() for value in values for word in (flag, value))
     given = (  # Another variable may hold a password.
         f"{key}={shlex.quote(variables[key])}" if key in _OF_LOGIN else f'{key}="${key}"'

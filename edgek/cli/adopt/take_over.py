@@ -43,8 +43,10 @@ def prepare(plan: Plan, state: str, say: Say) -> list[Doc]:
         granted += words[2:3] * (words[1] == "folder")
     cluster.wait(
         lambda: all(map(cluster.host(record.namespace).keeps_owners, granted)),
-        GRANT_S, "the agent has not taken up the grants", "see `sudo edgek doctor`",
-    )  # fmt: skip
+        GRANT_S,
+        "the agent has not taken up the grants",
+        "see `sudo edgek doctor`",
+    )
     for service, each in plan.images.items():
         record.images[service] = [each.id, each.name, _import(each, say)]
     record.save(state)  # It makes the namespace the project's.

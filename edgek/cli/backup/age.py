@@ -117,10 +117,14 @@ def _running(
         # In a session of its own it has no /dev/tty, and asks on its standard input instead.
         # The limit makes Go return scrypt's memory as soon as the key is derived.
         with subprocess.Popen(
-            [program, mode, f"/dev/fd/{source.fileno()}"], stdin=terminal, stdout=target,
-            stderr=subprocess.PIPE, pass_fds=[source.fileno()], start_new_session=True,
+            [program, mode, f"/dev/fd/{source.fileno()}"],
+            stdin=terminal,
+            stdout=target,
+            stderr=subprocess.PIPE,
+            pass_fds=[source.fileno()],
+            start_new_session=True,
             env={"GOMEMLIMIT": "32MiB"},
-        ) as age:  # fmt: skip
+        ) as age:
             try:
                 yield age
             finally:

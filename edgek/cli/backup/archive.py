@@ -161,9 +161,13 @@ def _verified(found: Streams) -> Backup:
                 f"{item['path']} is damaged: {unreadable.get(item['path'], 'wrong size')}"
             )
     return Backup(
-        header, first["authority"], objects, contents["images"], contents["volumes"],
+        header,
+        first["authority"],
+        objects,
+        contents["images"],
+        contents["volumes"],
         contents["missing"],
-    )  # fmt: skip
+    )
 
 
 def _whole(found: Streams, expected: str) -> bytes:

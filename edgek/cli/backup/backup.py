@@ -42,20 +42,28 @@ edgek backup list --repository /mnt/usb --credentials keys/   those in any repos
 @common.passphrase_option
 @click.option("--volumes", is_flag=True, help="Include the data in volumes and projects' folders.")
 @click.option(
-    "--skip-static", is_flag=True,
+    "--skip-static",
+    is_flag=True,
     help="Leave out hand-made static volumes, unless their claims ask for a backup.",
-)  # fmt: skip
+)
 @click.option(
-    "--partial", is_flag=True,
+    "--partial",
+    is_flag=True,
     help="Write a new file even if an image or volume cannot be read, and exit with 3.",
-)  # fmt: skip
+)
 @common.bandwidth_option
 @repository.source_options
 @cluster.form_option
 def backup(
-    words: tuple[str, ...], passphrase_file: str | None, volumes: bool, skip_static: bool,
-    partial: bool, bytes_per_s: int, form: str, **source: str | None,
-) -> None:  # fmt: skip
+    words: tuple[str, ...],
+    passphrase_file: str | None,
+    volumes: bool,
+    skip_static: bool,
+    partial: bool,
+    bytes_per_s: int,
+    form: str,
+    **source: str | None,
+) -> None:
     """Write the whole cluster into one encrypted file, or verify such a file.
 
     The file gets its name only when it is complete, verified and on disk. `edgek restore` reads it.
@@ -77,9 +85,11 @@ def backup(
     else:
         sys.stderr.write(age.warning(passphrase))
         found = _create(
-            path, passphrase, notes,
+            path,
+            passphrase,
+            notes,
             lambda writer: _write(writer, volumes, skip_static, partial, bytes_per_s),
-        )  # fmt: skip
+        )
     left_out = common.left_out(found)
     if form != "text":
         cluster.show({**_summary(found), "leftOut": left_out}, form)

@@ -34,9 +34,13 @@ passphrase_option = click.option(
     "--passphrase-file", metavar="FILE", help="The file with the passphrase of the backup's FILE."
 )
 bandwidth_option = click.option(
-    "--bandwidth", "bytes_per_s", default="0", metavar="RATE", callback=_bandwidth,
+    "--bandwidth",
+    "bytes_per_s",
+    default="0",
+    metavar="RATE",
+    callback=_bandwidth,
     help="Transfer at most this many bytes a second, for example 10M.",
-)  # fmt: skip
+)
 
 
 def passphrase(path: str | None) -> bytes:
@@ -99,13 +103,17 @@ def left_out(found: archive.Backup, namespace: str | None = None) -> list[Doc]:
     saved = {item["name"] for item in found.volumes}
     return [
         {
-            "namespace": place.namespace, "kind": place.kind, "name": place.name,
-            "node": place.node, "volume": place.volume, "savedAsPath": as_path,
+            "namespace": place.namespace,
+            "kind": place.kind,
+            "name": place.name,
+            "node": place.node,
+            "volume": place.volume,
+            "savedAsPath": as_path,
             "message": places.sentence(place, as_path),
         }
         for place, as_path in places.gaps(places.of_documents(found.objects), saved, paths)
         if namespace in (None, place.namespace)
-    ]  # fmt: skip
+    ]
 
 
 def _images(value: object) -> Iterator[str]:

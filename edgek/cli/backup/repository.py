@@ -34,21 +34,26 @@ _FILES = (*_VARIABLES, "identity", "known_hosts", "ca.crt")
 def source_options(command: Callable[..., None]) -> Callable[..., None]:
     for option in (
         click.option(
-            "--credentials", metavar="DIR", type=click.Path(exists=True, file_okay=False),
+            "--credentials",
+            metavar="DIR",
+            type=click.Path(exists=True, file_okay=False),
             help="A folder with a file for each key of the repository's Secret.",
         ),
         click.option("--repository", metavar="ADDRESS", help="Read this restic repository."),
         click.option("--schedule", metavar="NAME", help="Read this BackupSchedule's repository."),
-    ):  # fmt: skip
+    ):
         command = option(command)
     return command
 
 
 class Repository:
     def __init__(
-        self, schedule: str | None, repository: str | None = None, credentials: str | None = None,
+        self,
+        schedule: str | None,
+        repository: str | None = None,
+        credentials: str | None = None,
         bytes_per_s: int = 0,
-    ) -> None:  # fmt: skip
+    ) -> None:
         if bool(schedule) == bool(repository) or (schedule and credentials):
             raise click.UsageError("expected either --schedule, or --repository with --credentials")
         self._body: Doc = {"bandwidth": bytes_per_s}

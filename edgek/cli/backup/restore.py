@@ -58,20 +58,32 @@ edgek restore --schedule nightly --point 4be1d07a -n shop --claim db  one claim 
 @click.option("-n", "--namespace", metavar="NAME", help="Restore only this namespace.")
 @click.option("--claim", metavar="NAME", help="Restore only this claim of the namespace.")
 @click.option(
-    "--folder", "moves", metavar="OLD=NEW", multiple=True, callback=_moves,
+    "--folder",
+    "moves",
+    metavar="OLD=NEW",
+    multiple=True,
+    callback=_moves,
     help="Put the folders that were at or below OLD at NEW. It can be repeated.",
-)  # fmt: skip
+)
 @click.option(
-    "--partial", is_flag=True,
+    "--partial",
+    is_flag=True,
     help="Go on without a volume or image that the repository cannot give, and exit with 3.",
-)  # fmt: skip
+)
 @click.option("--dry-run", is_flag=True, help="Show what would be restored, and change nothing.")
 @common.bandwidth_option
 def restore(
-    path: str | None, passphrase_file: str | None, point: str | None, namespace: str | None,
-    claim: str | None, moves: dict[str, str], partial: bool, dry_run: bool, bytes_per_s: int,
+    path: str | None,
+    passphrase_file: str | None,
+    point: str | None,
+    namespace: str | None,
+    claim: str | None,
+    moves: dict[str, str],
+    partial: bool,
+    dry_run: bool,
+    bytes_per_s: int,
     **source: str | None,
-) -> None:  # fmt: skip
+) -> None:
     """Rebuild a cluster on this empty host from a file of `edgek backup`, or from a repository.
 
     The restored volumes are on this host, and other hosts then join it. With --namespace, that
@@ -177,9 +189,13 @@ def _access(plan: Doc, namespace: str | None) -> Iterator[str]:
 
 
 def _send_objects(
-    found: Backup, namespace: str | None, staged: dict[str, str], moves: dict[str, str], *,
+    found: Backup,
+    namespace: str | None,
+    staged: dict[str, str],
+    moves: dict[str, str],
+    *,
     dry_run: bool,
-) -> Doc:  # fmt: skip
+) -> Doc:
     request = {
         "namespace": namespace or "",
         "volumes": dict.fromkeys((v["name"] for v in found.volumes), "") if dry_run else staged,

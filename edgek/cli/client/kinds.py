@@ -70,15 +70,22 @@ class Kind(NamedTuple):
 COMMON = (
     Kind("Pod", "pods", "v1", ("po",), in_all=True),
     Kind("Service", "services", "v1", ("svc",), in_all=True),
-    Kind("Deployment", "deployments", "apps/v1", ("deploy",), scale=True, in_all=True,
-         revisioned=True),
+    Kind(
+        "Deployment",
+        "deployments",
+        "apps/v1",
+        ("deploy",),
+        scale=True,
+        in_all=True,
+        revisioned=True,
+    ),
     Kind("ReplicaSet", "replicasets", "apps/v1", ("rs",), scale=True, in_all=True),
     Kind("Namespace", "namespaces", "v1", ("ns",), namespaced=False),
     Kind("Node", "nodes", "v1", ("no",), namespaced=False),
     Kind("ConfigMap", "configmaps", "v1", ("cm",)),
     Kind("Secret", "secrets", "v1"),
     Kind("Event", "events", "v1", ("ev",)),
-)  # fmt: skip
+)
 
 
 @cache
@@ -128,10 +135,18 @@ def compiled_in() -> list[Kind]:
     from edgek.api.registry import KINDS
 
     return [
-        Kind(k.name, k.plural, k.api_version, k.short, k.namespaced, k.scale, "all" in k.categories,
-             "revisioned" in k.all_categories())
+        Kind(
+            k.name,
+            k.plural,
+            k.api_version,
+            k.short,
+            k.namespaced,
+            k.scale,
+            "all" in k.categories,
+            "revisioned" in k.all_categories(),
+        )
         for k in KINDS.kinds
-    ]  # fmt: skip
+    ]
 
 
 def lookup(text: str) -> Kind | None:

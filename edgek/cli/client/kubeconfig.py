@@ -88,12 +88,17 @@ def load(paths: str, context: str) -> Remote:
     if not (token.isascii() and token.isprintable()):
         raise Failure(f"read {user.file}: the token has characters that no token can have")
     return Remote(
-        url, host, port, cluster.text("tls-server-name") or host,
+        url,
+        host,
+        port,
+        cluster.text("tls-server-name") or host,
         cluster.content("certificate-authority"),
         cluster.fields.get("insecure-skip-tls-verify") is True,
-        user.content("client-certificate"), user.content("client-key"), token,
+        user.content("client-certificate"),
+        user.content("client-key"),
+        token,
         chosen.text("namespace"),
-    )  # fmt: skip
+    )
 
 
 def _address(url: str, file: Path) -> tuple[str, int]:

@@ -42,9 +42,14 @@ def update(
 
 
 def update_all(
-    client: Client, found: Sequence[tuple[Chosen, Doc]], patch_of: PatchOf, done: str, *,
-    dry_run: bool, form: str,
-) -> None:  # fmt: skip
+    client: Client,
+    found: Sequence[tuple[Chosen, Doc]],
+    patch_of: PatchOf,
+    done: str,
+    *,
+    dry_run: bool,
+    form: str,
+) -> None:
     """Update and print the objects. If `patch_of` refuses one, none is changed."""
     printer, written = output.printer(form) if form else None, []
     for _, doc in found:

@@ -44,12 +44,15 @@ def whoami(form: str, **who: Any) -> None:
     output.write(output.documents([review], form, single=True) if form else output.table(rows))
 
 
-@auth.command("can-i", epilog=options.examples("""
+@auth.command(
+    "can-i",
+    epilog=options.examples("""
 edgek auth can-i get secret/api-key -n bank --as dana
 edgek auth can-i create pods --subresource exec
 edgek auth can-i get /metrics
 edgek auth can-i --list -n shop
-"""))  # fmt: skip
+"""),
+)
 @click.argument("args", metavar="VERB KIND[/NAME] | VERB /PATH", nargs=-1)
 @options.namespace_option
 @options.all_namespaces_option
@@ -58,9 +61,14 @@ edgek auth can-i --list -n shop
 @click.option("--list", "listed", is_flag=True, help="Print all that is allowed in the namespace.")
 @click.option("-q", "--quiet", is_flag=True, help="Answer only with the exit code.")
 def can_i(
-    args: tuple[str, ...], namespace: str, everywhere: bool, subresource: str, listed: bool,
-    quiet: bool, **who: Any,
-) -> None:  # fmt: skip
+    args: tuple[str, ...],
+    namespace: str,
+    everywhere: bool,
+    subresource: str,
+    listed: bool,
+    quiet: bool,
+    **who: Any,
+) -> None:
     """Say whether an action is allowed. The exit code is 1 if not."""
     if len(args) != (0 if listed else 2):
         raise click.UsageError("give either a verb and a kind, as in `get pods`, or --list")
@@ -92,12 +100,16 @@ def _attributes(verb: str, what: str, subresource: str, namespace: str) -> dict[
 
 def _rule_rows(status: dict[str, Any]) -> list[tuple[str, ...]]:
     rows = [
-        (f"{resource}{group and '.'}{group}{slash}{part}", "[]", _list(rule, "resourceNames"),
-         _list(rule, "verbs"))
+        (
+            f"{resource}{group and '.'}{group}{slash}{part}",
+            "[]",
+            _list(rule, "resourceNames"),
+            _list(rule, "verbs"),
+        )
         for rule in status["resourceRules"]
         for group in rule["apiGroups"]
         for resource, slash, part in (it.partition("/") for it in rule["resources"])
-    ]  # fmt: skip
+    ]
     urls = status["nonResourceRules"]
     return [
         *sorted(rows),

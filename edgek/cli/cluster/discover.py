@@ -23,9 +23,12 @@ edgek discover -o json
 """)
 )
 @click.option(
-    "--port", type=click.IntRange(1, 65535), default=PORT_DEFAULT, show_default=True,
+    "--port",
+    type=click.IntRange(1, 65535),
+    default=PORT_DEFAULT,
+    show_default=True,
     help="The UDP port to query: the other hosts' gossip_port + 1.",
-)  # fmt: skip
+)
 @options.timeout_option("1s")
 @cluster.form_option
 def discover(port: int, timeout_s: float, form: str) -> None:
@@ -46,8 +49,11 @@ def discover(port: int, timeout_s: float, form: str) -> None:
         cause = error.strerror or str(error)
         raise Failure(f"discover hosts: {cause}", "check this host's firewall") from error
     ours = _ours()
-    rows = [{**_row(near), "ours": near.cluster == ours.get("cluster")} for near in found
-            if (near.name, near.cluster) != (ours.get("node"), ours.get("cluster"))]  # fmt: skip
+    rows = [
+        {**_row(near), "ours": near.cluster == ours.get("cluster")}
+        for near in found
+        if (near.name, near.cluster) != (ours.get("node"), ours.get("cluster"))
+    ]
     if form != "text":
         cluster.show({"nearby": rows, "verified": False}, form)
         return

@@ -156,9 +156,12 @@ class Host:
         pipe, live, data = subprocess.PIPE, Live(), self._password + data
         process: Any
         with subprocess.Popen(
-            self._command(list(argv)), stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT,
+            self._command(list(argv)),
+            stdin=pipe,
+            stdout=pipe,
+            stderr=subprocess.STDOUT,
             **self._person,
-        ) as process:  # fmt: skip
+        ) as process:
             with suppress(BrokenPipeError), process.stdin:  # Its output says why.
                 for at in range(0, len(data), _CHUNK):
                     if at and sys.stderr.isatty():

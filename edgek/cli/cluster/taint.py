@@ -29,9 +29,11 @@ edgek taint nodes --all gpu-                  remove the key, whatever its effec
 """)
 )
 @click.argument(
-    "args", metavar="node NAME... KEY[=VALUE]:EFFECT... KEY[:EFFECT]-...", nargs=-1,
+    "args",
+    metavar="node NAME... KEY[=VALUE]:EFFECT... KEY[:EFFECT]-...",
+    nargs=-1,
     shell_complete=complete.objects,
-)  # fmt: skip
+)
 @options.selector_option
 @click.option("--all", "everything", is_flag=True, help="All nodes.")
 @click.option("--overwrite", is_flag=True, help="Allow changing existing taints.")

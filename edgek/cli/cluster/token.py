@@ -31,9 +31,14 @@ def token() -> None:
 
 @token.command()
 @click.option(
-    "--ttl", "ttl_s", default="24h", show_default=True, metavar="TIME", callback=cluster.duration,
+    "--ttl",
+    "ttl_s",
+    default="24h",
+    show_default=True,
+    metavar="TIME",
+    callback=cluster.duration,
     help="How long the token is valid: 90s, 1h, 7d.",
-)  # fmt: skip
+)
 @click.option(
     "--uses",
     default=1,

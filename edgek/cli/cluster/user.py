@@ -38,25 +38,38 @@ def user() -> None:
 @user.command()
 @click.argument("name")
 @click.option(
-    "--role", required=True, type=click.Choice(["admin", "edit", "view"]),
+    "--role",
+    required=True,
+    type=click.Choice(["admin", "edit", "view"]),
     help="view reads most objects, edit also changes them, and admin also grants roles.",
-)  # fmt: skip
+)
 @click.option(
-    "-n", "--namespace", metavar="NAME",
+    "-n",
+    "--namespace",
+    metavar="NAME",
     help="Give the role only in this namespace.  [default: the whole cluster]",
-)  # fmt: skip
+)
 @click.option(
-    "--group", "groups", metavar="NAME", multiple=True,
+    "--group",
+    "groups",
+    metavar="NAME",
+    multiple=True,
     help="A group that role bindings may refer to. May be repeated.",
-)  # fmt: skip
+)
 @click.option(
-    "--ttl", "ttl_s", default="365d", show_default=True, metavar="TIME", callback=options.duration,
+    "--ttl",
+    "ttl_s",
+    default="365d",
+    show_default=True,
+    metavar="TIME",
+    callback=options.duration,
     help="How long the user is valid: 8h, 30d; 0 means that it never expires.",
-)  # fmt: skip
+)
 @click.option(
-    "--keep-bindings", is_flag=True,
+    "--keep-bindings",
+    is_flag=True,
     help="Also give it the roles of existing bindings that have its name.",
-)  # fmt: skip
+)
 def create(name: str, role: str, namespace: str | None, **how: Any) -> None:
     """Create a user and print its kubeconfig. The key in it cannot be shown again."""
     from edgek.security.api_certificates import make_key
@@ -65,10 +78,14 @@ def create(name: str, role: str, namespace: str | None, **how: Any) -> None:
         raise click.BadParameter("the name is empty", param_hint="--namespace")
     key, public_key = make_key()
     request = {
-        "name": name, "publicKey": public_key.decode(), "role": role, "namespace": namespace or "",
-        "groups": how["groups"], "ttlSeconds": math.ceil(min(how["ttl_s"], 2**53)),
+        "name": name,
+        "publicKey": public_key.decode(),
+        "role": role,
+        "namespace": namespace or "",
+        "groups": how["groups"],
+        "ttlSeconds": math.ceil(min(how["ttl_s"], 2**53)),
         "keepBindings": how["keep_bindings"],
-    }  # fmt: skip
+    }
     issued = cluster.post(Client(), "credentials", request)
     with suppress(OSError):  # The shell has created the file, and others may be able to read it.
         if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):

@@ -44,10 +44,13 @@ def list_(form: str) -> None:
 @voters.command("set")
 @click.argument("names", metavar="NODE...", nargs=-1, required=True)
 @click.option(
-    "--lease", "lease_s", default="0s", callback=cluster.duration,
+    "--lease",
+    "lease_s",
+    default="0s",
+    callback=cluster.duration,
     help="The lease duration, 2s to 5m. A shorter lease fails over sooner, but also stops pods "
     "during shorter network outages.  [default: unchanged]",
-)  # fmt: skip
+)
 @cluster.form_option
 def set_(names: tuple[str, ...], lease_s: int, form: str) -> None:
     """Replace the list of voters.

@@ -34,9 +34,15 @@ def attach(stdin: bool, tty: bool, container: str, namespace: str, pod: str) -> 
 
 
 def attach_to(
-    client: Client, namespace: str, pod: str, container: str, *, stdin: bool, tty: bool,
+    client: Client,
+    namespace: str,
+    pod: str,
+    container: str,
+    *,
+    stdin: bool,
+    tty: bool,
     printer: Printer | None = None,
-) -> int:  # fmt: skip
+) -> int:
     """Attach until the program ends, and return its exit code."""
     tty = tty and has_terminal()
     query = [("stdout", "true"), ("tty" if tty else "stderr", "true")]

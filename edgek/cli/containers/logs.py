@@ -94,9 +94,13 @@ def logs(
 
 
 def _sources(
-    client: Client, args: tuple[str, ...], namespace: str, selector: str, container: str,
+    client: Client,
+    args: tuple[str, ...],
+    namespace: str,
+    selector: str,
+    container: str,
     all_containers: bool,
-) -> list[Source]:  # fmt: skip
+) -> list[Source]:
     """The (pod, container) pairs to print. An empty container means the default one."""
     if args:
         target = pods.target(client, namespace, *args)
@@ -153,8 +157,10 @@ def _write(texts: Iterable[bytes]) -> None:
 
 def _check_number(followed: list[Source]) -> None:
     if len(followed) > FOLLOWED_MAX:
-        raise Failure(f"{len(followed)} containers match, but -f follows at most {FOLLOWED_MAX}",
-                      "select fewer with -l, or omit -f")  # fmt: skip
+        raise Failure(
+            f"{len(followed)} containers match, but -f follows at most {FOLLOWED_MAX}",
+            "select fewer with -l, or omit -f",
+        )
 
 
 def _tried(

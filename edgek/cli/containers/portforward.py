@@ -45,9 +45,12 @@ edgek port-forward --address 0.0.0.0 web 80  also accept connections from other 
 @click.argument("pod", metavar="POD | KIND/NAME", shell_complete=complete.pods)
 @click.argument("ports", metavar="[LOCAL:]REMOTE...", nargs=-1, required=True)
 @click.option(
-    "--address", default="localhost", show_default=True, metavar="ADDRESS,...",
+    "--address",
+    default="localhost",
+    show_default=True,
+    metavar="ADDRESS,...",
     help="The local addresses to listen on.",
-)  # fmt: skip
+)
 @options.namespace_option
 def port_forward(pod: str, ports: tuple[str, ...], address: str, namespace: str) -> None:
     """Forward local ports to a pod, until interrupted."""
@@ -57,8 +60,9 @@ def port_forward(pod: str, ports: tuple[str, ...], address: str, namespace: str)
     destination = _Destination(namespace, pods.target(Client(), namespace, pod))
     numbers = [destination.port(port.remote) for port in wanted]
     destination.check()
-    addresses = [a for given in address.split(",")
-                 for a in (LOCALHOST if given == "localhost" else (given,))]  # fmt: skip
+    addresses = [
+        a for given in address.split(",") for a in (LOCALHOST if given == "localhost" else (given,))
+    ]
     try:
         trio.run(_serve, destination, list(zip(wanted, numbers, strict=True)), addresses)
     except BaseExceptionGroup as group:
@@ -155,8 +159,10 @@ async def _listen(port: int, addresses: Sequence[str]) -> list[Any]:
         except OSError as error:
             if address == "::1" and found:
                 continue  # The host has no IPv6, or the port is in use there.
-            raise Failure(f"listen on {address}:{port}: {error.strerror}",
-                          "choose another local port: LOCAL:REMOTE") from error  # fmt: skip
+            raise Failure(
+                f"listen on {address}:{port}: {error.strerror}",
+                "choose another local port: LOCAL:REMOTE",
+            ) from error
         port = found[0].socket.getsockname()[1]
     return found
 

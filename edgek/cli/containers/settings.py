@@ -40,24 +40,34 @@ def set_() -> None:
 def _options(command: Any) -> Any:
     """Add the arguments and options that the three verbs share."""
     for option in (
-        options.change_options, options.all_option, options.selector_option,
-        options.namespace_option, options.files_option,
-    ):  # fmt: skip
+        options.change_options,
+        options.all_option,
+        options.selector_option,
+        options.namespace_option,
+        options.files_option,
+    ):
         command = option(command)
     return command
 
 
 _arguments = partial(click.argument, "args", nargs=-1, shell_complete=complete.objects)
 _containers_option = click.option(
-    "-c", "--containers", "pattern", metavar="NAME", default="*", show_default=True,
+    "-c",
+    "--containers",
+    "pattern",
+    metavar="NAME",
+    default="*",
+    show_default=True,
     help="Only these containers. * stands for any text.",
-)  # fmt: skip
+)
 
 
-@set_.command(epilog=options.examples("""
+@set_.command(
+    epilog=options.examples("""
 edgek set image deploy/web app=localhost/web:2
 edgek set image deploy --all '*=localhost/web:2'      every container of every deployment
-"""))  # fmt: skip
+""")
+)
 @_arguments(metavar="KIND NAME | KIND/NAME CONTAINER=IMAGE...")
 @_options
 def image(args: tuple[str, ...], **how: Any) -> None:
@@ -73,10 +83,12 @@ def image(args: tuple[str, ...], **how: Any) -> None:
     _change([word for word in args if "=" not in word], patterns, change, "image", **how)
 
 
-@set_.command(epilog=options.examples("""
+@set_.command(
+    epilog=options.examples("""
 edgek set env deploy/web LEVEL=debug OLD-       set one variable, and remove another
 edgek set env deploy/web --from secret/db --prefix DB_
-"""))  # fmt: skip
+""")
+)
 @_arguments(metavar="KIND NAME | KIND/NAME KEY=VALUE... KEY-...")
 @_options
 @_containers_option
@@ -89,9 +101,14 @@ edgek set env deploy/web --from secret/db --prefix DB_
     "--prefix", metavar="TEXT", default="", help="Put this before the names that are set."
 )
 def env(
-    args: tuple[str, ...], pattern: str, more: tuple[str, ...], source: str | None,
-    keys: tuple[str, ...], prefix: str, **how: Any,
-) -> None:  # fmt: skip
+    args: tuple[str, ...],
+    pattern: str,
+    more: tuple[str, ...],
+    source: str | None,
+    keys: tuple[str, ...],
+    prefix: str,
+    **how: Any,
+) -> None:
     """Set or remove variables of containers. `edgek describe` shows them."""
     named, words = split(args)
     wanted, removed = dict[str, Doc](), set[str]()
@@ -142,10 +159,12 @@ def _references(source: str, keys: list[str], prefix: str, namespace: str) -> di
     return found
 
 
-@set_.command(epilog=options.examples("""
+@set_.command(
+    epilog=options.examples("""
 edgek set resources deploy/web --requests cpu=100m,memory=64Mi --limits memory=256Mi
 edgek set resources deploy/web -c app --limits cpu=1
-"""))  # fmt: skip
+""")
+)
 @_arguments(metavar="KIND NAME | KIND/NAME")
 @_options
 @_containers_option
@@ -183,9 +202,17 @@ def _containers(doc: Doc, patterns: Sequence[str]) -> list[Doc]:
 
 
 def _change(
-    named: Sequence[str], patterns: Sequence[str], change: Callable[[Doc], None], what: str,
-    *, files: Sequence[str], namespace: str, selector: str, everything: bool, **how: Any,
-) -> None:  # fmt: skip
+    named: Sequence[str],
+    patterns: Sequence[str],
+    change: Callable[[Doc], None],
+    what: str,
+    *,
+    files: Sequence[str],
+    namespace: str,
+    selector: str,
+    everything: bool,
+    **how: Any,
+) -> None:
     def patch_of(doc: Doc) -> Doc:
         new = deepcopy(doc)
         for container in _containers(new, patterns):
@@ -197,8 +224,9 @@ def _change(
         return patch if new != doc else {}
 
     client, found = Client(), []
-    for target, where in chosen(client, named, files, namespace, selector=selector,
-                                everything=everything):  # fmt: skip
+    for target, where in chosen(
+        client, named, files, namespace, selector=selector, everything=everything
+    ):
         doc = client.get(target.kind.path(where, target.name))
         if pods.pod_spec(doc)[1].get("containers"):
             found.append(((target, where), doc))

@@ -124,17 +124,23 @@ class _Conversion:
             }
         if broker == "rabbitmq":
             return "rabbitmq", {
-                "host": f"amqp://{address}/", "vhostName": queue.get("vhost", "/"),
-                "queueName": queue["queue"], "mode": "QueueLength", "value": int(each),
-            }  # fmt: skip
+                "host": f"amqp://{address}/",
+                "vhostName": queue.get("vhost", "/"),
+                "queueName": queue["queue"],
+                "mode": "QueueLength",
+                "value": int(each),
+            }
         if broker == "nats":
             if "consumer" not in queue:
                 return None
             self.notes.append(f"KEDA needs the monitoring port {_NATS_MONITORING_PORT} of {host}")
             return "nats-jetstream", {
-                "natsServerMonitoringEndpoint": f"{host}:{_NATS_MONITORING_PORT}", "account": "$G",
-                "stream": queue["stream"], "consumer": queue["consumer"], "lagThreshold": int(each),
-            }  # fmt: skip
+                "natsServerMonitoringEndpoint": f"{host}:{_NATS_MONITORING_PORT}",
+                "account": "$G",
+                "stream": queue["stream"],
+                "consumer": queue["consumer"],
+                "lagThreshold": int(each),
+            }
         server = {"address": address, "databaseIndex": queue.get("database")}
         if "list" in queue:
             return "redis", server | {"listName": queue["list"], "listLength": int(each)}

@@ -23,14 +23,21 @@ edgek export --for kubernetes -n shop --no-secrets > shop.yaml
 """)
 )
 @click.option(
-    "--for", "target", type=click.Choice(["kubernetes"]), required=True,
+    "--for",
+    "target",
+    type=click.Choice(["kubernetes"]),
+    required=True,
     help="The system that will read the manifests.",
-)  # fmt: skip
+)
 @click.option(
-    "-n", "--namespace", metavar="NAME", default="", shell_complete=complete.namespaces,
+    "-n",
+    "--namespace",
+    metavar="NAME",
+    default="",
+    shell_complete=complete.namespaces,
     help="Only this namespace and the cluster-wide objects that it uses.  "
     "[default: the context's, or all]",
-)  # fmt: skip
+)
 @options.all_namespaces_option
 @click.option("--no-secrets", is_flag=True, help="Leave Secrets out.")
 def export(target: str, namespace: str, everywhere: bool, no_secrets: bool) -> None:

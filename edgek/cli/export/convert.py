@@ -23,10 +23,13 @@ _ORDER = (
     "ScaledObject",
 )  # fmt: skip
 _REFERENCES = {
-    "priorityClassName": "PriorityClass", "runtimeClassName": "RuntimeClass",
-    "storageClassName": "StorageClass", "ingressClassName": "IngressClass",
-    "volumeName": "PersistentVolume", "gatewayClassName": "GatewayClass",
-}  # fmt: skip
+    "priorityClassName": "PriorityClass",
+    "runtimeClassName": "RuntimeClass",
+    "storageClassName": "StorageClass",
+    "ingressClassName": "IngressClass",
+    "volumeName": "PersistentVolume",
+    "gatewayClassName": "GatewayClass",
+}
 _ADVICE = {
     "WorkloadPolicy": "use tolerationSeconds for the time until failover; there is no fencing",
     "BackupSchedule": "use Velero or K8up in the new cluster",
@@ -202,8 +205,11 @@ def _attention(stored: Doc, manifest: Doc) -> Iterator[str]:
 def _of_cluster(manifests: Sequence[Doc], imported: Collection[str]) -> Iterator[str]:
     """The images and classes that the manifests use and the new cluster will lack."""
     for image in sorted({c.get("image", "") for doc in manifests for c in containers(doc)}):
-        spellings = (f"{p}{image}{t}" for p in ("", "docker.io/", "docker.io/library/")
-                     for t in ("", ":latest"))  # fmt: skip
+        spellings = (
+            f"{p}{image}{t}"
+            for p in ("", "docker.io/", "docker.io/library/")
+            for t in ("", ":latest")
+        )
         if image.startswith("localhost/") or any(name in imported for name in spellings):
             yield f"image {image} was imported: push it to a registry, and use its name there"
     exported = {(doc["kind"], _name(doc)) for doc in manifests}

@@ -15,18 +15,26 @@ from edgek.cli.client.kinds import LAST_APPLIED
 from edgek.document import Doc
 
 _ADDED_ANNOTATIONS = (
-    LAST_APPLIED, DEFAULTED, "deployment.kubernetes.io/", "deprecated.daemonset.",
-    "pv.kubernetes.io/", "volume.kubernetes.io/",
-)  # fmt: skip
+    LAST_APPLIED,
+    DEFAULTED,
+    "deployment.kubernetes.io/",
+    "deprecated.daemonset.",
+    "pv.kubernetes.io/",
+    "volume.kubernetes.io/",
+)
 # Kubernetes has the same defaults, so they would only make the manifests longer.
 _POD_DEFAULTS = {
-    "dnsPolicy": "ClusterFirst", "restartPolicy": "Always", "schedulerName": "default-scheduler",
-    "terminationGracePeriodSeconds": 30, "securityContext": {},
-}  # fmt: skip
+    "dnsPolicy": "ClusterFirst",
+    "restartPolicy": "Always",
+    "schedulerName": "default-scheduler",
+    "terminationGracePeriodSeconds": 30,
+    "securityContext": {},
+}
 _CONTAINER_DEFAULTS = {
-    "terminationMessagePath": "/dev/termination-log", "terminationMessagePolicy": "File",
+    "terminationMessagePath": "/dev/termination-log",
+    "terminationMessagePolicy": "File",
     "resources": {},
-}  # fmt: skip
+}
 
 
 def manifest_of(stored: Doc) -> Doc:

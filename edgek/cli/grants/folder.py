@@ -29,21 +29,29 @@ sudo edgek host folder ~/www --uid 33         and with those that have uid 33
 )
 @click.argument("path", type=click.Path(path_type=Path, readable=False))
 @click.option(
-    "--keep-owners", is_flag=True,
+    "--keep-owners",
+    is_flag=True,
     help="Containers see and set the owners that the files have on the host, as under Docker.",
-)  # fmt: skip
+)
 @click.option(
-    "--user", default="", metavar="LOGIN",
+    "--user",
+    default="",
+    metavar="LOGIN",
     help="Who shares it. The default is its owner or, if that is root, whoever ran sudo.",
-)  # fmt: skip
+)
 @click.option(
-    "--uid", "uids", multiple=True, type=click.IntRange(0, grants.UID_MAX), metavar="UID",
+    "--uid",
+    "uids",
+    multiple=True,
+    type=click.IntRange(0, grants.UID_MAX),
+    metavar="UID",
     help="A further uid of containers that acts as the owner. Can be repeated.",
-)  # fmt: skip
+)
 @click.option(
-    "--trust-edgek", is_flag=True,
+    "--trust-edgek",
+    is_flag=True,
     help="Accept that a program that escapes from a container could act as root or the login.",
-)  # fmt: skip
+)
 def folder(
     path: Path, keep_owners: bool, user: str, uids: tuple[int, ...], trust_edgek: bool
 ) -> None:

@@ -17,14 +17,17 @@ edgek --kubeconfig alice.kubeconfig dashboard --remote
 """)
 )
 @click.option(
-    "--port", type=click.IntRange(0, 65535), default=0,
+    "--port",
+    type=click.IntRange(0, 65535),
+    default=0,
     help="The port on 127.0.0.1.  [default: a free one]",
-)  # fmt: skip
+)
 @click.option("--no-open", is_flag=True, help="Only print the link, and start no browser.")
 @click.option(
-    "--remote", is_flag=True,
+    "--remote",
+    is_flag=True,
     help="Print a link to the node's TLS port for the kubeconfig's user, and exit.",
-)  # fmt: skip
+)
 def dashboard(port: int, no_open: bool, remote: bool) -> None:
     """Open the live page in a browser, and serve it on 127.0.0.1 until interrupted.
 

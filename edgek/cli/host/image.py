@@ -91,7 +91,7 @@ def convert() -> None:
 @click.argument("name")
 @click.option(
     "--from", "tool", type=click.Choice(TOOLS), help="Default: the first that has the image."
-)  # fmt: skip
+)
 @cluster.form_option
 def push(name: str, tool: str | None, form: str) -> None:
     """Copy an image from your own Podman or Docker to edgek."""

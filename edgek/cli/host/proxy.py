@@ -33,9 +33,10 @@ kubectl --server http://127.0.0.1:8001 get pods
 )
 @click.option("--port", type=click.IntRange(0, 65535), default=8001, show_default=True)
 @click.option(
-    "--all-users", is_flag=True,
+    "--all-users",
+    is_flag=True,
     help="Serve every user of this machine. Each of them can then administer the cluster.",
-)  # fmt: skip
+)
 def proxy(port: int, all_users: bool) -> None:
     """Serve the API on 127.0.0.1 for kubectl and other clients, until interrupted.
 

@@ -42,8 +42,11 @@ def join(config: Config, token: str) -> None:
     welcome, local = trio.run(ask, tokens.decode(token), who)
     pending.write(config.state_dir, name, key, welcome, "" if config.node_ip else local)
     voters = " ".join([*(peer.name for peer in welcome.peers[:2]), name])
-    print(f"joined as {name}. It becomes a voter with the first fenced pod. If the voters were "
-          f"chosen before, run: edgek voters set {voters}", flush=True)  # fmt: skip
+    print(
+        f"joined as {name}. It becomes a voter with the first fenced pod. If the voters were "
+        f"chosen before, run: edgek voters set {voters}",
+        flush=True,
+    )
 
 
 if __name__ == "__main__":

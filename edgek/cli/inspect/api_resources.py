@@ -16,17 +16,21 @@ from edgek.cli.output import formats as output
 @click.option("--no-headers", is_flag=True, help="Leave out the first line.")
 @click.option("-o", "--output", "form", type=click.Choice(["wide", "name"]))
 def api_resources(
-    group: str | None, namespaced: bool | None, verbs: tuple[str, ...], no_headers: bool,
+    group: str | None,
+    namespaced: bool | None,
+    verbs: tuple[str, ...],
+    no_headers: bool,
     form: str | None,
-) -> None:  # fmt: skip
+) -> None:
     """List the kinds that the agent serves. `edgek explain` lists them without an agent."""
     needed = {verb for text in verbs for verb in text.split(",") if verb}
     found = [
         (kind, row)
         for kind, row in kinds.resources()
-        if group in (None, kind.group) and namespaced in (None, kind.namespaced)
+        if group in (None, kind.group)
+        and namespaced in (None, kind.namespaced)
         and needed <= {*row["verbs"]}
-    ]  # fmt: skip
+    ]
     found.sort(key=lambda it: (it[0].group, it[0].plural))
     if form == "name":
         output.write("".join(f"{k.plural}.{k.group}".removesuffix(".") + "\n" for k, _ in found))

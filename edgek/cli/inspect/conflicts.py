@@ -30,9 +30,13 @@ edgek conflicts --restore deploy/web --register spec --number 2
 )
 @click.option("--register", metavar="NAME", default="", help="The part of the object, as listed.")
 @click.option(
-    "--number", type=click.IntRange(min=1), default=1, show_default=True, metavar="N",
+    "--number",
+    type=click.IntRange(min=1),
+    default=1,
+    show_default=True,
+    metavar="N",
     help="Which of several lost values, as listed.",
-)  # fmt: skip
+)
 @click.option(
     "-o", "--output", "form", type=click.Choice(["json"]), help="Print the values in full."
 )

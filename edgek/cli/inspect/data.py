@@ -25,9 +25,12 @@ edgek data -n blog --waive /mnt/media
 """)
 )
 @click.option(
-    "--waive", "waived", metavar="PLACE", multiple=True,
+    "--waive",
+    "waived",
+    metavar="PLACE",
+    multiple=True,
     help="Accept that this claim or path is not protected, for all workloads of the namespace.",
-)  # fmt: skip
+)
 @options.namespace_option
 @options.all_namespaces_option
 @cluster.form_option

@@ -16,8 +16,19 @@ from edgek.cli.output import formats as output
 
 ROOT = "/apis/metrics.k8s.io/v1beta1"
 SUMMED = "edgek.dev/memory"  # Marks memory that was summed from processes.
-_UNITS = {"n": 1e-9, "u": 1e-6, "m": 1e-3, "": 1.0, "k": 1e3, "M": 1e6, "G": 1e9,
-          "Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40}  # fmt: skip
+_UNITS = {
+    "n": 1e-9,
+    "u": 1e-6,
+    "m": 1e-3,
+    "": 1.0,
+    "k": 1e3,
+    "M": 1e6,
+    "G": 1e9,
+    "Ki": 1 << 10,
+    "Mi": 1 << 20,
+    "Gi": 1 << 30,
+    "Ti": 1 << 40,
+}
 
 Row = tuple[str, ...]
 
@@ -136,5 +147,7 @@ def _footnotes(answer: dict[str, Any], items: list[dict[str, Any]]) -> None:
     for node in answer.get("silent", ()):
         warn(f"node {node['node']} is missing: {node['message']}")
     if any(SUMMED in item["metadata"].get("annotations", {}) for item in items):
-        warn("memory is the sum over processes and excludes cached files, because a host "
-             "has no cgroup memory controller")  # fmt: skip
+        warn(
+            "memory is the sum over processes and excludes cached files, because a host "
+            "has no cgroup memory controller"
+        )

@@ -74,9 +74,14 @@ def wait(
     wanted: list[Chosen] = []
     if args or files or what:
         wanted = chosen(
-            client, args, files, namespace, selector=selector, everything=True,
+            client,
+            args,
+            files,
+            namespace,
+            selector=selector,
+            everything=True,
             everywhere=everywhere,
-        )  # fmt: skip
+        )
     if settled:
         from edgek.cli.inspect.settling import wait_settled
 

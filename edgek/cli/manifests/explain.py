@@ -23,9 +23,12 @@ edgek explain -f app.py                 the parameters of an application
 @click.argument("path", metavar="[KIND[.FIELD...]]", required=False, shell_complete=complete.fields)
 @click.option("--recursive", is_flag=True, help="Show all nested fields as a tree.")
 @click.option(
-    "-f", "--filename", "application", metavar="FILE.py",
+    "-f",
+    "--filename",
+    "application",
+    metavar="FILE.py",
     help="Run this application and list its parameters.",
-)  # fmt: skip
+)
 def explain(path: str | None, recursive: bool, application: str | None) -> None:
     """Show the documentation of a kind or a field: its type, choices, default and purpose."""
     if application is not None:

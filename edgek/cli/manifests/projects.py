@@ -20,9 +20,16 @@ from edgek.document import Doc
 
 # In the order of deletion: nothing is left reachable without its login or its policy.
 REMOVABLE = (
-    "Ingress", "HTTPRoute", "Deployment", "Job", "Service", "Middleware", "ConfigMap",
-    "NetworkPolicy", "WorkloadPolicy",
-)  # fmt: skip
+    "Ingress",
+    "HTTPRoute",
+    "Deployment",
+    "Job",
+    "Service",
+    "Middleware",
+    "ConfigMap",
+    "NetworkPolicy",
+    "WorkloadPolicy",
+)
 
 
 def present(client: Client, project: str) -> Iterator[Doc]:

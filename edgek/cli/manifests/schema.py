@@ -24,9 +24,12 @@ edgek schema -f app.py --save values.schema.json  the values file of an applicat
 @click.argument("kind", metavar="[KIND]", default="", shell_complete=complete.objects)
 @click.option("--save", "file", metavar="FILE", default="", help="Write the schema to this file.")
 @click.option(
-    "-f", "--filename", "application", metavar="FILE.py",
+    "-f",
+    "--filename",
+    "application",
+    metavar="FILE.py",
     help="Run this application and print the schema of its values file.",
-)  # fmt: skip
+)
 def schema(kind: str, file: str, application: str | None) -> None:
     """Print the JSON Schema of manifests, for completion and checks in your editor.
 

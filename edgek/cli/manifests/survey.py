@@ -106,9 +106,11 @@ def with_grants(lacks: list[Doc], hosts: Mapping[str, Host]) -> list[Doc]:
         for top in map(Path, found.lacking):
             entry = {
                 "what": f"a grant for the folder {top}, so that its data can be used and protected",
-                "command": folders.command(top, keep_owners=True), "note": folders.APPLY_AGAIN,
-                "objects": [["Namespace", "", project]], "blocks": False,
-            }  # fmt: skip
+                "command": folders.command(top, keep_owners=True),
+                "note": folders.APPLY_AGAIN,
+                "objects": [["Namespace", "", project]],
+                "blocks": False,
+            }
             lacks = [*(lack for lack in lacks if not _is_for(lack, top)), entry]
     return lacks
 

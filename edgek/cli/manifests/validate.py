@@ -20,9 +20,16 @@ cat web.yaml | edgek validate -
 )
 @click.argument("files", metavar="[FILE|DIR|-]...", nargs=-1, type=click.Path())
 @click.option(
-    "-f", "--filename", "-k", "--kustomize", "named", metavar="FILE|DIR|-", multiple=True,
-    type=click.Path(), help="The same as a FILE argument. May be repeated.",
-)  # fmt: skip
+    "-f",
+    "--filename",
+    "-k",
+    "--kustomize",
+    "named",
+    metavar="FILE|DIR|-",
+    multiple=True,
+    type=click.Path(),
+    help="The same as a FILE argument. May be repeated.",
+)
 @options.recursive_option
 @options.trust_option
 @options.values_options

@@ -33,13 +33,28 @@ def creation_options(command: Any) -> Any:
 def _data(command: Any) -> Any:
     """Where the values of a ConfigMap or Secret come from."""
     for option in (
-        click.option("--from-env-file", "env_files", metavar="FILE", multiple=True,
-                     help="Add a key for each KEY=VALUE line of the file."),
-        click.option("--from-file", "files", metavar="[KEY=]FILE|DIR", multiple=True,
-                     help="Add a file's content under its name, or under KEY."),
-        click.option("--from-literal", "literals", metavar="KEY=VALUE", multiple=True,
-                     help="Add a key with this value."),
-    ):  # fmt: skip
+        click.option(
+            "--from-env-file",
+            "env_files",
+            metavar="FILE",
+            multiple=True,
+            help="Add a key for each KEY=VALUE line of the file.",
+        ),
+        click.option(
+            "--from-file",
+            "files",
+            metavar="[KEY=]FILE|DIR",
+            multiple=True,
+            help="Add a file's content under its name, or under KEY.",
+        ),
+        click.option(
+            "--from-literal",
+            "literals",
+            metavar="KEY=VALUE",
+            multiple=True,
+            help="Add a key with this value.",
+        ),
+    ):
         command = option(command)
     return command
 
@@ -170,11 +185,14 @@ def tls(name: str, cert: str, key: str, **how: Any) -> None:
     make([_secret(name, "kubernetes.io/tls", data)], **how)
 
 
-@secret.command("login", epilog=options.examples("""
+@secret.command(
+    "login",
+    epilog=options.examples("""
 edgek create secret login family --user ada --user ben
 edgek create secret login family --user ada --password-stdin < password.txt
 edgek create secret login family --from-file users.htpasswd
-"""))  # fmt: skip
+"""),
+)
 @click.argument("name")
 @click.option("--user", "users", multiple=True, metavar="USER", help="Can be repeated.")
 @click.option("--password-stdin", "piped", is_flag=True, help="Read a line for each user.")
@@ -192,11 +210,14 @@ def login_secret(
     make([_secret(name, "Opaque", {"auth": passwords.build(users, piped, file)})], **how)
 
 
-@secret.command("docker-registry", epilog=options.examples("""
+@secret.command(
+    "docker-registry",
+    epilog=options.examples("""
 edgek create secret docker-registry ghcr --docker-server ghcr.io --docker-username me
 edgek create secret docker-registry hub --docker-username me --docker-password-stdin < token.txt
 edgek create secret docker-registry logins --from-file ~/.docker/config.json
-"""))  # fmt: skip
+"""),
+)
 @click.argument("name")
 @click.option("--docker-server", "server", metavar="HOST", help="Default: Docker Hub.")
 @click.option("--docker-username", "username", metavar="USER")
@@ -225,10 +246,12 @@ def docker_registry(name: str, file: str | None, piped: bool, **opts: Any) -> No
     make([_secret(name, "kubernetes.io/dockerconfigjson", {registry_login.KEY: data})], **opts)
 
 
-@create.command(epilog=options.examples("""
+@create.command(
+    epilog=options.examples("""
 edgek create deployment web --image localhost/web:1 --replicas 2 --port 8080
 edgek create deploy busy --image busybox:1 -- sleep 1000
-"""))  # fmt: skip
+""")
+)
 @click.argument("name")
 @click.argument("argv", metavar="[-- PROGRAM [ARGUMENT...]]", nargs=-1, type=click.UNPROCESSED)
 @click.option("--image", "images", required=True, multiple=True, metavar="IMAGE")
@@ -236,9 +259,13 @@ edgek create deploy busy --image busybox:1 -- sleep 1000
 @click.option("--port", type=click.IntRange(1, 65535), metavar="N", help="The container's port.")
 @creation_options
 def deployment(
-    name: str, argv: tuple[str, ...], images: tuple[str, ...], replicas: int, port: int | None,
+    name: str,
+    argv: tuple[str, ...],
+    images: tuple[str, ...],
+    replicas: int,
+    port: int | None,
     **how: Any,
-) -> None:  # fmt: skip
+) -> None:
     """Create a Deployment from one or more images."""
     if argv and len(images) > 1:
         raise Failure("a program can be given only with a single --image")
@@ -257,10 +284,12 @@ def deployment(
     make([made], **how)
 
 
-@create.command(epilog=options.examples("""
+@create.command(
+    epilog=options.examples("""
 edgek create job hello --image busybox:1 -- echo hello
 edgek create job dump-now --from cronjob/dump
-"""))  # fmt: skip
+""")
+)
 @click.argument("name")
 @click.argument("argv", metavar="[-- PROGRAM [ARGUMENT...]]", nargs=-1, type=click.UNPROCESSED)
 @click.option("--image", metavar="IMAGE")
@@ -294,10 +323,12 @@ def job(
     make([made], **how)
 
 
-@create.command(epilog=options.examples("""
+@create.command(
+    epilog=options.examples("""
 edgek create cronjob hello --image busybox:1 --schedule '*/5 * * * *' -- echo hello
 edgek create cj dump --image localhost/dump:1 --schedule '30 2 * * *' --time-zone Europe/Berlin
-"""))  # fmt: skip
+""")
+)
 @click.argument("name")
 @click.argument("argv", metavar="[-- PROGRAM [ARGUMENT...]]", nargs=-1, type=click.UNPROCESSED)
 @click.option("--image", required=True, metavar="IMAGE")
@@ -308,9 +339,14 @@ edgek create cj dump --image localhost/dump:1 --schedule '30 2 * * *' --time-zon
 )
 @creation_options
 def cronjob(
-    name: str, argv: tuple[str, ...], image: str, schedule: str, time_zone: str | None,
-    restart: str, **how: Any,
-) -> None:  # fmt: skip
+    name: str,
+    argv: tuple[str, ...],
+    image: str,
+    schedule: str,
+    time_zone: str | None,
+    restart: str,
+    **how: Any,
+) -> None:
     """Create a CronJob from an image and a schedule."""
     spec = {"schedule": schedule, "jobTemplate": {"spec": _job_spec(name, image, argv, restart)}}
     if time_zone is not None:
@@ -352,8 +388,11 @@ def _secret(name: str, kind: str, values: dict[str, bytes]) -> Doc:
 
 def new_object(kind: str, name: str, **rest: Any) -> Doc:
     return {
-        "apiVersion": kinds.find(kind).api_version, "kind": kind, "metadata": {"name": name}, **rest
-    }  # fmt: skip
+        "apiVersion": kinds.find(kind).api_version,
+        "kind": kind,
+        "metadata": {"name": name},
+        **rest,
+    }
 
 
 def make(

@@ -80,9 +80,15 @@ def delete(
     """Delete objects, and wait until they are gone."""
     client = Client()
     wanted = chosen(
-        client, args, files, namespace, selector=selector, everything=everything,
-        everywhere=everywhere, deleting=True,
-    )  # fmt: skip
+        client,
+        args,
+        files,
+        namespace,
+        selector=selector,
+        everything=everything,
+        everywhere=everywhere,
+        deleting=True,
+    )
     body: dict[str, Any] = {"propagationPolicy": _CASCADE[cascade]}
     grace_period = 0 if force else 1 if now else grace_period
     if grace_period is not None:

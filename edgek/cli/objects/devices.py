@@ -26,10 +26,16 @@ def show(names: Sequence[str], form: str, *, headers: bool) -> None:
         for device in nodes[name].get("status", {}).get("devices", ()):
             found[name, device["path"]] = found.get((name, device["path"]), {}) | device
     docs = [
-        {"kind": "Device", "apiVersion": "edgek.dev/v1", "metadata": {"name": path},
-         "node": node, "granted": False, **found[node, path]}
+        {
+            "kind": "Device",
+            "apiVersion": "edgek.dev/v1",
+            "metadata": {"name": path},
+            "node": node,
+            "granted": False,
+            **found[node, path],
+        }
         for node, path in sorted(found)
-    ]  # fmt: skip
+    ]
     if form not in ("", "wide"):
         formats.write(formats.printer(form, headers=headers)(docs, False))
     elif docs:

@@ -49,9 +49,18 @@ edgek expose svc/web --host notes.example.org   create only the Ingress
 @click.option("--login", metavar="SECRET", help="Ask for a password: see `create secret login`.")
 @creation_options
 def expose(
-    args: tuple[str, ...], port: int | None, target_port: str, name: str, kind: str,
-    protocol: str, host: str, tls: bool, issuer: str | None, login: str | None, **how: Any,
-) -> None:  # fmt: skip
+    args: tuple[str, ...],
+    port: int | None,
+    target_port: str,
+    name: str,
+    kind: str,
+    protocol: str,
+    host: str,
+    tls: bool,
+    issuer: str | None,
+    login: str | None,
+    **how: Any,
+) -> None:
     """Create a Service for a pod, or for the pods of a workload or another Service.
 
     With --host, also create an Ingress for the Service's first TCP port.
@@ -92,9 +101,14 @@ def expose(
 
 
 def _service(
-    doc: Doc, about: str, name: str, port: int | None, target_port: str, kind: str,
+    doc: Doc,
+    about: str,
+    name: str,
+    port: int | None,
+    target_port: str,
+    kind: str,
     protocol: str,
-) -> Doc:  # fmt: skip
+) -> Doc:
     ports = ports_of(doc) if port is None else [{"port": port}]
     if not ports:
         raise Failure(f"{about} declares no port", "give one with --port N")
@@ -148,8 +162,10 @@ def ports_of(doc: Doc) -> list[Doc]:
     """The ports that the object's containers, or the Service, declare."""
     spec = doc.get("spec") or {}
     if doc["kind"] == "Service":
-        return [{k: p[k] for k in ("port", "protocol", "targetPort") if k in p}
-                for p in spec.get("ports") or ()]  # fmt: skip
+        return [
+            {k: p[k] for k in ("port", "protocol", "targetPort") if k in p}
+            for p in spec.get("ports") or ()
+        ]
     pod = pods.pod_spec(doc)[1]
     named = (p for c in pod.get("containers") or () for p in c.get("ports") or ())
     return [{"port": p["containerPort"], "protocol": p.get("protocol", "TCP")} for p in named]

@@ -33,22 +33,33 @@ def issuer() -> None:
     """Create a certificate issuer, or print a local CA's root."""
 
 
-@issuer.command(epilog=options.examples("""
+@issuer.command(
+    epilog=options.examples("""
 edgek issuer create public --acme letsencrypt --email me@example.org --default
 edgek issuer create public --acme letsencrypt --dns cloudflare --token-file token.txt
 edgek issuer create home --local --default
-"""))  # fmt: skip
+""")
+)
 @click.argument("name")
 @click.option("--local", is_flag=True, help="Make a CA of your own, which needs no internet.")
 @click.option("--acme", metavar="CA", help="letsencrypt, letsencrypt-staging or a directory's URL.")
 @click.option("--email", metavar="ADDRESS", help="The ACME account's contact address.")
 @click.option("--ca-bundle", metavar="FILE", help="The PEM roots to trust for the directory's URL.")
-@click.option("--dns", metavar="PROVIDER",
-              help="Use DNS-01: cloudflare, rfc2136 or one of dns-lexicon.")  # fmt: skip
-@click.option("--dns-option", metavar="KEY=VALUE", multiple=True,
-              help="An option of the provider that is no secret.")  # fmt: skip
-@click.option("--token-file", metavar="[KEY=]FILE", multiple=True,
-              help="The provider's secret. KEY is dns-lexicon's name for it.")  # fmt: skip
+@click.option(
+    "--dns", metavar="PROVIDER", help="Use DNS-01: cloudflare, rfc2136 or one of dns-lexicon."
+)
+@click.option(
+    "--dns-option",
+    metavar="KEY=VALUE",
+    multiple=True,
+    help="An option of the provider that is no secret.",
+)
+@click.option(
+    "--token-file",
+    metavar="[KEY=]FILE",
+    multiple=True,
+    help="The provider's secret. KEY is dns-lexicon's name for it.",
+)
 @click.option("--default", is_flag=True, help="Use it for the routes that name no issuer.")
 @click.option("--dry-run", is_flag=True, help="Print the manifests, and create nothing.")
 def create(name: str, local: bool, default: bool, dry_run: bool, **acme: Any) -> None:
@@ -88,9 +99,14 @@ def _local(name: str) -> tuple[Doc, list[Doc]]:
 
 
 def _acme(
-    name: str, acme: str, email: str | None, ca_bundle: str | None, dns: str | None,
-    dns_option: tuple[str, ...], token_file: tuple[str, ...],
-) -> tuple[Doc, list[Doc]]:  # fmt: skip
+    name: str,
+    acme: str,
+    email: str | None,
+    ca_bundle: str | None,
+    dns: str | None,
+    dns_option: tuple[str, ...],
+    token_file: tuple[str, ...],
+) -> tuple[Doc, list[Doc]]:
     if not dns and (dns_option or token_file):
         raise Failure("--dns-option and --token-file need --dns PROVIDER")
     secret = f"{name}-dns"

@@ -61,18 +61,24 @@ def split(args: Sequence[str]) -> tuple[Sequence[str], Sequence[str]]:
 
 def _options(command: Any) -> Any:
     """Add the arguments and options that `label` and `annotate` share."""
-    for option in reversed((
-        click.argument(
-            "args", metavar="KIND [NAME...] | KIND/NAME... KEY=VALUE... KEY-...", nargs=-1,
-            shell_complete=complete.objects,
-        ),
-        options.files_option, options.namespace_option, options.all_namespaces_option,
-        options.selector_option,
-        click.option("--all", "everything", is_flag=True, help="All objects of the kind."),
-        click.option("--overwrite", is_flag=True, help="Allow changing existing values."),
-        click.option("--list", "listed", is_flag=True, help="Print all entries afterwards."),
-        options.change_options,
-    )):  # fmt: skip
+    for option in reversed(
+        (
+            click.argument(
+                "args",
+                metavar="KIND [NAME...] | KIND/NAME... KEY=VALUE... KEY-...",
+                nargs=-1,
+                shell_complete=complete.objects,
+            ),
+            options.files_option,
+            options.namespace_option,
+            options.all_namespaces_option,
+            options.selector_option,
+            click.option("--all", "everything", is_flag=True, help="All objects of the kind."),
+            click.option("--overwrite", is_flag=True, help="Allow changing existing values."),
+            click.option("--list", "listed", is_flag=True, help="Print all entries afterwards."),
+            options.change_options,
+        )
+    ):
         command = option(command)
     return command
 
@@ -104,17 +110,34 @@ def annotate(args: tuple[str, ...], **opts: Any) -> None:
 
 
 def _change(
-    field: str, done: str, args: Sequence[str], *, files: Sequence[str], namespace: str,
-    everywhere: bool, selector: str, everything: bool, overwrite: bool, listed: bool,
-    dry_run: bool, form: str,
-) -> None:  # fmt: skip
+    field: str,
+    done: str,
+    args: Sequence[str],
+    *,
+    files: Sequence[str],
+    namespace: str,
+    everywhere: bool,
+    selector: str,
+    everything: bool,
+    overwrite: bool,
+    listed: bool,
+    dry_run: bool,
+    form: str,
+) -> None:
     named, changes = split(args)
     if not changes and not listed:
         raise Failure(f"specify which {field}", "KEY=VALUE sets one, and KEY- removes one")
     client, change = Client(), Change(field, changes, overwrite=overwrite)
     printer = output.printer(form) if form else None
-    found = chosen(client, named, files, namespace, selector=selector, everything=everything,
-                   everywhere=everywhere)  # fmt: skip
+    found = chosen(
+        client,
+        named,
+        files,
+        namespace,
+        selector=selector,
+        everything=everything,
+        everywhere=everywhere,
+    )
     docs = [client.get(target.kind.path(where, target.name)) for target, where in found]
     for (target, _), doc in zip(found, docs, strict=True):
         change.patch(str(target), doc)

@@ -39,9 +39,13 @@ edgek patch cm settings --type json -p '[{"op": "remove", "path": "/data/old"}]'
 )
 @click.option("--patch-file", metavar="FILE", default="", help="Read the patch from a file.")
 @click.option(
-    "--type", "kind", type=click.Choice(list(TYPES)), default="strategic", show_default=True,
+    "--type",
+    "kind",
+    type=click.Choice(list(TYPES)),
+    default="strategic",
+    show_default=True,
     help="strategic merges lists by name, merge replaces them, and json is a list of operations.",
-)  # fmt: skip
+)
 @options.files_option
 @options.namespace_option
 @options.change_options

@@ -31,17 +31,28 @@ PAUSED, NOT_PAUSED = "autoscaling.keda.sh/paused", ("false", "f", "0")
 AUTOSCALERS = ("Autoscaler", "HorizontalPodAutoscaler")
 
 
-_object_argument = click.argument("args", metavar="KIND NAME | KIND/NAME", nargs=-1, required=True,
-                        shell_complete=complete.objects)  # fmt: skip
+_object_argument = click.argument(
+    "args",
+    metavar="KIND NAME | KIND/NAME",
+    nargs=-1,
+    required=True,
+    shell_complete=complete.objects,
+)
 
 
 def _choice(command: Any) -> Any:
     """Add the options that select several objects."""
     for option in (
-        options.selector_option, options.namespace_option, options.files_option,
-        click.argument("args", metavar="KIND [NAME...] | KIND/NAME...", nargs=-1,
-                       shell_complete=complete.objects),
-    ):  # fmt: skip
+        options.selector_option,
+        options.namespace_option,
+        options.files_option,
+        click.argument(
+            "args",
+            metavar="KIND [NAME...] | KIND/NAME...",
+            nargs=-1,
+            shell_complete=complete.objects,
+        ),
+    ):
         command = option(command)
     return command
 
@@ -120,11 +131,13 @@ def history(args: tuple[str, ...], revision: int | None, namespace: str) -> None
         output.write(f"{number:<10} {one_line}\n")
 
 
-@rollout.command(epilog=options.examples("""
+@rollout.command(
+    epilog=options.examples("""
 edgek rollout undo deploy/web
 edgek rollout undo deploy/web --to-revision 2
 edgek rollout undo sts/db --with-data
-"""))  # fmt: skip
+""")
+)
 @_object_argument
 @click.option("--to-revision", type=int, default=0, metavar="N", help="[default: the previous one]")
 @click.option("--with-data", is_flag=True, help="Restore the snapshot of that revision's claims.")
@@ -195,10 +208,12 @@ def _has_failed_offer(doc: Doc) -> bool:
     return offers.of(workload, failed=True) != offers.of(workload)
 
 
-@rollout.command(epilog=options.examples("""
+@rollout.command(
+    epilog=options.examples("""
 edgek rollout restart deploy/web
 edgek rollout restart deploy -l app=web
-"""))  # fmt: skip
+""")
+)
 @_choice
 def restart(**opts: Any) -> None:
     """Replace all pods with a rolling update."""
@@ -207,10 +222,12 @@ def restart(**opts: Any) -> None:
     _change(patch, "restarted", refused="paused", where=True, **opts)
 
 
-@rollout.command(epilog=options.examples("""
+@rollout.command(
+    epilog=options.examples("""
 edgek rollout pause deploy/web
 edgek rollout pause autoscaler/workers
-"""))  # fmt: skip
+""")
+)
 @_choice
 def pause(**opts: Any) -> None:
     """Hold back template changes, or an autoscaler."""
@@ -293,9 +310,12 @@ def _with_history(args: tuple[str, ...]) -> Target:
 
 
 def _patch(
-    client: Client, target: Target, namespace: str, patch: Any,
+    client: Client,
+    target: Target,
+    namespace: str,
+    patch: Any,
     kind: str = "application/merge-patch+json",
-) -> None:  # fmt: skip
+) -> None:
     path = target.kind.path(namespace, target.name)
     client.request("PATCH", path, json.dumps(patch).encode(), kind=kind)
 

@@ -39,9 +39,11 @@ edgek run job --image localhost/tool:1 --restart Never --env LEVEL=info -- --ver
 @click.option("-l", "--labels", metavar="KEY=VALUE,...", default="", help="[default: run=NAME]")
 @click.option("--image-pull-policy", "pull", metavar="POLICY", default="")
 @click.option(
-    "--restart", type=click.Choice(["Always", "OnFailure", "Never"]), default="Always",
+    "--restart",
+    type=click.Choice(["Always", "OnFailure", "Never"]),
+    default="Always",
     show_default=True,
-)  # fmt: skip
+)
 @click.option("-i", "--stdin", is_flag=True, help="Attach, and pass standard input to the pod.")
 @click.option("-t", "--tty", is_flag=True, help="Give the program a terminal.")
 @click.option("--rm", is_flag=True, help="Delete the pod afterwards.")
@@ -76,9 +78,15 @@ def run(
 
 
 def _container(
-    name: str, argv: tuple[str, ...], *, image: str, whole: bool, env: tuple[str, ...],
-    port: int | None, pull: str,
-) -> Doc:  # fmt: skip
+    name: str,
+    argv: tuple[str, ...],
+    *,
+    image: str,
+    whole: bool,
+    env: tuple[str, ...],
+    port: int | None,
+    pull: str,
+) -> Doc:
     made: Doc = {"name": name, "image": image}
     if argv:
         made["command" if whole else "args"] = list(argv)

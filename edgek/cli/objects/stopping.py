@@ -30,19 +30,28 @@ _KINDS = "deployments,statefulsets,jobs"
 
 def _choice(command: Any) -> Any:
     for option in (
-        options.all_option, options.selector_option, options.namespace_option, options.files_option,
-        click.argument("args", metavar="[KIND NAME... | KIND/NAME...]", nargs=-1,
-                       shell_complete=complete.objects),
-    ):  # fmt: skip
+        options.all_option,
+        options.selector_option,
+        options.namespace_option,
+        options.files_option,
+        click.argument(
+            "args",
+            metavar="[KIND NAME... | KIND/NAME...]",
+            nargs=-1,
+            shell_complete=complete.objects,
+        ),
+    ):
         command = option(command)
     return command
 
 
-@click.command(epilog=options.examples("""
+@click.command(
+    epilog=options.examples("""
 edgek stop -n blog deploy/web
 edgek stop -n blog --all            a whole Compose project
 edgek stop -f compose.yaml
-"""))  # fmt: skip
+""")
+)
 @_choice
 @options.timeout_option("5m")
 def stop(timeout_s: float, **opts: Any) -> None:
@@ -67,10 +76,12 @@ def stop(timeout_s: float, **opts: Any) -> None:
         output.write(f"{target} stopped\n")
 
 
-@click.command(epilog=options.examples("""
+@click.command(
+    epilog=options.examples("""
 edgek start -n blog deploy/web      also starts the services that it depends on
 edgek start -n blog --all
-"""))  # fmt: skip
+""")
+)
 @_choice
 def start(**opts: Any) -> None:
     """Give stopped workloads the number of replicas that they had, and run exited services again.
@@ -116,9 +127,13 @@ def _asked(client: Client, **opts: Any) -> list[tuple[Target, Doc]]:
 
 
 def _workloads(
-    client: Client, args: Sequence[str], files: Sequence[str], namespace: str, selector: str = "",
+    client: Client,
+    args: Sequence[str],
+    files: Sequence[str],
+    namespace: str,
+    selector: str = "",
     everything: bool = False,
-) -> Iterator[tuple[Target, Doc]]:  # fmt: skip
+) -> Iterator[tuple[Target, Doc]]:
     """Without a kind, --all and -l mean every kind that can be stopped."""
     if not (args or files or selector or everything):
         raise Failure("specify which workloads", "give KIND/NAME, -f FILE, -l LABELS or --all")

@@ -24,12 +24,14 @@ _COLUMNS = ("image", "running", "offered", "age", "size")
 Ask = Callable[..., list[Doc]]
 
 
-@click.command(epilog=options.examples("""
+@click.command(
+    epilog=options.examples("""
 edgek update                        list what has a newer image
 edgek update -n blog deploy/web     update one service
 edgek update -n blog                update a project
 edgek update --all                  update every project, one at a time
-"""))  # fmt: skip
+""")
+)
 @click.argument("args", metavar="[KIND/NAME...]", nargs=-1, shell_complete=complete.objects)
 @click.option("--all", "everything", is_flag=True, help="Update all that has a newer image.")
 @click.option("--dry-run", is_flag=True, help="Only say what would be updated.")
@@ -37,9 +39,13 @@ edgek update --all                  update every project, one at a time
 @options.timeout_option("30m")
 @cluster.form_option
 def update(
-    args: tuple[str, ...], everything: bool, dry_run: bool, namespace: str, timeout_s: float,
+    args: tuple[str, ...],
+    everything: bool,
+    dry_run: bool,
+    namespace: str,
+    timeout_s: float,
     form: str,
-) -> None:  # fmt: skip
+) -> None:
     """List the workloads whose tags name a newer image. With names, -n or --all, update them.
 
     An update is on probation. If it fails, it is undone with its data, and the exit code is 1. The

@@ -24,10 +24,12 @@ def progress_bar(phase: str = "", total: int | None = None) -> Iterator[Bar]:
     from rich.console import Console
 
     columns = (
-        progress.TextColumn("{task.description}", markup=False), progress.BarColumn(),
-        progress.DownloadColumn(binary_units=True), progress.TimeRemainingColumn(),
+        progress.TextColumn("{task.description}", markup=False),
+        progress.BarColumn(),
+        progress.DownloadColumn(binary_units=True),
+        progress.TimeRemainingColumn(),
         progress.TransferSpeedColumn(),
-    )  # fmt: skip
+    )
     console = Console(file=sys.__stderr__)  # sys.stderr would escape its control codes.
     with progress.Progress(*columns, console=console, transient=True, redirect_stdout=False) as bar:
         task = bar.add_task(phase, total=total)

@@ -16,11 +16,31 @@ from edgek.util.safe_text import yaml_text as yaml_text
 
 FORMS = "wide, yaml, json, name, jsonpath=TEMPLATE or custom-columns=NAME:PATH,..."
 _GOOD = ("Running", "Ready", "Settled", "Active", "Succeeded", "Completed", "created", "Normal")
-_BUSY = ("Pending", "ContainerCreating", "PodInitializing", "Settling", "Terminating", "Warning",
-         "configured", "Init:[^ ]*")  # fmt: skip
-_BAD = ("CrashLoopBackOff", "Error", "ImagePullBackOff", "ErrImagePull", "Failed", "NotReady",
-        "Unsettled", "Unknown", "OOMKilled", "CreateContainerConfigError", "Evicted",
-        "ErrImageNeverPull", "deleted")  # fmt: skip
+_BUSY = (
+    "Pending",
+    "ContainerCreating",
+    "PodInitializing",
+    "Settling",
+    "Terminating",
+    "Warning",
+    "configured",
+    "Init:[^ ]*",
+)
+_BAD = (
+    "CrashLoopBackOff",
+    "Error",
+    "ImagePullBackOff",
+    "ErrImagePull",
+    "Failed",
+    "NotReady",
+    "Unsettled",
+    "Unknown",
+    "OOMKilled",
+    "CreateContainerConfigError",
+    "Evicted",
+    "ErrImageNeverPull",
+    "deleted",
+)
 _CODES = {"good": "32", "busy": "33", "bad": "31"}
 
 

@@ -39,9 +39,13 @@ def _bandwidth(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
 
 
 _bandwidth_option = click.option(
-    "--bandwidth", "rate", metavar="RATE", default="", callback=_bandwidth,
+    "--bandwidth",
+    "rate",
+    metavar="RATE",
+    default="",
+    callback=_bandwidth,
     help="At most this many bytes a second, such as 500k or 10Mi.",
-)  # fmt: skip
+)
 
 
 @click.command(
@@ -132,18 +136,28 @@ tar -cC /srv/www . | edgek volume import www - --chown 33:33
 @click.argument("file", type=click.File("rb"))
 @click.option("--replace", is_flag=True, help="Restart its pods, and move its data to the trash.")
 @click.option(
-    "--chown", "owner", metavar="UID[:GID]", callback=parse_owner,
+    "--chown",
+    "owner",
+    metavar="UID[:GID]",
+    callback=parse_owner,
     help="The owner of all files, as containers see it.  [default: as in the archive]",
-)  # fmt: skip
+)
 @click.option("--node", metavar="NODE", default="", help="The node of a new volume.")
 @click.option("--size", metavar="SIZE", default="", help="The size of a new claim, such as 10Gi.")
 @snapshots.class_option
 @_bandwidth_option
 @options.namespace_option
 def import_(
-    claim: str, file: IO[bytes], replace: bool, owner: Owner | None, node: str, size: str,
-    storage_class: str, rate: int, namespace: str,
-) -> None:  # fmt: skip
+    claim: str,
+    file: IO[bytes],
+    replace: bool,
+    owner: Owner | None,
+    node: str,
+    size: str,
+    storage_class: str,
+    rate: int,
+    namespace: str,
+) -> None:
     """Fill a new or unused claim from a tar archive. FILE - is stdin.
 
     The archive may be compressed with gzip, bzip2 or xz. Nothing is changed unless all of it is
@@ -154,9 +168,16 @@ def import_(
         raise Failure("an archive is not read from a terminal", "name a file, or use a pipe")
     ids = {key: id for key, id in zip(("uid", "gid"), owner or (), strict=False) if id >= 0}
     path = snapshots.url(
-        "import", place, replace=str(replace).lower(), node=node, size=size,
-        storageClass=storage_class, bandwidth=rate, archiveBytes=_size(file), **ids,
-    )  # fmt: skip
+        "import",
+        place,
+        replace=str(replace).lower(),
+        node=node,
+        size=size,
+        storageClass=storage_class,
+        bandwidth=rate,
+        archiveBytes=_size(file),
+        **ids,
+    )
     with closing(Client()) as client, progress_bar() as (_, show):
         done = session.upload(client, path, _chunks(file, show))
     if done["op"] == "error":

@@ -105,9 +105,12 @@ edgek volume cp --chown 999:999 dump.sql db:   copy a file in, for uid 999
 @click.argument("source", shell_complete=_claims_or_files)
 @click.argument("target", shell_complete=_claims_or_files)
 @click.option(
-    "--chown", "owner", metavar="UID[:GID]", callback=parse_owner,
+    "--chown",
+    "owner",
+    metavar="UID[:GID]",
+    callback=parse_owner,
     help="The owner of uploaded files, as containers see it.  [default: that of their directory]",
-)  # fmt: skip
+)
 @options.namespace_option
 def cp(source: str, target: str, owner: Owner | None, namespace: str) -> None:
     """Copy files and directories into and out of a volume.

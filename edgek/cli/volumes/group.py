@@ -10,11 +10,28 @@ from edgek.cli.volumes import archives, files, move, promote, recover, snapshots
 
 @click.group(
     commands=[
-        status.status, files.ls, files.cat, files.du, files.cp, files.rm, files.chown,
-        trash.trash, trash.undelete, trash.adopt, trash.purge, move.move,
-        recover.recover, promote.promote, promote.resume,
-        snapshots.snapshot, snapshots.snapshots, snapshots.delete_snapshot, snapshots.restore,
-        snapshots.clone, archives.export, archives.import_,
+        status.status,
+        files.ls,
+        files.cat,
+        files.du,
+        files.cp,
+        files.rm,
+        files.chown,
+        trash.trash,
+        trash.undelete,
+        trash.adopt,
+        trash.purge,
+        move.move,
+        recover.recover,
+        promote.promote,
+        promote.resume,
+        snapshots.snapshot,
+        snapshots.snapshots,
+        snapshots.delete_snapshot,
+        snapshots.restore,
+        snapshots.clone,
+        archives.export,
+        archives.import_,
     ],
     epilog=options.examples("""
 edgek volume status                  list the volumes and each node's free space
@@ -26,7 +43,7 @@ edgek volume export data data.tar    write it to an archive
 edgek volume undelete data           bring a deleted claim back
 edgek volume recover data            list its copies after a failure, and go on from one
 """),
-)  # fmt: skip
+)
 def volume() -> None:
     """Inspect, copy and restore the data of persistent volumes.
 

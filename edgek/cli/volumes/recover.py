@@ -36,9 +36,12 @@ edgek volume recover data --from empty             start again without data
 )
 @snapshots.claim_argument
 @click.option(
-    "--from", "source", metavar="COPY", default="",
+    "--from",
+    "source",
+    metavar="COPY",
+    default="",
     help="The copy to go on from, or its kind or name if only one has that, or `empty`.",
-)  # fmt: skip
+)
 @click.option("--node", metavar="NODE", default="", help="The copy's node, or the new volume's.")
 @click.option("--force", is_flag=True, help="Go on although the old host may still be running.")
 @options.namespace_option

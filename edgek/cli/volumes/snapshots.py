@@ -25,9 +25,14 @@ Show = Callable[[str, int, int], None]  # the phase, and the bytes that are done
 
 claim_argument = click.argument("claim", shell_complete=places.claims)
 freeze_option = click.option(
-    "--freeze-limit", "freeze", type=click.IntRange(0, 3600), default=30, show_default=True,
-    metavar="SECONDS", help="Fail rather than freeze the containers for longer. 0 freezes nothing.",
-)  # fmt: skip
+    "--freeze-limit",
+    "freeze",
+    type=click.IntRange(0, 3600),
+    default=30,
+    show_default=True,
+    metavar="SECONDS",
+    help="Fail rather than freeze the containers for longer. 0 freezes nothing.",
+)
 snapshot_option = click.option(
     "--snapshot",
     "name",
@@ -140,9 +145,15 @@ def clone(claim: str, new: str, name: str, storage_class: str, freeze: int, name
     """Copy a claim or a snapshot into a new claim. It is on the same node."""
     place, target = parse_claim(claim, namespace), parse_claim(new, namespace)
     done = _run(
-        "POST", "clone", place, to=target.name, toNamespace=target.namespace, freeze=freeze,
-        storageClass=storage_class, **(locate(place, name) if name else {}),
-    )  # fmt: skip
+        "POST",
+        "clone",
+        place,
+        to=target.name,
+        toNamespace=target.namespace,
+        freeze=freeze,
+        storageClass=storage_class,
+        **(locate(place, name) if name else {}),
+    )
     output.write(
         f"persistentvolumeclaim/{target.name} created on node {done['node']} "
         f"({places.size(done['sizeBytes'])}, {atomicity(done)})\n"

@@ -15,9 +15,12 @@ from edgek.cli.volumes.places import size
 from edgek.printers.ages import human
 
 _FEATURES = {
-    "atomicRename": "atomic rename", "locks": "locks", "reflinks": "reflinks",
-    "sizeEnforced": "size enforced", "shared": "shared",
-}  # fmt: skip
+    "atomicRename": "atomic rename",
+    "locks": "locks",
+    "reflinks": "reflinks",
+    "sizeEnforced": "size enforced",
+    "shared": "shared",
+}
 
 
 @click.command(

@@ -218,9 +218,12 @@ def _only(entries: list[Entry]) -> Entry:
 def _restore(client: Client, entry: Entry, claim: str, namespace: str) -> None:
     place = places.parse(claim, namespace)
     query = {
-        "node": entry["node"], "entry": entry["name"], "directory": entry["directory"],
-        "namespace": place.namespace, "claim": place.name,
-    }  # fmt: skip
+        "node": entry["node"],
+        "entry": entry["name"],
+        "directory": entry["directory"],
+        "namespace": place.namespace,
+        "claim": place.name,
+    }
     path = f"{places.BASE}/restore?{urlencode(query, errors='replace')}"
     done = client.request("POST", path, b"").json()
     output.write(f"persistentvolumeclaim/{place.name} restored on node {done['node']}\n")

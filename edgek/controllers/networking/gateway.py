@@ -57,9 +57,12 @@ def _conditions(
         else:
             status, reason, message = "True", type_, ""
         new = Condition(
-            type=type_, status=status, reason=reason, message=message,
+            type=type_,
+            status=status,
+            reason=reason,
+            message=message,
             observed_generation=obj.metadata.generation,
-        )  # fmt: skip
+        )
         old = set_condition(old, new, from_epoch(now))
     return old
 
@@ -118,11 +121,13 @@ def _listener_status(
     refusal, secrets = gateways.refusal(listener), [*gateways.secrets(gateway, listener, snapshot)]
     faults = (each for each in (refusal, *secrets) if isinstance(each, Problem))
     conditions = _conditions(
-        gateway, old, now,
+        gateway,
+        old,
+        now,
         Accepted=(refusal,),
         ResolvedRefs=(*gateways.kind_problems(listener), *secrets),
         Programmed=(Problem("Invalid", fault.message) for fault in faults),
-    )  # fmt: skip
+    )
     kinds = (RouteGroupKind(kind=HTTPRoute.KIND),) if gateways.takes_routes(listener) else ()
     return ListenerStatus(
         name=listener.name, supported_kinds=kinds, attached_routes=routes, conditions=conditions
@@ -207,10 +212,16 @@ GATEWAYS = _controller(
     Gateway, _gateway_status, (*_ATTACHING, HTTPRoute, Node), {Secret: _naming(Gateway)}
 )
 ROUTES = _controller(
-    HTTPRoute, _route_status, _ATTACHING,
-    {Gateway: _naming(HTTPRoute), Service: _routes_to, Secret: _with_extensions,
-     Middleware: _with_extensions},
-)  # fmt: skip
+    HTTPRoute,
+    _route_status,
+    _ATTACHING,
+    {
+        Gateway: _naming(HTTPRoute),
+        Service: _routes_to,
+        Secret: _with_extensions,
+        Middleware: _with_extensions,
+    },
+)
 POLICIES = _controller(
     BackendTLSPolicy,
     _policy_status,

@@ -154,11 +154,12 @@ def evicted(pod: Pod, message: str, now: float) -> PodStatus:
     at = times.from_epoch(now)
     conditions = pod.status.conditions
     for condition in (
-        Condition(type="DisruptionTarget", status="True", reason="TerminationByKubelet",
-                  message=message),
+        Condition(
+            type="DisruptionTarget", status="True", reason="TerminationByKubelet", message=message
+        ),
         Condition(type="ContainersReady", status="False", reason="PodFailed"),
         Condition(type="Ready", status="False", reason="PodFailed"),
-    ):  # fmt: skip
+    ):
         conditions = set_condition(conditions, condition, at)
     return attrs.evolve(
         pod.status, phase=podstate.FAILED, reason=EVICTED, message=message, conditions=conditions

@@ -124,13 +124,27 @@ def make(
             allocatable={**facts.allocatable, **plugged},
         )
         result = reconcile_node(
-            snapshot, config, have, parts, (address(), ipv6()), now, own, images=health.images,
-            storage=health.storage, volumes=health.volumes, manifests=health.manifests,
-            api_port=health.api_port, backup=health.backup, shares=health.share_problems,
-            image_store=health.image_store, announced=health.announced,
-            shares_images=health.shares_images, archives=health.image_archives,
-            devices=attached(), grants=grants(),
-        )  # fmt: skip
+            snapshot,
+            config,
+            have,
+            parts,
+            (address(), ipv6()),
+            now,
+            own,
+            images=health.images,
+            storage=health.storage,
+            volumes=health.volumes,
+            manifests=health.manifests,
+            api_port=health.api_port,
+            backup=health.backup,
+            shares=health.share_problems,
+            image_store=health.image_store,
+            announced=health.announced,
+            shares_images=health.shares_images,
+            archives=health.image_archives,
+            devices=attached(),
+            grants=grants(),
+        )
         if own is None and pending.recovering():
             return attrs.evolve(result, requeue_after_s=RECOVERY_RETRY_S)
         if result.requeue_after_s is not None and pending.on_exhausted is not None:

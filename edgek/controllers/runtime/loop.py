@@ -263,9 +263,12 @@ class Loop:
             self._poison[key] = f"{type(bug).__name__}: {bug}"
         delay = self.queue.fail(key, now, base_s=BUG_BASE_S, max_s=BUG_MAX_S)
         log.error(
-            "reconcile.bug controller=%s key=%s retry_s=%.1f", self.controller.name, key, delay,
+            "reconcile.bug controller=%s key=%s retry_s=%.1f",
+            self.controller.name,
+            key,
+            delay,
             exc_info=bug,
-        )  # fmt: skip
+        )
 
     def _throttle(self, key: ObjectKey, now: float) -> None:
         bucket = self._writers.pop(key, None) or TokenBucket(WRITE_BURST, WRITE_REFILL_S, now)

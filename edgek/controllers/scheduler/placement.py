@@ -151,10 +151,11 @@ class Placer:
     def spent(self) -> tuple[Write, ...]:
         """Return the writes that record victims in their budgets, unless changed meanwhile."""
         return tuple(
-            PutStatus(key, unstructure_part(pdb.status), uid=pdb.metadata.uid,
-                      expected=revision(pdb))
+            PutStatus(
+                key, unstructure_part(pdb.status), uid=pdb.metadata.uid, expected=revision(pdb)
+            )
             for key, pdb in self._budgets.items()
-        )  # fmt: skip
+        )
 
     def _placed(self, pod: Pod, evictable: EvictionFilter) -> Placement:
         rooms = tuple(self._rooms.values())

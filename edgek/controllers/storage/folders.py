@@ -115,11 +115,15 @@ def aimed(
     if not is_bound and (not is_moved(new) or report is None or report.problem):
         return new
     parts = [home.only() or "."] if whole else rewound_parts(home, claim, snapshot)
-    made: PersistentVolume = with_annotations(new, {
-        pv.INTO_FOLDER: home.path(), pv.ONLY: home.only() or None,
-        pv.INTO_PARTS: None if parts == [""] else json.dumps(parts),
-        pv.FROM_COPY: marks.get(pv.FROM_COPY, pv.IN_DIRECTORY),
-    })  # fmt: skip
+    made: PersistentVolume = with_annotations(
+        new,
+        {
+            pv.INTO_FOLDER: home.path(),
+            pv.ONLY: home.only() or None,
+            pv.INTO_PARTS: None if parts == [""] else json.dumps(parts),
+            pv.FROM_COPY: marks.get(pv.FROM_COPY, pv.IN_DIRECTORY),
+        },
+    )
     return evolve(made, spec=evolve(made.spec, persistent_volume_reclaim_policy="Retain"))
 
 

@@ -58,10 +58,15 @@ def ranked(found: Iterable[KnownCopy]) -> list[KnownCopy]:
     return sorted(
         every,
         key=lambda c: (
-            c.foreign, not c.is_usable(), -c.epoch, c.kind != BOUND, is_covered(c, every),
-            -(c.time or 0), c.name,
+            c.foreign,
+            not c.is_usable(),
+            -c.epoch,
+            c.kind != BOUND,
+            is_covered(c, every),
+            -(c.time or 0),
+            c.name,
         ),
-    )  # fmt: skip
+    )
 
 
 def is_covered(copy: KnownCopy, among: Iterable[KnownCopy]) -> bool:
@@ -109,19 +114,25 @@ def _volumes(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Known
             away = snapshot.presence.away.get(volume.node())
             time = away.since if away is not None else None
         yield KnownCopy(
-            kind=BOUND if volume in bound else RELEASED, name=volume.metadata.name,
-            node=volume.node(), time=time, epoch=volume.epoch(),
+            kind=BOUND if volume in bound else RELEASED,
+            name=volume.metadata.name,
+            node=volume.node(),
+            time=time,
+            epoch=volume.epoch(),
             reachable=not (volume.node() and replicas.is_lost(volume.node(), snapshot)),
             problem=problem_of(volume, snapshot),
-        )  # fmt: skip
+        )
 
 
 def _replicas(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[KnownCopy]:
     for replica in replicas.replicas_of(claim.key, snapshot):
         if (copy := replica.status.copy) is not None:
             yield KnownCopy(
-                kind=REPLICA, name=replica.metadata.name, node=copy.node,
-                time=times.to_epoch(copy.time), epoch=copy.epoch,
+                kind=REPLICA,
+                name=replica.metadata.name,
+                node=copy.node,
+                time=times.to_epoch(copy.time),
+                epoch=copy.epoch,
                 reachable=not replicas.is_lost(copy.node, snapshot),
                 problem=replicas.disk_problem(replica, copy.node, snapshot),
-            )  # fmt: skip
+            )

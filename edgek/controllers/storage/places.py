@@ -306,11 +306,13 @@ def _of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Place:
     path = volume.data_path() or (report and report.path)
     former = (v for v in claims.every_volume_of(claim, snapshot) if v.epoch() < volume.epoch())
     return evolve(
-        place, kind=SHARE if volume.is_shared() else CLAIM if volume.is_provisioned() else STATIC,
-        node=volume.node(), path=_clean(path) if path else "",
+        place,
+        kind=SHARE if volume.is_shared() else CLAIM if volume.is_provisioned() else STATIC,
+        node=volume.node(),
+        path=_clean(path) if path else "",
         size_bytes=report.used_bytes if report else None,
         stale=tuple(v for v in former if v.is_folder() and v.node()),
-    )  # fmt: skip
+    )
 
 
 def _clean(path: str) -> str:

@@ -89,12 +89,20 @@ def end(volume: PersistentVolume, target: str, snapshot: Snapshot) -> tuple[Writ
         if key.startswith(pv.UPDATES_PREFIX)
     }
     began = str(int(times.to_epoch(made))) if (made := volume.metadata.creation_timestamp) else None
-    new = with_annotations(former or _static(volume), {
-        **switch.ENDS_WITH_SWITCH, **updates, pv.EPOCH: str(epoch), pv.CREATED: "true",
-        pv.PLACING: None, pv.RESTORED_WITHOUT_DATA: None, pv.MOVED: f"{volume.epoch()}-{epoch}",
-        pv.REPLACED: marks.get(pv.REPLACED, began),
-        pv.PLACED: marks.get(pv.PLACED),
-    })  # fmt: skip
+    new = with_annotations(
+        former or _static(volume),
+        {
+            **switch.ENDS_WITH_SWITCH,
+            **updates,
+            pv.EPOCH: str(epoch),
+            pv.CREATED: "true",
+            pv.PLACING: None,
+            pv.RESTORED_WITHOUT_DATA: None,
+            pv.MOVED: f"{volume.epoch()}-{epoch}",
+            pv.REPLACED: marks.get(pv.REPLACED, began),
+            pv.PLACED: marks.get(pv.PLACED),
+        },
+    )
     return (
         *(edit(former, new, expected=True) if former else [create(new)]),
         *edit(claim, with_annotations(claim, switch.epoch_marks(claim, epoch, snapshot))),

@@ -60,11 +60,15 @@ def former_volumes(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator
         if volume.claim_uid() not in ("", claim.metadata.uid):
             static = "" if volume.is_provisioned() else "it is static; see `edgek help volumes`"
             yield KnownCopy(
-                kind=RELEASED, name=volume.metadata.name, node=volume.node(), time=None, epoch=0,
+                kind=RELEASED,
+                name=volume.metadata.name,
+                node=volume.node(),
+                time=None,
+                epoch=0,
                 reachable=not replicas.is_lost(volume.node(), snapshot),
                 problem=static or problem_of(volume, snapshot),
                 origin=(volume.claim_uid(), volume.epoch()),
-            )  # fmt: skip
+            )
 
 
 def lost_since(

@@ -49,10 +49,22 @@ from edgek.store.api import Allocate, Delete, Write
 
 # On a pod without a controller that never restarts: a hold ended it, so it is created again.
 INTERRUPTED = "edgek.dev/interrupted"
-ENDS_WITH_SWITCH: dict[str, str | None] = dict.fromkeys((
-    pv.HOLD, pv.MOVE, pv.MOVE_CANCELLED, pv.MOVE_FAILED, pv.DISCARD, pv.ACCOUNTED_UNTIL,
-    pv.WRITTEN_AT, pv.STOPPED, pv.STOP_ASKED, pv.INTO_FOLDER, pv.INTO_PARTS, pv.PLACED,
-))  # fmt: skip
+ENDS_WITH_SWITCH: dict[str, str | None] = dict.fromkeys(
+    (
+        pv.HOLD,
+        pv.MOVE,
+        pv.MOVE_CANCELLED,
+        pv.MOVE_FAILED,
+        pv.DISCARD,
+        pv.ACCOUNTED_UNTIL,
+        pv.WRITTEN_AT,
+        pv.STOPPED,
+        pv.STOP_ASKED,
+        pv.INTO_FOLDER,
+        pv.INTO_PARTS,
+        pv.PLACED,
+    )
+)
 _INHERITED = (pv.UPDATES_PREFIX, pv.ONLY, *HOME_KEYS)
 
 
@@ -89,9 +101,13 @@ def successor(
         kept = {k: v for k, v in meta.annotations.items() if k.startswith(_INHERITED)}
         meta = evolve(meta, labels={}, annotations=kept | {pv.PROVISIONED_BY: PROVISIONER})
         spec = evolve(
-            spec, local=None, node_affinity=None, mount_options=(), storage_class_name=class_name,
+            spec,
+            local=None,
+            node_affinity=None,
+            mount_options=(),
+            storage_class_name=class_name,
             persistent_volume_reclaim_policy="Retain",
-        )  # fmt: skip
+        )
     made: PersistentVolume = with_annotations(
         PersistentVolume(metadata=meta, spec=spec, status=PersistentVolumeStatus()),
         {**ENDS_WITH_SWITCH, **marks, pv.FROM_COPY: from_copy or None},

@@ -132,11 +132,12 @@ class Leader:
             return heard.result
         ended = (job for job in attempt.jobs(snapshot) if job.status.completion_time)
         self.group = evolve(
-            group, judged=tuple(part.uid for part in judged if group.claims or part.changes),
+            group,
+            judged=tuple(part.uid for part in judged if group.claims or part.changes),
             snapshot=f"update-{attempt.number}-{short_hash(group.members, self.now, length=8)}",
             jobs=tuple(job.metadata.uid or "" for job in ended),
             migrations=tuple(job.key.name for job in migrations.established(attempt, snapshot)),
-        )  # fmt: skip
+        )
         return self._enter(STOPPING) if group.claims else self._switch()
 
     def judge(self) -> Result:
@@ -293,9 +294,16 @@ def _put(
     last = update_of(part.workload)
     number = number or (last.number + 1 if last else 1)
     update = Update(
-        number=number, first=number, state=state, since=now, revision=part.revision,
-        good=part.good, new=part.new if group.is_led and part.changes else None, group=group,
-        undone=last.undone if last else (), fault=part.fault,
-    )  # fmt: skip
+        number=number,
+        first=number,
+        state=state,
+        since=now,
+        revision=part.revision,
+        good=part.good,
+        new=part.new if group.is_led and part.changes else None,
+        group=group,
+        undone=last.undone if last else (),
+        fault=part.fault,
+    )
     writer = f"{me} leader" if group.leader else me  # The member's controller may write at once.
     return probation.record(part.workload, update, writer).writes

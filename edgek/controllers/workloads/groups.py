@@ -176,11 +176,16 @@ def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
     group, (awaited, remedy) = found.group, next(waits(found, snapshot), ("", ""))
     cause = next((p.workload.key for p in found.parts if p.uid == group.cause), None)
     return GroupState(
-        policy=group.policy, members=tuple(part.workload.key for part in found.parts),
-        phase=WAITING if remedy and group.phase == FETCHING else group.phase, awaited=awaited,
-        remedy=remedy, cause=cause if group.fault else None, fault=group.fault, number=found.number,
+        policy=group.policy,
+        members=tuple(part.workload.key for part in found.parts),
+        phase=WAITING if remedy and group.phase == FETCHING else group.phase,
+        awaited=awaited,
+        remedy=remedy,
+        cause=cause if group.fault else None,
+        fault=group.fault,
+        number=found.number,
         since=found.since,
-    )  # fmt: skip
+    )
 
 
 def current(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
@@ -218,10 +223,13 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     if (rule := next(filter(None, rules), None)) is None:
         return None
     group = Group(
-        policy=policy, members=tuple(part.uid for part in parts), cause=cause,
-        probation=str(rule.probation or ""), deadline=str(rule.deadline or ""),
+        policy=policy,
+        members=tuple(part.uid for part in parts),
+        cause=cause,
+        probation=str(rule.probation or ""),
+        deadline=str(rule.deadline or ""),
         keep=rule.keep_snapshots or KEEP_SNAPSHOTS,
-    )  # fmt: skip
+    )
     since = max((u.since for u in map(update_of, members) if u), default=0.0)
     attempt = Attempt(namespace, group, parts, since=since)
     if _only_moves_data(attempt, snapshot):

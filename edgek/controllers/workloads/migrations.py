@@ -80,9 +80,13 @@ def again(job: Job, number: int, phase: str) -> tuple[Write, ...]:
     """Return the writes that replace the Job with a copy that has not run."""
     kept = {k: v for k, v in job.metadata.annotations.items() if not k.startswith(records.PREFIX)}
     meta = evolve(
-        job.metadata, uid=None, resource_version=None, creation_timestamp=None, generation=None,
+        job.metadata,
+        uid=None,
+        resource_version=None,
+        creation_timestamp=None,
+        generation=None,
         annotations={**kept, MADE_IN: f"{number} {phase}"},
-    )  # fmt: skip
+    )
     return delete(job), create(evolve(job, metadata=meta, status=JobStatus()))
 
 

@@ -21,9 +21,14 @@ Ran = Mapping[str, tuple[str, Sequence[str]]]  # by image as written: its id and
 
 
 def noted(
-    workload: Workload, pod: Pod, ran: Ran, snapshot: Snapshot, node: str, architecture: str,
+    workload: Workload,
+    pod: Pod,
+    ran: Ran,
+    snapshot: Snapshot,
+    node: str,
+    architecture: str,
     labels: Mapping[str, str] | None = None,
-) -> Workload:  # fmt: skip
+) -> Workload:
     """Return the workload with what this pod has shown. A tag that was never updated is released
     when no policy keeps it any more. `labels` has the versions of the host's images, by id."""
     old, said = digests.record_of(workload), workload.metadata.annotations

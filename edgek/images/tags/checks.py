@@ -50,9 +50,14 @@ _Tags = dict[tuple[str, tuple[Credentials, ...]], list[Use]]  # by full name and
 
 class Checker:
     def __init__(
-        self, cache: Cache, store: Store, node: str, registries: Registries,
-        wall: Callable[[], float], imported: Callable[[], Sequence[str]] = tuple,
-    ) -> None:  # fmt: skip
+        self,
+        cache: Cache,
+        store: Store,
+        node: str,
+        registries: Registries,
+        wall: Callable[[], float],
+        imported: Callable[[], Sequence[str]] = tuple,
+    ) -> None:
         """`imported` gives this host's imported names. A host on its own has no Images for them."""
         self._imported = imported
         self.cache, self.node, self.wall = cache, node, wall

@@ -207,9 +207,14 @@ class Tag:
             if form:
                 headers["Content-Type"] = "application/x-www-form-urlencoded"
             answer = await fetch(
-                method, url, timeout_s=TIMEOUT_S, headers=headers, body=form.encode(),
-                body_bytes_max=BYTES_MAX, tls=self._place.tls,
-            )  # fmt: skip
+                method,
+                url,
+                timeout_s=TIMEOUT_S,
+                headers=headers,
+                body=form.encode(),
+                body_bytes_max=BYTES_MAX,
+                tls=self._place.tls,
+            )
             if form or answer.status not in (301, 302, 303, 307, 308):
                 break
             url = urljoin(url, answer.headers["location"])

@@ -450,9 +450,15 @@ def _mounts(pid: str = "self") -> list[_Mount]:
 
 
 TYPE = GrantType(
-    name=FOLDER, check=_check, apply=_apply, check_revoke=_refuse_use, revoke=_revoke, grows=True,
-    replaces=_replaced, warning="Pods that mount the folder can change and delete its files.",
-)  # fmt: skip
+    name=FOLDER,
+    check=_check,
+    apply=_apply,
+    check_revoke=_refuse_use,
+    revoke=_revoke,
+    grows=True,
+    replaces=_replaced,
+    warning="Pods that mount the folder can change and delete its files.",
+)
 
 if __name__ == "__main__":
     try:

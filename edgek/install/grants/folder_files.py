@@ -43,8 +43,10 @@ def share(top: int, folder: Folder, agent: int) -> None:
         if not (is_own or found.st_mode & 0o044 or found.st_ino == os.fstat(top).st_ino):
             return False
         access = _read(path, ACCESS) or {
-            OWNER: found.st_mode >> 6 & 7, GROUP: found.st_mode >> 3 & 7, OTHER: found.st_mode & 7,
-        }  # fmt: skip
+            OWNER: found.st_mode >> 6 & 7,
+            GROUP: found.st_mode >> 3 & 7,
+            OTHER: found.st_mode & 7,
+        }
         users = (folder.owner, agent)
         if is_directory:
             _allow(path, DEFAULT, _read(path, DEFAULT) or access, users, 7)

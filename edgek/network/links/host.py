@@ -201,10 +201,11 @@ class Links:
         """Give the device exactly these /32 or /128 addresses. Without `speaks`, IPv6 addresses are
         deprecated, so the host avoids them as sources. With `lifetime_s`, they expire."""
         left_s = {
-            (m.get_attr("IFA_LOCAL") or m.get_attr("IFA_ADDRESS"), int(m["prefixlen"])):
-                int(m.get_attr("IFA_CACHEINFO")["ifa_valid"])
+            (m.get_attr("IFA_LOCAL") or m.get_attr("IFA_ADDRESS"), int(m["prefixlen"])): int(
+                m.get_attr("IFA_CACHEINFO")["ifa_valid"]
+            )
             for m in self.read("get_addr", index=index)
-        }  # fmt: skip
+        }
         wanted, valid_s = {(address, bits(address)) for address in addresses}, lifetime_s or FOREVER
         for address, length in sorted(wanted):
             if FRESH * valid_s <= left_s.get((address, length), 0) <= valid_s:

@@ -124,9 +124,16 @@ class Conntrack:
 
 class _Flow:
     __slots__ = (
-        "_parts", "address", "answered", "family", "masqueraded", "port", "protocol",
-        "reply_address", "reply_port",
-    )  # fmt: skip
+        "_parts",
+        "address",
+        "answered",
+        "family",
+        "masqueraded",
+        "port",
+        "protocol",
+        "reply_address",
+        "reply_port",
+    )
 
     def __init__(self, family: int, parts: dict[int, memoryview], prefix: bytes) -> None:
         self.family = family

@@ -42,9 +42,20 @@ from edgek.network.nftables.render import (
 
 # maps that are not of Services: set whole, or element by element
 EXTRAS = (
-    HAIRPINS, EXTERNALS, EXTERNALS6, SURROGATES, TUNNEL_ENDS, OUTSIDERS, ISOLATED, PEERS, BLOCKS,
-    BLOCKS6, ALLOWED, PORTS, RELAYED,
-)  # fmt: skip
+    HAIRPINS,
+    EXTERNALS,
+    EXTERNALS6,
+    SURROGATES,
+    TUNNEL_ENDS,
+    OUTSIDERS,
+    ISOLATED,
+    PEERS,
+    BLOCKS,
+    BLOCKS6,
+    ALLOWED,
+    PORTS,
+    RELAYED,
+)
 
 
 class DesiredState:

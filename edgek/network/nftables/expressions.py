@@ -80,10 +80,29 @@ ALLOWED = Map("allowed", (MARK, MARK, MARK, MARK), (MARK, MARK, MARK))
 PORTS = Map("ports", (MARK, MARK, INET_PROTO, INET_SERVICE), ranges=(4, 4, 1, 2))
 RELAYED = Map("relayed", (IPV4_ADDR,), (IPV4_ADDR,))  # pod elsewhere -> this host's relay address
 MAPS = (
-    SERVICES, ENDPOINTS, COUNTS, HAIRPINS, REFUSED, IPV4_PORTS, EXTERNALS, EXTERNALS6, SURROGATES,
-    TUNNEL_ENDS, OUTSIDERS, SOURCES, SOURCES6, AFFINE, AFFINITY, ISOLATED, PEERS, BLOCKS, BLOCKS6,
-    ALLOWED, PORTS, RELAYED,
-)  # fmt: skip
+    SERVICES,
+    ENDPOINTS,
+    COUNTS,
+    HAIRPINS,
+    REFUSED,
+    IPV4_PORTS,
+    EXTERNALS,
+    EXTERNALS6,
+    SURROGATES,
+    TUNNEL_ENDS,
+    OUTSIDERS,
+    SOURCES,
+    SOURCES6,
+    AFFINE,
+    AFFINITY,
+    ISOLATED,
+    PEERS,
+    BLOCKS,
+    BLOCKS6,
+    ALLOWED,
+    PORTS,
+    RELAYED,
+)
 
 # --- what a rule is made of: each step may load registers, or end the rule when it does not match
 
@@ -279,10 +298,32 @@ class Goto:
 
 
 Step = (
-    Payload | Meta | Ct | AddressType | ReversePath | Origin | Mask | Compare | Load | Random
-    | Lookup | Learn | Dnat | Snat | Masquerade | Reject | Drop | Accept | Return | Jump | Goto
-    | Log | Limit | CtAddress | Rewrite
-)  # fmt: skip
+    Payload
+    | Meta
+    | Ct
+    | AddressType
+    | ReversePath
+    | Origin
+    | Mask
+    | Compare
+    | Load
+    | Random
+    | Lookup
+    | Learn
+    | Dnat
+    | Snat
+    | Masquerade
+    | Reject
+    | Drop
+    | Accept
+    | Return
+    | Jump
+    | Goto
+    | Log
+    | Limit
+    | CtAddress
+    | Rewrite
+)
 
 
 @frozen

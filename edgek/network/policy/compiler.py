@@ -51,7 +51,7 @@ from edgek.network.policy.ranges import (
     port_span,
     resolved,
     with_dns_rules,
-)  # fmt: skip
+)
 
 LABEL_SETS_MAX = 10_000  # remembered with the terms that match them; more: it begins anew
 DNS_NAMESPACE, DNS_LABELS = "kube-system", {"k8s-app": "kube-dns"}

@@ -87,9 +87,14 @@ def _allowed(found: os.stat_result, user: User, ids: Ids) -> int:
 
 
 def _remedy(
-    pod: Pod, path: Path, found: os.stat_result, user: User, env: Mapping[str, str], ids: Ids,
+    pod: Pod,
+    path: Path,
+    found: os.stat_result,
+    user: User,
+    env: Mapping[str, str],
+    ids: Ids,
     workload: Object | None,
-) -> str:  # fmt: skip
+) -> str:
     """Return a way to get access that takes it from nobody."""
     from edgek.mounts import folders  # An idle agent does not need its memory.
 

@@ -21,9 +21,12 @@ from edgek.runtime.model import Image
 _NEVER = 1_000_000  # failures of a startup probe before a restart, which Docker never makes
 # In the order of `options.CHECK_SETTINGS`: the key in an image, its unit, and Docker's default.
 _SETTINGS = (
-    ("Interval", 1e9, 30), ("Timeout", 1e9, 30), ("Retries", 1, 3),
-    ("StartPeriod", 1e9, 0), ("StartInterval", 1e9, 5),
-)  # fmt: skip
+    ("Interval", 1e9, 30),
+    ("Timeout", 1e9, 30),
+    ("Retries", 1, 3),
+    ("StartPeriod", 1e9, 0),
+    ("StartInterval", 1e9, 5),
+)
 
 
 async def with_check(image: Image, runtime: Runtime, warn: Callable[[str], None]) -> Image:
@@ -61,9 +64,11 @@ def probed(annotations: StrMap, spec: Container, declared: str) -> tuple[Contain
     )
     if command and spec.readiness_probe is None:
         probe = Probe(
-            exec=ExecAction(command=command), period_seconds=interval, timeout_seconds=timeout,
+            exec=ExecAction(command=command),
+            period_seconds=interval,
+            timeout_seconds=timeout,
             failure_threshold=retries,
-        )  # fmt: skip
+        )
         faster = evolve(probe, period_seconds=early, failure_threshold=_NEVER)
         first = spec.startup_probe or (faster if start_s and early < interval else None)
         spec = evolve(spec, readiness_probe=probe, startup_probe=first)

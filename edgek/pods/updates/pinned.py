@@ -41,9 +41,13 @@ log = logging.getLogger(__name__)
 
 
 async def ensure(
-    pod: Pod, top: Object | None, reference: str, deps: Dependencies, event: EmitEvent,
+    pod: Pod,
+    top: Object | None,
+    reference: str,
+    deps: Dependencies,
+    event: EmitEvent,
     known: Sequence[Credentials],
-) -> Image | None:  # fmt: skip
+) -> Image | None:
     """Return the recorded image, or None if the name decides. Raises ImageUnavailable."""
     source = migrations.source(top, reference, deps.snapshot) if isinstance(top, Job) else None
     record = digests.record_of(source or top or pod)

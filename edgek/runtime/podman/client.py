@@ -464,9 +464,12 @@ class Client:
         timeout_s = timeout_s or self._timeout_s
         with self._guarded(verb, timeout_s):
             return await trio.to_thread.run_sync(
-                self._in_thread, ask, timeout_s, abandon_on_cancel=True,
+                self._in_thread,
+                ask,
+                timeout_s,
+                abandon_on_cancel=True,
                 limiter=limiter or self._limiter,
-            )  # fmt: skip
+            )
 
     @contextmanager
     def _guarded(self, verb: str, timeout_s: float) -> Iterator[None]:

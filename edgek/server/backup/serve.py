@@ -189,11 +189,14 @@ async def _objects(context: Context, request: Request) -> Answer:
     with restore.reading():
         asked, *docs = [orjson.loads(line) async for line in _lines(request)]
         run = partial(
-            restore.objects, namespace=str(asked["namespace"]), staged=dict(asked["volumes"]),
-            saved_images=asked["images"], certificate=asked["authority"].encode(),
+            restore.objects,
+            namespace=str(asked["namespace"]),
+            staged=dict(asked["volumes"]),
+            saved_images=asked["images"],
+            certificate=asked["authority"].encode(),
             moves=dict(asked.get("moves", ())),
             backups={name: str(each) for name, each in asked.get("backups", {}).items()},
-        )  # fmt: skip
+        )
     return Reply.json(await run(context, docs, dry_run=dry_run(request)))
 
 

@@ -250,9 +250,13 @@ class Connection:
         try:
             while (event := self._http.next_event()) is h11.NEED_DATA:
                 if self._http.they_are_waiting_for_100_continue:
-                    await self._send(self._encode(h11.InformationalResponse(
-                        status_code=100, headers=[], reason=b"Continue"
-                    )))  # fmt: skip
+                    await self._send(
+                        self._encode(
+                            h11.InformationalResponse(
+                                status_code=100, headers=[], reason=b"Continue"
+                            )
+                        )
+                    )
                 with trio.move_on_at(deadline) as waiting:
                     data = await self._receive()
                 if waiting.cancelled_caught:

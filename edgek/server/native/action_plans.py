@@ -43,12 +43,14 @@ def _undo(context: Context, key: ObjectKey, doc: Document) -> list[dict[str, Any
     for number, holder in (known := revisions.numbered(doc, holders)):
         template = revisions.template(holder)
         same = revisions.is_wanted(doc, holder, known[-1][1])
-        found.append({
-            "revision": number,
-            "cause": (holder["metadata"].get("annotations") or {}).get(revisions.CAUSE, ""),
-            "images": [c.get("image", "") for c in template["spec"]["containers"]],
-            "patch": None if same else revisions.undo_patch(doc, holder),
-        })  # fmt: skip
+        found.append(
+            {
+                "revision": number,
+                "cause": (holder["metadata"].get("annotations") or {}).get(revisions.CAUSE, ""),
+                "images": [c.get("image", "") for c in template["spec"]["containers"]],
+                "patch": None if same else revisions.undo_patch(doc, holder),
+            }
+        )
     return found
 
 

@@ -117,9 +117,13 @@ def _holds(part: layout.Saved, place: Place) -> bool:
 
 
 def _item(
-    context: Context, place: Place, taken: dict[tuple[str, str], str],
-    parts: Sequence[layout.Saved], *, is_known: bool,
-) -> Document:  # fmt: skip
+    context: Context,
+    place: Place,
+    taken: dict[tuple[str, str], str],
+    parts: Sequence[layout.Saved],
+    *,
+    is_known: bool,
+) -> Document:
     saved = max((part.time for part in parts if _holds(part, place)), default=None)
     may_see_path = not place.claim or place.is_of_project()
     may_see_path |= context.may("get", ObjectKey("PersistentVolume", "", ""))
@@ -129,19 +133,28 @@ def _item(
     volume = context.cache.snapshot.get(PersistentVolume, "", place.volume)
     is_awaited = volume and may_see_path and INTO_FOLDER in volume.metadata.annotations
     return {
-        "namespace": place.namespace, "kind": place.kind, "name": place.name, "node": place.node,
-        "path": place.path if may_see_path else "", "sizeBytes": place.size_bytes,
+        "namespace": place.namespace,
+        "kind": place.kind,
+        "name": place.name,
+        "node": place.node,
+        "path": place.path if may_see_path else "",
+        "sizeBytes": place.size_bytes,
         "usedBy": [f"{key.kind.lower()}/{key.name}" for key in place.users],
         "lastSnapshot": taken.get((place.namespace, place.name)) if place.claim else None,
         "lastReplica": place.replicated_at and times.epoch_to_wire(place.replicated_at),
-        "lastBackup": saved and times.epoch_to_wire(saved), "lastBackupKnown": is_known,
-        "scheduled": bool(place.schedules), "waived": place.waived, "readOnly": place.read_only,
-        "claim": place.claim is not None, "staleFolders": stale,
+        "lastBackup": saved and times.epoch_to_wire(saved),
+        "lastBackupKnown": is_known,
+        "scheduled": bool(place.schedules),
+        "waived": place.waived,
+        "readOnly": place.read_only,
+        "claim": place.claim is not None,
+        "staleFolders": stale,
         "awaitedFolder": target_of(volume) if volume and is_awaited else "",
-        "copyable": place.kind == CLAIM or place.copyable, "toInclude": max(commands, default=""),
+        "copyable": place.kind == CLAIM or place.copyable,
+        "toInclude": max(commands, default=""),
         "crashConsistent": any(map(place.is_copied_by, schedules)),
         "toClaim": in_compose(place, context.cache.snapshot) if place.kind == FOLDER else "",
-    }  # fmt: skip
+    }
 
 
 def _row(item: Document, now: float) -> tuple[str, ...]:
@@ -161,9 +174,16 @@ def _row(item: Document, now: float) -> tuple[str, ...]:
         kind, name = FOLDER, f"{item['path']} (claim {name})".lstrip()
     kind += ", read-only" * item["readOnly"] + ", waived" * item["waived"]
     return (
-        item["namespace"], kind, name, ",".join(item["usedBy"]) or "-",
-        item["node"] or "-", size, age("lastSnapshot"), age("lastReplica"), backup,
-    )  # fmt: skip
+        item["namespace"],
+        kind,
+        name,
+        ",".join(item["usedBy"]) or "-",
+        item["node"] or "-",
+        size,
+        age("lastSnapshot"),
+        age("lastReplica"),
+        backup,
+    )
 
 
 def _advice(items: Sequence[Document]) -> Iterator[str]:

@@ -134,22 +134,30 @@ def _escaped(text: str) -> str:
 
 def agent(node: str, status: Mapping[str, Any]) -> Iterator[Family]:
     """From the agent's part of `edgek status`; a part that has not started is left out."""
-    yield Family("edgek_info", "The agent of this node.", [
-        ({"node": node, "version": str(status.get("version", ""))}, 1),
-    ])  # fmt: skip
+    yield Family(
+        "edgek_info",
+        "The agent of this node.",
+        [
+            ({"node": node, "version": str(status.get("version", ""))}, 1),
+        ],
+    )
     yield Family("kubelet_node_name", "The node's name.", [({"node": node}, 1)])
     health = status.get("health", {})
-    yield Family("edgek_part_healthy", "Whether a part of the agent is healthy.", [
-        ({"part": part}, int(values["ok"])) for part, values in health.items()
-    ])  # fmt: skip
+    yield Family(
+        "edgek_part_healthy",
+        "Whether a part of the agent is healthy.",
+        [({"part": part}, int(values["ok"])) for part, values in health.items()],
+    )
     for (part, field), (name, help_) in _PLAIN.items():
         value = status.get(part, {}).get(field)
         yield Family(name, help_, [] if value is None else [({}, value)])
     loops = status.get("controllers", {})
     for field, name in _LOOPS.items():
-        yield Family(f"edgek_controller_{field}_total", f"{name} of a controller.", [
-            ({"controller": controller}, values[field]) for controller, values in loops.items()
-        ])  # fmt: skip
+        yield Family(
+            f"edgek_controller_{field}_total",
+            f"{name} of a controller.",
+            [({"controller": controller}, values[field]) for controller, values in loops.items()],
+        )
 
 
 _LOOPS = {"reconciles": "Reconciles", "writes": "Writes", "errors": "Failed reconciles"}
@@ -159,41 +167,56 @@ _PLAIN = {
     ("api", "connections"): ("edgek_api_connections", "Connections open."),
     ("store", "objects"): ("edgek_store_objects", "Objects in the store."),
     ("store", "bytesWrittenToday"): (
-        "edgek_store_written_bytes_total", "Bytes written to disk by commits."),
+        "edgek_store_written_bytes_total",
+        "Bytes written to disk by commits.",
+    ),
     ("store", "commitsToday"): ("edgek_store_commits_total", "Commits."),
     ("store", "mapBytesUsed"): ("edgek_store_size_bytes", "Size of the store."),
     ("store", "watchers"): ("edgek_store_watchers", "Watches open."),
     ("runtime", "pods"): ("edgek_pods", "Pods on this node, in any state."),
     ("runtime", "quarantinedCount"): (
-        "edgek_pods_unknown", "Running pods that are not in the store (quarantined)."),
-    ("runtime", "eventsDropped"): (
-        "edgek_events_dropped_total", "Pod events that were dropped."),
+        "edgek_pods_unknown",
+        "Running pods that are not in the store (quarantined).",
+    ),
+    ("runtime", "eventsDropped"): ("edgek_events_dropped_total", "Pod events that were dropped."),
     ("network", "elements"): ("edgek_network_elements", "Elements in the nftables table."),
     ("network", "transactions"): (
-        "edgek_network_transactions_total", "Changes of the nftables table."),
+        "edgek_network_transactions_total",
+        "Changes of the nftables table.",
+    ),
     ("dns", "queries"): ("edgek_dns_queries_total", "DNS queries received."),
     ("dns", "dropped"): ("edgek_dns_dropped_total", "DNS queries dropped."),
-}  # fmt: skip
+}
 
 
 def settledness(whole: Summary) -> Iterator[Family]:
     """The cluster's verdict as this node sees it."""
-    yield Family("edgek_cluster_state", "1 for the state that the cluster is in.", [
-        ({"state": state}, int(state == whole.state)) for state in (SETTLED, SETTLING, UNSETTLED)
-    ])  # fmt: skip
+    yield Family(
+        "edgek_cluster_state",
+        "1 for the state that the cluster is in.",
+        [({"state": state}, int(state == whole.state)) for state in (SETTLED, SETTLING, UNSETTLED)],
+    )
     states = [verdict.state for _, verdict in whole.objects]
-    yield Family("edgek_settling_objects", "Objects that are Settling.",
-                 [({}, states.count(SETTLING))])  # fmt: skip
-    yield Family("edgek_unsettled_objects", "Objects that are Unsettled.",
-                 [({}, states.count(UNSETTLED))])  # fmt: skip
-    yield Family("edgek_causes", "Root causes, warnings and changes in progress.", [
-        ({"state": state}, sum(cause.state == state for cause in whole.causes))
-        for state in (UNSETTLED, WARNING, SETTLING)
-    ])  # fmt: skip
+    yield Family(
+        "edgek_settling_objects", "Objects that are Settling.", [({}, states.count(SETTLING))]
+    )
+    yield Family(
+        "edgek_unsettled_objects", "Objects that are Unsettled.", [({}, states.count(UNSETTLED))]
+    )
+    yield Family(
+        "edgek_causes",
+        "Root causes, warnings and changes in progress.",
+        [
+            ({"state": state}, sum(cause.state == state for cause in whole.causes))
+            for state in (UNSETTLED, WARNING, SETTLING)
+        ],
+    )
     cycles = {(key, f.type): f.count for key, v in whole.objects for f in v.findings}
-    yield Family("edgek_oscillation_cycles", "Cycles of an oscillation that is not over.", [
-        ({**key._asdict(), "type": type_}, count) for (key, type_), count in cycles.items()
-    ])  # fmt: skip
+    yield Family(
+        "edgek_oscillation_cycles",
+        "Cycles of an oscillation that is not over.",
+        [({**key._asdict(), "type": type_}, count) for (key, type_), count in cycles.items()],
+    )
 
 
 def containers(pods: Iterable[Pod], held: Mapping[str, Mapping[str, Sample]]) -> Iterator[Family]:
@@ -204,20 +227,38 @@ def containers(pods: Iterable[Pod], held: Mapping[str, Mapping[str, Sample]]) ->
         for pod in pods
         for name, reading in sorted(held.get(pod.metadata.uid or "", {}).items())
     ]
-    yield Family("kubelet_running_pods", "Pods that have a running container.",
-                 [({}, sum(map(bool, held.values())))])  # fmt: skip
-    yield Family("kubelet_running_containers", "Running containers.",
-                 [({"container_state": "running"}, len(readings))])  # fmt: skip
-    yield Family("container_cpu_usage_seconds_total", "Processor time used.",
-                 [(labels, r.cpu_s) for labels, r in readings])  # fmt: skip
-    yield Family("container_memory_working_set_bytes", "Working set memory.",
-                 [(labels, r.memory) for labels, r in readings])  # fmt: skip
-    yield Family("container_processes", "Processes.",
-                 [(labels, r.processes) for labels, r in readings])  # fmt: skip
-    yield Family("kube_pod_container_status_restarts_total", "Restarts.", [
-        ({**_names(pod), "container": status.name}, status.restart_count)
-        for pod in pods for status in container_statuses(pod)
-    ])  # fmt: skip
+    yield Family(
+        "kubelet_running_pods",
+        "Pods that have a running container.",
+        [({}, sum(map(bool, held.values())))],
+    )
+    yield Family(
+        "kubelet_running_containers",
+        "Running containers.",
+        [({"container_state": "running"}, len(readings))],
+    )
+    yield Family(
+        "container_cpu_usage_seconds_total",
+        "Processor time used.",
+        [(labels, r.cpu_s) for labels, r in readings],
+    )
+    yield Family(
+        "container_memory_working_set_bytes",
+        "Working set memory.",
+        [(labels, r.memory) for labels, r in readings],
+    )
+    yield Family(
+        "container_processes", "Processes.", [(labels, r.processes) for labels, r in readings]
+    )
+    yield Family(
+        "kube_pod_container_status_restarts_total",
+        "Restarts.",
+        [
+            ({**_names(pod), "container": status.name}, status.restart_count)
+            for pod in pods
+            for status in container_statuses(pod)
+        ],
+    )
 
 
 def volumes(node: Node | None, pods: Iterable[Pod], snapshot: Snapshot) -> list[Family]:
@@ -243,9 +284,18 @@ def process() -> Iterator[Family]:
     """The agent's own process, by the names of every Prometheus client."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     pages = int(Path("/proc/self/statm").read_text().split()[1])
-    yield Family("process_cpu_seconds_total", "Processor time of the agent.",
-                 [({}, used.ru_utime + used.ru_stime)])  # fmt: skip
-    yield Family("process_resident_memory_bytes", "Memory of the agent.",
-                 [({}, pages * resource.getpagesize())])  # fmt: skip
-    yield Family("process_open_fds", "Open file descriptors of the agent.",
-                 [({}, len(os.listdir("/proc/self/fd")))])  # fmt: skip
+    yield Family(
+        "process_cpu_seconds_total",
+        "Processor time of the agent.",
+        [({}, used.ru_utime + used.ru_stime)],
+    )
+    yield Family(
+        "process_resident_memory_bytes",
+        "Memory of the agent.",
+        [({}, pages * resource.getpagesize())],
+    )
+    yield Family(
+        "process_open_fds",
+        "Open file descriptors of the agent.",
+        [({}, len(os.listdir("/proc/self/fd")))],
+    )

@@ -18,10 +18,13 @@ T = TypeVar("T")
 _KINDS = {
     f"{kind.lower()}s": kind
     for kind in (
-        "LocalSubjectAccessReview", "SelfSubjectAccessReview", "SelfSubjectReview",
-        "SelfSubjectRulesReview", "SubjectAccessReview",
+        "LocalSubjectAccessReview",
+        "SelfSubjectAccessReview",
+        "SelfSubjectReview",
+        "SelfSubjectRulesReview",
+        "SubjectAccessReview",
     )
-}  # fmt: skip
+}
 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:

@@ -26,10 +26,12 @@ _VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "updat
 _REVIEWS = {
     ("authentication.k8s.io", "v1"): ("SelfSubjectReview", "TokenReview"),
     ACCESS: (
-        "LocalSubjectAccessReview", "SelfSubjectAccessReview", "SelfSubjectRulesReview",
+        "LocalSubjectAccessReview",
+        "SelfSubjectAccessReview",
+        "SelfSubjectRulesReview",
         "SubjectAccessReview",
     ),
-}  # fmt: skip
+}
 # The resources that are not stored: (plural, singular, kind, namespaced, verbs).
 _UNSTORED = {
     METRICS: [
@@ -205,9 +207,12 @@ def _apis(request: Request) -> Reply:
 def _group(group: str) -> dict[str, Any]:
     versions = [{"groupVersion": f"{g}/{v}", "version": v} for g, v in groups() if g == group]
     return {
-        "kind": "APIGroup", "apiVersion": "v1", "name": group,
-        "versions": versions, "preferredVersion": versions[0],
-    }  # fmt: skip
+        "kind": "APIGroup",
+        "apiVersion": "v1",
+        "name": group,
+        "versions": versions,
+        "preferredVersion": versions[0],
+    }
 
 
 def _require_group(group: str) -> str:
@@ -234,9 +239,11 @@ def _aggregate(wanted: list[tuple[str, str]]) -> dict[str, Any]:
         for group in dict(wanted)
     ]
     return {
-        "kind": "APIGroupDiscoveryList", "apiVersion": "apidiscovery.k8s.io/v2",
-        "metadata": {}, "items": items,
-    }  # fmt: skip
+        "kind": "APIGroupDiscoveryList",
+        "apiVersion": "apidiscovery.k8s.io/v2",
+        "metadata": {},
+        "items": items,
+    }
 
 
 def _discovered(kind: Kind, in_group: str, served: str) -> dict[str, Any]:

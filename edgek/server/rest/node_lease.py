@@ -15,7 +15,11 @@ async def serve(_verb_of: VerbOf, context: Context, route: Route, _request: Requ
     away = context.cache.presence.away.get(route.name)
     renewed = times.epoch_to_wire(context.now() if away is None else away.since)
     meta = {"name": route.name, "namespace": "kube-node-lease", "creationTimestamp": created}
-    return Reply.json({
-        "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": meta,
-        "spec": {"holderIdentity": route.name, "renewTime": renewed.replace("Z", ".000000Z")},
-    })  # fmt: skip
+    return Reply.json(
+        {
+            "apiVersion": "coordination.k8s.io/v1",
+            "kind": "Lease",
+            "metadata": meta,
+            "spec": {"holderIdentity": route.name, "renewTime": renewed.replace("Z", ".000000Z")},
+        }
+    )

@@ -135,13 +135,23 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
         )
         return Reply.json(body, headers=headers)
     if want.shape.startswith("PartialObjectMetadata"):
-        return Reply.json({
-            "kind": "PartialObjectMetadataList", "apiVersion": "meta.k8s.io/v1",
-            "metadata": meta, "items": [_partial(d) for d in docs],
-        })  # fmt: skip
-    return Reply.json({
-        "kind": f"{kind.name}List", "apiVersion": kind.api_version, "metadata": meta, "items": docs
-    }, headers=headers)  # fmt: skip
+        return Reply.json(
+            {
+                "kind": "PartialObjectMetadataList",
+                "apiVersion": "meta.k8s.io/v1",
+                "metadata": meta,
+                "items": [_partial(d) for d in docs],
+            }
+        )
+    return Reply.json(
+        {
+            "kind": f"{kind.name}List",
+            "apiVersion": kind.api_version,
+            "metadata": meta,
+            "items": docs,
+        },
+        headers=headers,
+    )
 
 
 async def _everywhere(
@@ -269,5 +279,7 @@ def _key(selection: Selection, doc: Document) -> ObjectKey:
 
 def _partial(doc: Document) -> dict[str, Any]:
     return {
-        "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": doc["metadata"]
-    }  # fmt: skip
+        "kind": "PartialObjectMetadata",
+        "apiVersion": "meta.k8s.io/v1",
+        "metadata": doc["metadata"],
+    }

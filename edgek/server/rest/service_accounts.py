@@ -117,12 +117,16 @@ async def request_token(context: Context, route: Route, request: Request) -> Rep
         signer, key_of(route), uid, now=now, lifetime_s=lifetime_s, audiences=audiences, bound=bound
     )
     ends = times.epoch_to_wire(int(now) + lifetime_s)
-    return Reply.json({
-        "apiVersion": _VERSION, "kind": "TokenRequest",
-        "metadata": {"name": route.name, "namespace": route.namespace},
-        "spec": {**spec, "audiences": audiences, "expirationSeconds": lifetime_s},
-        "status": {"token": "" if dry_run(request) else token, "expirationTimestamp": ends},
-    }, 201)  # fmt: skip
+    return Reply.json(
+        {
+            "apiVersion": _VERSION,
+            "kind": "TokenRequest",
+            "metadata": {"name": route.name, "namespace": route.namespace},
+            "spec": {**spec, "audiences": audiences, "expirationSeconds": lifetime_s},
+            "status": {"token": "" if dry_run(request) else token, "expirationTimestamp": ends},
+        },
+        201,
+    )
 
 
 async def review_token(context: Context, _route: Route, request: Request) -> Reply:

@@ -276,8 +276,11 @@ class _Encoder:
             self._headers = False
             return orjson.dumps(rows)
         if self._want.shape.startswith("PartialObjectMetadata"):
-            return orjson.dumps({
-                "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1",
-                "metadata": doc["metadata"],
-            })  # fmt: skip
+            return orjson.dumps(
+                {
+                    "kind": "PartialObjectMetadata",
+                    "apiVersion": "meta.k8s.io/v1",
+                    "metadata": doc["metadata"],
+                }
+            )
         return orjson.dumps(doc)

@@ -48,9 +48,14 @@ _ALPHABET = "bcdfghjklmnpqrstvwxz2456789"  # Kubernetes' own: spells no words
 _FINALIZERS = {"Foreground": (FOREGROUND,), "Orphan": (ORPHAN,)}
 # Kubernetes answers the deletion of these kinds with the object, and of the others with a Status.
 _ANSWERED_WHOLE = (
-    "Pod", "Service", "PersistentVolume", "PersistentVolumeClaim", "StorageClass",
-    "ServiceAccount", "ResourceQuota",
-)  # fmt: skip
+    "Pod",
+    "Service",
+    "PersistentVolume",
+    "PersistentVolumeClaim",
+    "StorageClass",
+    "ServiceAccount",
+    "ResourceQuota",
+)
 _GRACE_DEFAULT_S = 30  # of a Pod, where the manifest does not say
 
 
@@ -209,10 +214,16 @@ async def delete_collection(context: Context, route: Route, request: Request) ->
             continue
         revision = context.store.revision()
         break
-    return Reply.json({
-        "kind": f"{kind.name}List", "apiVersion": kind.api_version,
-        "metadata": {"resourceVersion": str(revision)}, "items": docs,
-    }, 200, _stranding(context, kind, docs))  # fmt: skip
+    return Reply.json(
+        {
+            "kind": f"{kind.name}List",
+            "apiVersion": kind.api_version,
+            "metadata": {"resourceVersion": str(revision)},
+            "items": docs,
+        },
+        200,
+        _stranding(context, kind, docs),
+    )
 
 
 @frozen

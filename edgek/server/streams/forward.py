@@ -45,9 +45,13 @@ REFUSAL_BYTES_MAX = 65_536  # of a Status
 _ERROR_CHANNEL = 3
 _HINT = "run edgek members to see the node's state"
 _KINDS: dict[int, type[EdgekError]] = {
-    400: BadRequest, 403: Forbidden, 404: NotFound, 409: Conflict, 415: Unsupported,
+    400: BadRequest,
+    403: Forbidden,
+    404: NotFound,
+    409: Conflict,
+    415: Unsupported,
     429: TooManyRequests,
-}  # fmt: skip
+}
 
 
 def elsewhere(context: Context, request: Request, pod: Pod) -> str:

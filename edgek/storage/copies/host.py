@@ -13,9 +13,14 @@ SCRATCH = "/tmp"  # `confine` mounts a private tmpfs here.
 PLACE = f"{SCRATCH}/copy"  # where the receiver has the directory of its copy
 _ST_NOSYMFOLLOW = 0x2000
 _KEPT_FLAGS = {
-    os.ST_RDONLY: "ro", os.ST_NOSUID: "nosuid", os.ST_NODEV: "nodev", os.ST_NOEXEC: "noexec",
-    os.ST_NOATIME: "noatime", os.ST_NODIRATIME: "nodiratime", os.ST_RELATIME: "relatime",
-}  # fmt: skip
+    os.ST_RDONLY: "ro",
+    os.ST_NOSUID: "nosuid",
+    os.ST_NODEV: "nodev",
+    os.ST_NOEXEC: "noexec",
+    os.ST_NOATIME: "noatime",
+    os.ST_NODIRATIME: "nodiratime",
+    os.ST_RELATIME: "relatime",
+}
 
 
 def run(*argv: str, fds: tuple[int, ...] = ()) -> None:

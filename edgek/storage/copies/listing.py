@@ -80,11 +80,18 @@ def entry(path: bytes, found: os.stat_result, unstable: bool = False) -> Entry:
     if not -(2**63) <= mtime_ns < 2**63:
         mtime_ns = 2**63 - 1 if mtime_ns > 0 else -(2**63)
     return Entry(
-        path, mode, found.st_uid, found.st_gid, found.st_size,
-        mtime_ns, found.st_ctime_ns, found.st_ino,
-        found.st_nlink > 1 and not stat.S_ISDIR(mode), unstable,
+        path,
+        mode,
+        found.st_uid,
+        found.st_gid,
+        found.st_size,
+        mtime_ns,
+        found.st_ctime_ns,
+        found.st_ino,
+        found.st_nlink > 1 and not stat.S_ISDIR(mode),
+        unstable,
         min(found.st_size, found.st_blocks * 512) if stat.S_ISREG(mode) else 0,
-    )  # fmt: skip
+    )
 
 
 def check(path: bytes) -> None:

@@ -61,12 +61,15 @@ class NodeCopies:
         if (node, _valid(name)) in self._sending:
             raise Conflict(f"{what}: {name} is already being sent", hint="wait until that ends")
         offer = {
-            "name": name, "claim_uid": volume.claim_uid(), "epoch": volume.epoch(),
+            "name": name,
+            "claim_uid": volume.claim_uid(),
+            "epoch": volume.epoch(),
             "class": claims.volume_class(volume, self._context.snapshot),
             "pauses": pause is not None,
-            "verify": verify, "moved": volume.metadata.annotations.get(MOVED, ""),
+            "verify": verify,
+            "moved": volume.metadata.annotations.get(MOVED, ""),
             "version": wire.VERSION,
-        }  # fmt: skip
+        }
         local = node == self._me
         pacer = (pacing.Pacer() if local else pacing.of_node(self._context.config)).limited(
             bytes_per_s
@@ -133,10 +136,15 @@ class NodeCopies:
         # Without a uid, no tombstone can apply to it.
         unborn = evolve(volume, metadata=evolve(volume.metadata, uid=None))
         await self.run(
-            what, "activate", directory=directory, name=name, target=f"{home}/{target}", keep=keep,
+            what,
+            "activate",
+            directory=directory,
+            name=name,
+            target=f"{home}/{target}",
+            keep=keep,
             record=records.record(unborn, records.claim_in(volumes.record(volume))),
             in_use=known is not None and FROM_COPY not in known.metadata.annotations,
-        )  # fmt: skip
+        )
         volumes.problems.pop(target, None)
         volumes.touched.add(target)
 
@@ -235,10 +243,17 @@ class NodeCopies:
         try:
             with scope:
                 async with await self._start(
-                    "receive", directory=directory, name=name, record=record, source=source,
-                    pauses=offer["pauses"], verify=offer["verify"], moved=offer.get("moved", ""),
-                    guarded=name.startswith(replicas.PREFIX), version=offer.get("version", 1),
-                ) as session:  # fmt: skip
+                    "receive",
+                    directory=directory,
+                    name=name,
+                    record=record,
+                    source=source,
+                    pauses=offer["pauses"],
+                    verify=offer["verify"],
+                    moved=offer.get("moved", ""),
+                    guarded=name.startswith(replicas.PREFIX),
+                    version=offer.get("version", 1),
+                ) as session:
                     yield relay.Worker(session)
         finally:
             if self._receiving.get(name) is scope:

@@ -113,9 +113,13 @@ class Rsync:
         self._wire.send("rsync", checksum=checksum)
         with tempfile.TemporaryFile(dir=host.SCRATCH) as errors:
             with subprocess.Popen(
-                [*argv, "source:.", "."], stdin=names, stdout=subprocess.DEVNULL, stderr=errors,
-                pass_fds=(stdin, stdout), process_group=0,
-            ) as process:  # fmt: skip
+                [*argv, "source:.", "."],
+                stdin=names,
+                stdout=subprocess.DEVNULL,
+                stderr=errors,
+                pass_fds=(stdin, stdout),
+                process_group=0,
+            ) as process:
                 os.close(stdin)
                 os.close(stdout)
                 reaper = threading.Thread(target=_end_group, args=(process.pid,), daemon=True)
@@ -137,9 +141,17 @@ def serve(wire: Wire, *, checksum: bool) -> None:
     (stdin, input_), (output, stdout) = os.pipe(), os.pipe()
     host.widen(output)
     argv = [
-        "rsync", "--server", "--sender", *_OPTIONS, *["--checksum"] * checksum, _CAPABILITIES,
-        "--ignore-missing-args", "--files-from=-", ".", ".",
-    ]  # fmt: skip
+        "rsync",
+        "--server",
+        "--sender",
+        *_OPTIONS,
+        *["--checksum"] * checksum,
+        _CAPABILITIES,
+        "--ignore-missing-args",
+        "--files-from=-",
+        ".",
+        ".",
+    ]
     with subprocess.Popen(argv, stdin=stdin, stdout=stdout, stderr=subprocess.DEVNULL):
         os.close(stdin)
         os.close(stdout)

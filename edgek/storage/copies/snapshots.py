@@ -237,9 +237,13 @@ class Snapshots:
         """Make a staged directory that of a volume which is not in the store yet."""
         directory = directory_of(volume)
         await self._volumes.disks.change(
-            "restore", directory, entry=str(staged.relative_to(directory)), trashed=False,
-            name=volume.metadata.name, record=records.record(volume, None),
-        )  # fmt: skip
+            "restore",
+            directory,
+            entry=str(staged.relative_to(directory)),
+            trashed=False,
+            name=volume.metadata.name,
+            record=records.record(volume, None),
+        )
 
     def check_replaceable(self, volume: PersistentVolume) -> None:
         name, marks = volume.metadata.name, volume.metadata.annotations

@@ -53,13 +53,15 @@ def parse_fstab(text: str) -> list[HostMount]:
     rows = (line.split() for line in text.splitlines())
     return [
         HostMount(
-            str(PurePosixPath(_unescape(row[1]))), row[2], _unescape(row[0]),
+            str(PurePosixPath(_unescape(row[1]))),
+            row[2],
+            _unescape(row[0]),
             tuple({"noauto"}.intersection("".join(row[3:4]).split(","))),
         )
         for row in rows
         if len(row) >= 3 and not row[0].startswith("#") and row[1].startswith("/")
         if row[2] != "swap"
-    ]  # fmt: skip
+    ]
 
 
 def of_share(grant: Grant) -> HostMount:

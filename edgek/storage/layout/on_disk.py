@@ -371,10 +371,24 @@ def _works(call: Callable[..., object], *arguments: object) -> bool:
 VERBS: Mapping[str, Callable[..., Any]] = {
     verb.__name__: verb
     for verb in (
-        inspect, create, create_host_path, write_record, probe, trash, restore, expire, give,
-        apply_group, prepare, copies, is_empty, has_files, write_entry, written_at,
+        inspect,
+        create,
+        create_host_path,
+        write_record,
+        probe,
+        trash,
+        restore,
+        expire,
+        give,
+        apply_group,
+        prepare,
+        copies,
+        is_empty,
+        has_files,
+        write_entry,
+        written_at,
     )
-}  # fmt: skip
+}
 
 
 def answer(request: Mapping[str, Any]) -> dict[str, Any]:

@@ -81,12 +81,16 @@ def entry(directory: str, path: str, stored: Any) -> Entry:
     kind = SNAPSHOT if name.startswith("pvc-snapshot-") else VOLUME
     about = stored if isinstance(stored, Mapping) else {}
     return Entry(
-        name=name, directory=Path(directory), path=Path(path), volume=volume,
-        claim=claim_in(stored), time=about.get("time", copy.get("taken_at")),
+        name=name,
+        directory=Path(directory),
+        path=Path(path),
+        volume=volume,
+        claim=claim_in(stored),
+        time=about.get("time", copy.get("taken_at")),
         folder=about.get("folder", ""),
         kind=REPLICA if name.startswith(("pvc-replica-", "pvc-move-")) else kind,
         epoch=copy.get("epoch", volume.epoch() if volume is not None else 0),
-    )  # fmt: skip
+    )
 
 
 def copy_in(stored: Any) -> Mapping[str, Any]:
@@ -106,9 +110,12 @@ def _document(obj: PersistentVolume | PersistentVolumeClaim) -> dict[str, Any]:
     meta = obj.metadata
     annotations = {name: value for name, value in meta.annotations.items() if name != CREATED}
     kept = ObjectMeta(
-        name=meta.name, namespace=meta.namespace, uid=meta.uid, labels=meta.labels,
+        name=meta.name,
+        namespace=meta.namespace,
+        uid=meta.uid,
+        labels=meta.labels,
         annotations=annotations,
-    )  # fmt: skip
+    )
     document = unstructure(evolve(obj, metadata=kept))
     document.pop("status", None)
     return document

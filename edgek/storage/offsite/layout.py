@@ -56,11 +56,14 @@ def parse(listing: bytes) -> list[Saved]:
     """Return edgek's snapshots in the output of `restic snapshots --json`, oldest first."""
     found = (
         Saved(
-            each["id"][:ID_CHARS], datetime.fromisoformat(each["time"]).timestamp(),
-            each.get("hostname", ""), tuple(each["tags"]),
+            each["id"][:ID_CHARS],
+            datetime.fromisoformat(each["time"]).timestamp(),
+            each.get("hostname", ""),
+            tuple(each["tags"]),
         )
-        for each in json.loads(listing) or () if "edgek" in (each.get("tags") or ())
-    )  # fmt: skip
+        for each in json.loads(listing) or ()
+        if "edgek" in (each.get("tags") or ())
+    )
     return sorted(found, key=lambda each: each.time)
 
 
@@ -112,6 +115,8 @@ def expired(
     needed = {new, *(each for point in kept for each in (point.saved, *point.parts))}
     named = {each for point in every for each in (point.saved, *point.parts)}
     return [
-        each for each in saved if each not in needed
+        each
+        for each in saved
+        if each not in needed
         and (each in named or each.get("run") == new.get("run") or each.time < new.time - DRAFT_S)
-    ]  # fmt: skip
+    ]

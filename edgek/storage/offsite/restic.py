@@ -29,24 +29,44 @@ _SFTP, _ANY_STATUS = "--option=sftp.command=", "sh -fc '$0 $@ || true' "
 # The reason, restic's words for it, and ours. The first that matches counts.
 _CAUSES = (
     ("Password", "wrong password", "does not open with this password; correct RESTIC_PASSWORD"),
-    ("Locked", "already locked",
-     "is locked by another restic; wait for it to end, or 30 minutes if it was killed"),
-    ("Full", "no space left|quota ?exceeded|storage ?full|insufficient storage|free (disk|drive)",
-     "is full; give it more room, or set spec.repository to a larger one"),
-    ("Full", "write.*SSH_FX_FAILURE",  # OpenSSH does not say why.
-     "is probably full; give it more room, or set spec.repository to a larger one"),
-    ("Denied", "denied|access key|signature|forbidden|host key|x509|read-only file system",
-     "refuses access; check the credentials, and that they or user edgek may write there"),
+    (
+        "Locked",
+        "already locked",
+        "is locked by another restic; wait for it to end, or 30 minutes if it was killed",
+    ),
+    (
+        "Full",
+        "no space left|quota ?exceeded|storage ?full|insufficient storage|free (disk|drive)",
+        "is full; give it more room, or set spec.repository to a larger one",
+    ),
+    (
+        "Full",
+        "write.*SSH_FX_FAILURE",  # OpenSSH does not say why.
+        "is probably full; give it more room, or set spec.repository to a larger one",
+    ),
+    (
+        "Denied",
+        "denied|access key|signature|forbidden|host key|x509|read-only file system",
+        "refuses access; check the credentials, and that they or user edgek may write there",
+    ),
     # Without a region, restic 0.18 takes this for a passing fault, and tries until it times out.
     ("Missing", "bucket (does not exist|not found)|NoSuchBucket", f"{MISSING}; check its bucket"),
-    ("Unreachable", "dial tcp|connect to host|resolve host|connection (re|lo|cl)|time(d )?out",
-     "is unreachable; check its address, the server and the network"),
-    ("Missing", "config file.*(no such file|not exist|not found)",
-     f"{MISSING}; check the address, and mount its disk"),
-    ("Damaged",
-     "contains errors|damaged|ciphertext|decrypting|invalid data|does not (match|exist)|not found",
-     "is damaged; repair it as `edgek help offsite` says, or use a new repository"),
-)  # fmt: skip
+    (
+        "Unreachable",
+        "dial tcp|connect to host|resolve host|connection (re|lo|cl)|time(d )?out",
+        "is unreachable; check its address, the server and the network",
+    ),
+    (
+        "Missing",
+        "config file.*(no such file|not exist|not found)",
+        f"{MISSING}; check the address, and mount its disk",
+    ),
+    (
+        "Damaged",
+        "contains errors|damaged|ciphertext|decrypting|invalid data|does not (match|exist)|not found",
+        "is damaged; repair it as `edgek help offsite` says, or use a new repository",
+    ),
+)
 
 
 class Failure(Exception):
@@ -63,17 +83,25 @@ class Restic:
         return self.call(*args, limit_s=limit_s, stdout=stdout).stdout or b""
 
     def call(
-        self, *args: str, limit_s: float | None = None, stdout: int = subprocess.PIPE,
-        allowed: int = 0, unlock: bool = True,
-    ) -> subprocess.CompletedProcess[bytes]:  # fmt: skip
+        self,
+        *args: str,
+        limit_s: float | None = None,
+        stdout: int = subprocess.PIPE,
+        allowed: int = 0,
+        unlock: bool = True,
+    ) -> subprocess.CompletedProcess[bytes]:
         """Raises Failure unless the exit code is 0 or `allowed`."""
         argv = [each.replace(_SFTP, _SFTP + _ANY_STATUS * ("init" in args)) for each in self._argv]
         try:
             done = subprocess.run(
-                [*argv, *args], env=self._env, stdout=stdout, stderr=subprocess.PIPE,
-                stdin=None if "--stdin" in args else subprocess.DEVNULL, timeout=limit_s,
+                [*argv, *args],
+                env=self._env,
+                stdout=stdout,
+                stderr=subprocess.PIPE,
+                stdin=None if "--stdin" in args else subprocess.DEVNULL,
+                timeout=limit_s,
                 check=False,
-            )  # fmt: skip
+            )
         except subprocess.TimeoutExpired as late:
             raise self._failure((late.stderr or b"") + b"\ntimed out") from None
         if done.returncode in (0, allowed):
@@ -103,9 +131,11 @@ class Restic:
         text = re.sub(r'\{"message_type".*?"message":"|"\}+', "", errors.decode(errors="replace"))
         lines = text.replace("\\n", "\n").strip().splitlines() or [""]
         found = (
-            (reason, words, line) for reason, pattern, words in _CAUSES
-            for line in lines if re.search(pattern, line, re.IGNORECASE)
-        )  # fmt: skip
+            (reason, words, line)
+            for reason, pattern, words in _CAUSES
+            for line in lines
+            if re.search(pattern, line, re.IGNORECASE)
+        )
         fatal = next((line for line in lines if line.startswith("Fatal")), lines[-1])
         reason, words, said = next(found, ("Failed", "cannot be used", fatal))
         for value in filter(None, map(self._env.get, _HIDDEN)):

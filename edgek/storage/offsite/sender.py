@@ -54,9 +54,13 @@ class Access:
 
 
 async def run(
-    start: Start, access: Access, *args: str, limit_s: float | None = None,
-    source: Source | str = "", output: Send | None = None,
-) -> bytes:  # fmt: skip
+    start: Start,
+    access: Access,
+    *args: str,
+    limit_s: float | None = None,
+    source: Source | str = "",
+    output: Send | None = None,
+) -> bytes:
     """Run restic with `source` as its input. Return its output, unless `output` takes that."""
     job = {"do": "run", "args": args, "limit_s": limit_s}
     if isinstance(source, str):
@@ -70,9 +74,12 @@ async def listing(start: Start, access: Access) -> list[layout.Saved]:
 
 
 async def work(
-    start: Start, access: Access, job: Mapping[str, Any], source: Source | None = None,
+    start: Start,
+    access: Access,
+    job: Mapping[str, Any],
+    source: Source | None = None,
     output: Send | None = None,
-) -> bytes:  # fmt: skip
+) -> bytes:
     head = json.dumps({**job, "access": asdict(access)}).encode()
     argv = ["unshare", "--mount", "--propagation=slave"] if job["do"] == "volume" else []
     argv += [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
@@ -90,9 +97,12 @@ async def work(
 
 
 async def send_volume(
-    save: Callable[..., Awaitable[Mapping[str, Any]]], local: NodeVolumes, volume: PersistentVolume,
-    parent: str, limit_s: float,
-) -> str:  # fmt: skip
+    save: Callable[..., Awaitable[Mapping[str, Any]]],
+    local: NodeVolumes,
+    volume: PersistentVolume,
+    parent: str,
+    limit_s: float,
+) -> str:
     """Return a snapshot that shows the volume at one moment. `save(source, parent)` is one pass.
 
     restic reads the volume itself. If that was written to meanwhile, a last pass sends the changes

@@ -114,7 +114,13 @@ def _copy(part: layout.Saved, claim: PersistentVolumeClaim, node: str, own: str)
     epoch = int(text) if text.isdecimal() else 0
     other = "" if part.get("cluster") == own else part.get("cluster")
     return KnownCopy(
-        kind=BACKUP, name=f"{part.get('schedule')}/{part.id}", node=node, time=part.time,
-        epoch=epoch if uid == claim.metadata.uid and not other else 0, taken=True,
-        origin=(uid, epoch), cluster=other, foreign=bool(other),
-    )  # fmt: skip
+        kind=BACKUP,
+        name=f"{part.get('schedule')}/{part.id}",
+        node=node,
+        time=part.time,
+        epoch=epoch if uid == claim.metadata.uid and not other else 0,
+        taken=True,
+        origin=(uid, epoch),
+        cluster=other,
+        foreign=bool(other),
+    )

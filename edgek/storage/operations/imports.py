@@ -87,9 +87,12 @@ class Import:
         directory = self.volumes.directory_for(volume) if volume else str(target.directory())
         async with snapshots.staging(directory) as staged:
             usable = await room.require(
-                self.volumes, directory, archive_bytes, "import the archive",
+                self.volumes,
+                directory,
+                archive_bytes,
+                "import the archive",
                 trashes=volume is not None and self.replace,
-            )  # fmt: skip
+            )
             size_bytes = await self._unpack(archive, staged, usable)
             fill = partial(snapshots.place, staged)
             if volume is None:

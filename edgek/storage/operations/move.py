@@ -27,9 +27,14 @@ def state(snapshot: Snapshot, claims: Sequence[ObjectKey]) -> Document:
 
 
 async def start(
-    context: Context, claims: Sequence[ObjectKey], node: str = "", rate: str = "", *,
-    companions: bool = False, dry_run: bool = False,
-) -> Document:  # fmt: skip
+    context: Context,
+    claims: Sequence[ObjectKey],
+    node: str = "",
+    rate: str = "",
+    *,
+    companions: bool = False,
+    dry_run: bool = False,
+) -> Document:
     """Ask for a move to `node`, or to the best one, at a `rate` such as "10Mi". Asking again for a
     move that is under way changes nothing. Raises Conflict if the move cannot work."""
     snapshot = context.cache.snapshot

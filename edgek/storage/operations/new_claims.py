@@ -67,9 +67,12 @@ class Target:
         )
         directory = Path(self.directory())
         entry = Entry(
-            name="", directory=directory, path=directory, volume=PersistentVolume(spec=template),
+            name="",
+            directory=directory,
+            path=directory,
+            volume=PersistentVolume(spec=template),
             claim=claim,
-        )  # fmt: skip
+        )
         # The volume is edgek's own, as a provisioned one is, so the client needs no right to it.
         return await trash.admitted(context, None, key, entry, self._volumes)
 

@@ -121,9 +121,14 @@ async def listing(
         ]
         items.append({**item, "lostWrites": has, "covered": known_copies.is_covered(copy, every)})
     return {
-        "namespace": key.namespace, "claim": key.name, "exists": bool(claim.metadata.uid),
-        "items": items, "silent": silent, "unread": unread, "risk": recovery.risk(claim, snapshot),
-    }  # fmt: skip
+        "namespace": key.namespace,
+        "claim": key.name,
+        "exists": bool(claim.metadata.uid),
+        "items": items,
+        "silent": silent,
+        "unread": unread,
+        "risk": recovery.risk(claim, snapshot),
+    }
 
 
 async def own_items(context: Context, key: ObjectKey) -> Items:
@@ -158,10 +163,14 @@ async def here(context: Context, key: ObjectKey) -> list[Found]:
         is_own = entry.claim_uid == claim.metadata.uid
         if is_own or is_administrator(context):
             copy = KnownCopy(
-                kind=ORPHAN if entry.seconds_left is None else TRASH, name=entry.name, node=me,
-                time=entry.time, epoch=entry.epoch if is_own else 0, taken=entry.kind != VOLUME,
+                kind=ORPHAN if entry.seconds_left is None else TRASH,
+                name=entry.name,
+                node=me,
+                time=entry.time,
+                epoch=entry.epoch if is_own else 0,
+                taken=entry.kind != VOLUME,
                 origin=(entry.claim_uid, entry.epoch),
-            )  # fmt: skip
+            )
             copy = copy if copy.time else await _dated(copy, str(entry.path), volumes)
             found.append(Found(copy, str(entry.directory), entry=entry))
     problem = partial(recovery.disk_problem, me, snapshot=snapshot)
@@ -217,11 +226,19 @@ def _claim(context: Context, key: ObjectKey) -> PersistentVolumeClaim:
 
 def _described(copy: KnownCopy) -> Document:
     return {
-        "id": recovery.short_name(copy), "kind": copy.kind, "name": copy.name, "node": copy.node,
-        "time": copy.time and times.epoch_to_wire(copy.time), "epoch": copy.epoch,
-        "reachable": copy.reachable, "problem": copy.problem, "taken": copy.taken,
-        "origin": copy.origin, "cluster": copy.cluster, "foreign": copy.foreign,
-    }  # fmt: skip
+        "id": recovery.short_name(copy),
+        "kind": copy.kind,
+        "name": copy.name,
+        "node": copy.node,
+        "time": copy.time and times.epoch_to_wire(copy.time),
+        "epoch": copy.epoch,
+        "reachable": copy.reachable,
+        "problem": copy.problem,
+        "taken": copy.taken,
+        "origin": copy.origin,
+        "cluster": copy.cluster,
+        "foreign": copy.foreign,
+    }
 
 
 def _copy(item: Document) -> KnownCopy:
@@ -448,8 +465,14 @@ async def _outcome(
     beside = move_checks.with_companions(bound, snapshot, anywhere=True)
     apart = [k.name for v in beside if v.node() != copy.node and (k := v.claim_key())]
     return {
-        "from": _described(copy), "volume": name, "kept": kept, "risk": risk, "majority": told,
-        "changed": True, "folder": next((v.data_path() for v in rewritten), ""),
-        "elsewhere": apart, "stalled": next(stalls, ""),
+        "from": _described(copy),
+        "volume": name,
+        "kept": kept,
+        "risk": risk,
+        "majority": told,
+        "changed": True,
+        "folder": next((v.data_path() for v in rewritten), ""),
+        "elsewhere": apart,
+        "stalled": next(stalls, ""),
         "note": folders.placed_note(rewritten[0], snapshot) if rewritten else "",
-    }  # fmt: skip
+    }

@@ -89,9 +89,14 @@ async def restore(context: Context, key: ObjectKey, name: str, directory: str = 
 
 
 async def bind(
-    context: Context, key: ObjectKey, volume: PersistentVolume, writes: list[Write],
-    place: Callable[[PersistentVolume], Awaitable[object]], done: str, files_are: str,
-) -> None:  # fmt: skip
+    context: Context,
+    key: ObjectKey,
+    volume: PersistentVolume,
+    writes: list[Write],
+    place: Callable[[PersistentVolume], Awaitable[object]],
+    done: str,
+    files_are: str,
+) -> None:
     """Put the volume's directory in place, commit the writes, and wait until the claim is bound."""
     # A client that leaves must not separate the rename from the commit.
     with trio.CancelScope(shield=True):

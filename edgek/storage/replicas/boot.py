@@ -45,12 +45,15 @@ class BootGate:
             if reason := self.stopped.get(key):
                 return evolve(found, message=reason, stop=reason)
             if key in self.waiting:
-                found = evolve(found, unheard=(
-                    f"the replica of the claim {name} may have been promoted while this node was "
-                    f"not using it; waiting to hear from {', '.join(sorted(self._holders(key)))} "
-                    f"or a majority. If it was not, run `edgek volume resume "
-                    f"{key.namespace}/{name}` on this node"
-                ))  # fmt: skip
+                found = evolve(
+                    found,
+                    unheard=(
+                        f"the replica of the claim {name} may have been promoted while this node was "
+                        f"not using it; waiting to hear from {', '.join(sorted(self._holders(key)))} "
+                        f"or a majority. If it was not, run `edgek volume resume "
+                        f"{key.namespace}/{name}` on this node"
+                    ),
+                )
             elif self._has_stop(key):
                 unheard = f"this node has yet to record that it uses the claim {name} again"
                 found = evolve(found, unheard=unheard)

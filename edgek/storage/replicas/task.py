@@ -160,10 +160,16 @@ class Replicas:
                 replica, "Warning", "PromotedOnMinority", unsafe.replace("only", "Only", 1)
             )
         return {
-            "node": copy.node, "time": taken, "ageSeconds": round(age_s), "message": data,
-            "risk": "; ".join(filter(None, (risk, removed, unsafe))), "oldNode": old.node(),
-            "oldVolume": old.metadata.name, "final": final, "laterWrites": later,
-        }  # fmt: skip
+            "node": copy.node,
+            "time": taken,
+            "ageSeconds": round(age_s),
+            "message": data,
+            "risk": "; ".join(filter(None, (risk, removed, unsafe))),
+            "oldNode": old.node(),
+            "oldVolume": old.metadata.name,
+            "final": final,
+            "laterWrites": later,
+        }
 
     async def _await_acknowledgements(self, replica: VolumeReplica, old_nodes: set[str]) -> str:
         """Return why the promotion is not safe against the old nodes' boot, or ""."""

@@ -44,9 +44,15 @@ log = logging.getLogger(__name__)
 
 RETRY_S, RETRY_MAX_S = 2.0, 120.0
 _KINDS = (
-    Deployment, ReplicaSet, StatefulSet, DaemonSet, ControllerRevision, WorkloadPolicy,
-    PersistentVolume, Node,
-)  # fmt: skip
+    Deployment,
+    ReplicaSet,
+    StatefulSet,
+    DaemonSet,
+    ControllerRevision,
+    WorkloadPolicy,
+    PersistentVolume,
+    Node,
+)
 
 
 @frozen

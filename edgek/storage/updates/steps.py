@@ -105,10 +105,13 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
     if foreign and not _is_wanted(pod, top, update, snapshot):
         return Step(Do.WAIT, why=f"the claim {foreign[0].claim} has another revision's data")
     if rules and _repeats_the_update(pod, top, update, snapshot):
-        return Step(Do.WAIT, why=(
-            "it would get the changed ConfigMap or Secret too, and no rollback would protect its "
-            f"data; correct the value, or try it again: {command('rollout retry', top.key)}"
-        ))  # fmt: skip
+        return Step(
+            Do.WAIT,
+            why=(
+                "it would get the changed ConfigMap or Secret too, and no rollback would protect its "
+                f"data; correct the value, or try it again: {command('rollout retry', top.key)}"
+            ),
+        )
     if snapshots.guarded(top, snapshot) and (step := _to_take(pod, top, update, items, foreign)):
         return step
     if step := _note(pod, top, items, revision, update, exposed):
@@ -151,11 +154,14 @@ def _to_restore(
     if foreign is None or not (is_undone or _is_undone_by_hand(top, update, foreign)):
         return None
     why = why or why_not_restorable(foreign.claim, foreign.volume, None)
-    return Step(Do.WAIT, why=(
-        f"{update_marks.NOT_RESTORED}{why}; choose its data with `edgek volume recover "
-        f"{top.key.namespace}/{foreign.claim}`, or keep what it has: "
-        f"{command('rollout undo', top.key)}"
-    ))  # fmt: skip
+    return Step(
+        Do.WAIT,
+        why=(
+            f"{update_marks.NOT_RESTORED}{why}; choose its data with `edgek volume recover "
+            f"{top.key.namespace}/{foreign.claim}`, or keep what it has: "
+            f"{command('rollout undo', top.key)}"
+        ),
+    )
 
 
 def _repeats_the_update(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
@@ -210,9 +216,13 @@ def _planned(item: Item, top: Top, update: Update) -> Taken:
 
 
 def _note(
-    pod: Pod, top: Top, items: list[Item], revision: str, update: Update | None = None,
+    pod: Pod,
+    top: Top,
+    items: list[Item],
+    revision: str,
+    update: Update | None = None,
     exposed: bool = False,
-) -> Step | None:  # fmt: skip
+) -> Step | None:
     """Give the volumes to a revision. The pod must wait if that changes what a restore does."""
     key, ready = f"{UPDATES_PREFIX}{top.metadata.uid}", podstate.is_ready(pod)
     changed, waits = [], False

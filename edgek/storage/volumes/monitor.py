@@ -328,11 +328,16 @@ class Monitor:
         before = self._reports.get(name)
         since = (before and before.problem_since) or times.from_epoch(int(time.time()))
         self._reports[name] = NodeVolume(
-            name=name, path=path, file_system=found.mount.device if found is not None else "",
-            used_bytes=before.used_bytes if before is not None else None, size_enforced=False,
-            shared=volume.is_shared(), problem=problem or None,
-            problem_since=since if problem else None, **features,
-        )  # fmt: skip
+            name=name,
+            path=path,
+            file_system=found.mount.device if found is not None else "",
+            used_bytes=before.used_bytes if before is not None else None,
+            size_enforced=False,
+            shared=volume.is_shared(),
+            problem=problem or None,
+            problem_since=since if problem else None,
+            **features,
+        )
 
     def _is_scan_due(self, volume: PersistentVolume, found: Inspection) -> bool:
         """Walk a volume only if this node may have changed it, and its disk's usage has changed."""

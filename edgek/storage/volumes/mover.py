@@ -170,9 +170,14 @@ class Mover:
                 attempt.text = _progress_text(now, volume if len(volumes) > 1 else None)
 
             await self._volumes.copies.send(
-                volume, move.node, move.copy_name(volume), pause=pause, verify=pause is not None,
-                bytes_per_s=move.bytes_per_s, progress=progress,
-            )  # fmt: skip
+                volume,
+                move.node,
+                move.copy_name(volume),
+                pause=pause,
+                verify=pause is not None,
+                bytes_per_s=move.bytes_per_s,
+                progress=progress,
+            )
 
         try:
             self._check(move)

@@ -70,9 +70,13 @@ class NodeVolumes(Directories):
             # Without a uid, no tombstone can apply to it.
             unborn = evolve(volume, metadata=evolve(volume.metadata, uid=None))
             await self.disks.change(
-                "restore", directory, entry=entry.name, trashed=entry.seconds_left is not None,
-                name=name, record=records.record(unborn, entry.claim),
-            )  # fmt: skip
+                "restore",
+                directory,
+                entry=entry.name,
+                trashed=entry.seconds_left is not None,
+                name=name,
+                record=records.record(unborn, entry.claim),
+            )
             self.bin.forget(entry)
         self.problems.pop(name, None)
         self.recheck()
