@@ -88,7 +88,7 @@ def _shares_data(request: Request, workload: Workload) -> bool:
 
 
 def _check_group(request: Request, group: Group, *, is_last: bool) -> None:
-    """The group's leader checks the snapshots (`controllers/workloads/group_undo.py`)."""
+    """The group's leader checks the snapshots (`updates/group_undo.py`)."""
     namespace, see = request.key.namespace, f"see `{command('why', request.key)}`"
     if not group.claims:
         _deny(request, "its group has no claim", "undo it without --with-data")

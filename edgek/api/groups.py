@@ -1,7 +1,7 @@
 """The part of an update's record (`updates.py`) that all members of a group have in common.
 
 One node writes it on every member in one commit, so it outlasts the policy and any one member.
-`controllers/workloads/group_leader.py` explains the phases.
+`updates/group_leader.py` explains the phases.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The format of a saved copy: a Secret with what one template got from one ConfigMap or Secret.
 
 The workload owns it. Its record names the template and the object, and each key has a prefix that
-names the object's field. `controllers/workloads/values.py` has the rules.
+names the object's field. `updates/saved_config.py` has the rules.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The record of a workload's latest update: its probation, its outcome and the last good template.
 
 Each node writes its own annotation (`records.py`), and readers merge them. The workload's spec is
-never changed. `controllers/workloads/probation.py` has the rules.
+never changed. `updates/probation.py` has the rules.
 """
 
 from __future__ import annotations

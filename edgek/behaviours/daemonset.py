@@ -16,13 +16,13 @@ from edgek.behaviours.replicaset import pods_status
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.workloads import daemonset, history
 from edgek.controllers.workloads.daemon_nodes import DaemonNode, nodes_of, spec_for
-from edgek.controllers.workloads.updates import with_updates
 from edgek.explain.dry_run import PodSet, active_pods, uid_of
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled, named
 from edgek.printers.describe import Reader
 from edgek.printers.describe_pods import Page, labels, pod_template
 from edgek.printers.tables import AGE, NAME, TEMPLATE, Column, count, selector_text
 from edgek.store.api import Document
+from edgek.updates.controller import with_updates
 from edgek.util.humanize import counted
 
 _COUNTS = (

@@ -32,13 +32,13 @@ from edgek.controllers.workloads.deployment import (
     overlapping,
     revision_of,
 )
-from edgek.controllers.workloads.updates import with_updates
 from edgek.explain.dry_run import PodSet, active_pods, uid_of
 from edgek.explain.settled import SETTLING, UNSETTLED, Settled, named, seconds_since
 from edgek.printers.describe import Reader, created
 from edgek.printers.describe_pods import Page, conditions, labels, owner_of, pod_template
 from edgek.printers.tables import AGE, NAME, NONE, TEMPLATE, Column, count, selector_text
 from edgek.store.api import Document
+from edgek.updates.controller import with_updates
 from edgek.util.humanize import counted
 
 

@@ -1,7 +1,7 @@
 """Reports the faults of this node's pods while their template is on probation.
 
 Only a pod's own node judges it. It has the log and the clock of the pod's times, and a dead host
-reports nothing. `controllers/workloads/probation.py` decides what follows.
+reports nothing. `updates/probation.py` decides what follows.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import DONE, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.workloads import probation, published
 from edgek.explain import findings, remedies, services
+from edgek.updates import port_check, probation
 
 # Together they fit into an Event and into a line of a Notifier's message.
 FAULT_CHARS_MAX, LOG_CHARS_MAX, LOG_LINES_MAX = 300, 500, 10
@@ -46,7 +46,7 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
         return DONE
     deadline_s, waits_s, own_since = probation.deadline_s(workload, rule), [], 0.0
     if update.group:
-        from edgek.controllers.workloads.group_pods import ready_since
+        from edgek.updates.group_pods import ready_since
 
         patient = now < max(update.since, snapshot.presence.changed) + 2 * deadline_s
         if (found := ready_since(workload, snapshot, patient)) is None:
@@ -55,7 +55,7 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
     for pod in probation.pods_of(as_run(workload), snapshot)[0]:
         if pod.spec.node_name != me or not podstate.is_active(pod):
             continue
-        closed = published.fault(workload, pod)
+        closed = port_check.fault(workload, pod)
         left_s, fault = _fault(pod, closed, update.since, own_since, deadline_s, snapshot, now)
         if left_s == 0:
             text = f"on node {me}, {_plain(fault)[:FAULT_CHARS_MAX]}{_log_end(pod, host)}"

@@ -17,11 +17,12 @@ from edgek.api.workload import Workload
 from edgek.behaviours.registry import settled
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import places
-from edgek.controllers.workloads import groups, migrations, probation, published, snapshots, taking
+from edgek.controllers.workloads import snapshots
 from edgek.document import Document
 from edgek.explain.settled import SETTLED
 from edgek.printers.ages import human
 from edgek.runtime import image_names
+from edgek.updates import groups, migrations, port_check, probation, start_update
 from edgek.util.humanize import binary_size
 
 RETURN_S = 120.0  # For this long, a rollback counts as under way until an old pod is ready.
@@ -72,8 +73,8 @@ def item(
         if not due:
             retry = command("update", key)
             message = f"that image was rolled back; to try it again, run `{retry}`"
-        message = message or ("" if named else taking.spared(workload))
-        message = message or taking.hindrance(workload, snapshot)
+        message = message or ("" if named else start_update.spared(workload))
+        message = message or start_update.hindrance(workload, snapshot)
         state = "Skipped" if message else "Offered"
         notes += () if message else _cautions(workload, snapshot)
         ran = {key.partition(" ")[2] for key in record.ids}
@@ -101,7 +102,7 @@ def _progress(workload: Workload, snapshot: Snapshot, now: float) -> tuple[str, 
     """Return Updating, or Waiting if a person must act, and a sentence. Otherwise return ""s."""
     if not digests.is_taken(workload):
         return "", ""
-    update, state = update_of(workload), taking.under_way(workload, snapshot)
+    update, state = update_of(workload), start_update.under_way(workload, snapshot)
     if update and update.group and update.group.is_led:
         if update.new is None and probation.is_current(update, workload):
             return "", ""  # The update is another member's.
@@ -130,7 +131,7 @@ def _cautions(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
     containers = template.spec.containers
     if not any(c.readiness_probe or c.liveness_probe or c.startup_probe for c in containers):
         unless = "unless its image has one, " * (HEALTHCHECK in template.metadata.annotations)
-        ports = " and its published TCP ports" * bool(published.probed(template))
+        ports = " and its published TCP ports" * bool(port_check.probed(template))
         yield f"{unless}it has no health check, so an update is judged only by its exits{ports}"
     for job in snapshot.list(Job, workload.key.namespace):
         if migrations.is_awaited(job, template) and not migrations.shared(job, template):

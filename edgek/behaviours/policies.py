@@ -130,7 +130,7 @@ def _groups(host: Host) -> Controller:
         return {ObjectKey(WorkloadPolicy.KIND, w.key.namespace, g.policy) for w, g in due}
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
-        from edgek.controllers.workloads import group_leader
+        from edgek.updates import group_leader
 
         return group_leader.reconcile(snapshot, key, now, host.config.node_name)
 

@@ -28,13 +28,13 @@ from edgek.controllers.partition import home
 from edgek.controllers.workloads import statefulset
 from edgek.controllers.workloads.statefulset import State, observe, plan, status_of
 from edgek.controllers.workloads.statefulset_pods import missing_claims, pod_name
-from edgek.controllers.workloads.updates import with_updates
 from edgek.explain.dry_run import PodSet, uid_of
 from edgek.explain.settled import SETTLING, UNSETTLED, Settled, named
 from edgek.printers.describe import Reader, created
 from edgek.printers.describe_pods import Page, labels, owner_of, pod_template
 from edgek.printers.tables import AGE, NAME, NONE, TEMPLATE, Column, selector_text
 from edgek.store.api import Document
+from edgek.updates.controller import with_updates
 from edgek.util.humanize import counted
 
 

@@ -13,8 +13,8 @@ from edgek.api.updates import ROLLED_BACK, Update, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses
-from edgek.controllers.workloads import groups
 from edgek.explain.settled import SETTLING, UNSETTLED, Settled
+from edgek.updates import groups
 
 
 def verdict(

@@ -10,13 +10,13 @@ from edgek.api.kinds.workloadpolicy import TELL
 from edgek.api.updates import as_run
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.workloads import following, taking
 from edgek.explain.settled import Caution, Settled
+from edgek.updates import followed_tags, start_update
 
 
 def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled:
     warnings = []
-    for key, project in following.projects(snapshot, workload.key.namespace).items():
+    for key, project in followed_tags.projects(snapshot, workload.key.namespace).items():
         waiting = [
             (member.key, image, offer)
             for member, rule in project
@@ -25,7 +25,7 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
         ]
         if any(member == workload.key for member, _, _ in waiting):
             names = " ".join(dict.fromkeys(f"{k.kind.lower()}/{k.name}" for k, _, _ in waiting))
-            text = f"newer images are offered: {following.listed(it[1:] for it in waiting)}"
+            text = f"newer images are offered: {followed_tags.listed(it[1:] for it in waiting)}"
             if why := "; ".join(sorted({it.refusal for _, _, it in waiting if it.refusal})):
                 text += f"; not taken unattended: {why}"
             warnings.append(Caution(text, f"run `edgek update {names}{namespace_flag(key)}`", key))
@@ -42,9 +42,9 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
 
 def undone(workload: Workload, snapshot: Snapshot) -> str:
     """Name the images of its project that were rolled back."""
-    return following.listed(
+    return followed_tags.listed(
         (image, offer)
-        for member in taking.project_of(workload, snapshot)
+        for member in start_update.project_of(workload, snapshot)
         for image, offer in offers.known(member).items()
         if digests.of(member).get(image) == offer.digest
         if offer.digest not in as_run(member).template().metadata.annotations.get(digests.STAMP, "")

@@ -11,8 +11,8 @@ from edgek.api.updates import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cache.claims import older_members
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.workloads.restarts import compare
 from edgek.explain.settled import SETTLED, SETTLING, Settled, named
+from edgek.updates.restarts import compare
 
 
 def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled:

@@ -17,8 +17,9 @@ from edgek.api.workload import Workload
 from edgek.cache import update_marks
 from edgek.cache.node_liveness import away_since
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.workloads import probation, snapshots, values
+from edgek.controllers.workloads import snapshots
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
+from edgek.updates import probation, saved_config
 
 
 def verdict(
@@ -83,18 +84,18 @@ def _correction(workload: Workload, update: Update, running: Settled, snapshot: 
 def _unsaved(workload: Workload, snapshot: Snapshot) -> str:
     template = as_run(workload).template()
     used = {(ref.kind, ref.name) for ref in references.of_pod(template.spec)}
-    used -= {(key.kind, key.name) for key in values.in_force(workload, template, snapshot)}
+    used -= {(key.kind, key.name) for key in saved_config.in_force(workload, template, snapshot)}
     return " or ".join(map(" ".join, sorted(used)))
 
 
 def _saved(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[str]:
     template = update.good or as_run(workload).template()
-    copies = values.in_force(workload, template, snapshot).items()
-    if keys := sorted(key for key, copy in copies if values.differs(copy, snapshot)):
+    copies = saved_config.in_force(workload, template, snapshot).items()
+    if keys := sorted(key for key, copy in copies if saved_config.differs(copy, snapshot)):
         names = " and ".join(f"{key.kind} {key.name}" for key in keys)
         yield f"the last good template's pods get the saved values of {names}, not the stored ones"
-    is_tried = update.is_open and update.good and values.is_saving(workload, snapshot)
-    if is_tried and (keys := values.unsaved(workload, template, snapshot)):
+    is_tried = update.is_open and update.good and saved_config.is_saving(workload, snapshot)
+    if is_tried and (keys := saved_config.unsaved(workload, template, snapshot)):
         names = " or ".join(f"{key.kind} {key.name}" for key in keys)
         yield f"a rollback would not undo a change of {names}: its earlier values were not saved"
 

@@ -6,15 +6,15 @@ from collections.abc import Iterator
 
 from edgek.api import offers
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.workloads import following
 from edgek.explain.causes import Cause
 from edgek.notifications.record import UPDATED
+from edgek.updates import followed_tags
 
 NEWS_S = 3000.0  # This is shorter than a Notifier remembers what it has sent.
 
 
 def news(snapshot: Snapshot, now: float) -> Iterator[Cause]:
-    for key, project in following.projects(snapshot).items():
+    for key, project in followed_tags.projects(snapshot).items():
         entries = (entry for workload, _ in project for entry in offers.known(workload).items())
         done = [
             it
@@ -23,4 +23,4 @@ def news(snapshot: Snapshot, now: float) -> Iterator[Cause]:
         ]
         if done:
             topic = f"{UPDATED} {key} {max(offer.since for _, offer in done)}"
-            yield Cause(key, key, UPDATED, following.listed(done), topic=topic)
+            yield Cause(key, key, UPDATED, followed_tags.listed(done), topic=topic)

@@ -222,9 +222,9 @@ class ActionRunner:
         if not isinstance(top, Workload) or self._state.observed.containers:
             return
         if (snapshot.presence.back or snapshot.presence.starting) and update_of(top):
-            from edgek.controllers.workloads import values
+            from edgek.updates import saved_config
 
-            if values.may_be_late(pod, top, snapshot):
+            if saved_config.may_be_late(pod, top, snapshot):
                 raise Unavailable("waiting for this host to receive the saved values, if any")
         is_stamped = restarts.STAMP in pod.metadata.annotations
         if is_stamped and (late := " and ".join(restarts.not_received(top, snapshot.find))):

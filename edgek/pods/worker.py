@@ -303,9 +303,9 @@ class PodWorker:
         state, snapshot, found = self.state, self._deps.snapshot, {}
         top = top_workload(state.pod, snapshot)
         if isinstance(top, Workload) and snapshot.owned(Secret, top.metadata.uid or ""):
-            from edgek.controllers.workloads import values
+            from edgek.updates import saved_config
 
-            found = values.for_pod(state.pod, top, snapshot)
+            found = saved_config.for_pod(state.pod, top, snapshot)
         if found != state.objects.saved and not state.is_ending():
             state.objects.saved = found
             self.retry_blocked(volumes=True)

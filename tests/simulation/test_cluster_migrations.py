@@ -13,8 +13,8 @@ from edgek.api import digests
 from edgek.api.podspec.options import DEPENDS_ON
 from edgek.api.updates import as_run
 from edgek.controllers.runtime.writes import with_annotations
-from edgek.controllers.workloads import migrations
 from edgek.explain.findings import top_workload
+from edgek.updates import migrations
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation import cluster_pods
 from tests.simulation.host import Broken

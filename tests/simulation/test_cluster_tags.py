@@ -9,9 +9,9 @@ from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.offers import Offer
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.workloads import following, taking
 from edgek.errors import Conflict
-from edgek.images.tags.rounds import Rounds
+from edgek.updates import followed_tags, start_update
+from edgek.updates.rounds import Rounds
 from tests.simulation.cluster_stateful_trials import isolate
 from tests.simulation.cluster_trials import _apply, _fair
 from tests.simulation.seeds import seeds
@@ -55,7 +55,7 @@ class Site:
                 self.step(agent)
             busy = {
                 w.key.name for agent in self.world.agents for w in agent.snapshot.list(Deployment)
-                if digests.is_taken(w) and taking.under_way(w, agent.snapshot)
+                if digests.is_taken(w) and start_update.under_way(w, agent.snapshot)
             }  # fmt: skip
             assert len(busy) <= 1, "projects update one at a time"
             if until():
@@ -68,7 +68,7 @@ class Site:
             for w in due:
                 if (old := digests.of(w)[w.key.name]) != (new := version(self.latest)):
                     offer = {w.key.name: Offer(digest=new, over=old, seen=now, is_new=True)}
-                    agent.commit(*following.record(w, offer, agent.name), who="check")
+                    agent.commit(*followed_tags.record(w, offer, agent.name), who="check")
             rounds.checked([w.key for w in due], {}, now)
         elif (result := rounds.act(agent.snapshot, now)).writes:
             try:

@@ -5,10 +5,10 @@ from attrs import evolve
 from edgek.api.apps import Deployment
 from edgek.api.podspec.options import DEPENDS_ON
 from edgek.controllers.runtime.writes import edit
-from edgek.controllers.workloads import group_pods, groups
 from edgek.explain.findings import top_workload
 from edgek.pods.options import gate
 from edgek.storage.updates import groups as storage
+from edgek.updates import group_pods, groups
 from tests.support.controllerkit import NODE
 from tests.support.historykit import HistoryBench
 from tests.support.rollbackkit import DEADLINE_S, PROBATION_S

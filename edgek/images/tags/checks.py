@@ -24,7 +24,6 @@ from edgek.api.updates import as_run
 from edgek.api.workload import Workload
 from edgek.cache.cache import Cache
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.workloads import following, probation
 from edgek.errors import EdgekError, Unsupported
 from edgek.images.architectures import OWN
 from edgek.images.tags.registry import Registries, Tag
@@ -32,6 +31,7 @@ from edgek.runtime import image_names
 from edgek.runtime.credentials import Credentials, credentials_for
 from edgek.scheduling.images import architecture
 from edgek.store.api import Store, Write
+from edgek.updates import followed_tags, probation
 
 
 @define
@@ -90,7 +90,7 @@ class Checker:
         for key, own in found.items():
             if isinstance(workload := self.cache.snapshot.find(key), Workload):
                 entries = {use.image: _entry(use, workload, scheduled) for use in own}
-                writes += following.record(workload, entries, self.node)
+                writes += followed_tags.record(workload, entries, self.node)
         await self.commit(writes)
         return uses
 

@@ -13,11 +13,11 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
-from edgek.controllers.workloads import following
 from edgek.errors import EdgekError
 from edgek.images.tags.checks import Checker
 from edgek.images.tags.registry import Passing
-from edgek.images.tags.rounds import RECHECK_S, Rounds
+from edgek.updates import followed_tags
+from edgek.updates.rounds import RECHECK_S, Rounds
 
 log = logging.getLogger(__name__)
 
@@ -58,9 +58,9 @@ class Task:
         waits = {it.workload.key: it.error.wait_s for it in uses if isinstance(it.error, Passing)}
         self._rounds.checked(keys, waits, wall())
         moved: set[tuple[ObjectKey, str]] = {(it.workload.key, it.image) for it in uses if it.news}
-        for key, project in following.projects(self._cache.snapshot).items():
+        for key, project in followed_tags.projects(self._cache.snapshot).items():
             found = ((w.key, *offer) for w, _ in project for offer in offers.of(w).items())
-            what = following.listed(it[1:] for it in found if it[:2] in moved)
+            what = followed_tags.listed(it[1:] for it in found if it[:2] in moved)
             if what and (policy := self._cache.snapshot.find(key)):
                 await self._tell([Notice(policy, "Normal", "Offered", f"Newer images: {what}")])
 

@@ -12,7 +12,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.updates import group_of
 from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.controllers.workloads.migrations import is_first, is_rerun
+from edgek.updates.migrations import is_first, is_rerun
 
 _GOALS = {"started": "start", "healthy": "become ready", "completed": "complete in its Job"}
 

@@ -23,7 +23,6 @@ from edgek.api.workload import GOOD_IMAGES, WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.workloads.probation import pods_of
 from edgek.errors import EdgekError
 from edgek.explain.findings import top_workload
 from edgek.images.architectures import OWN
@@ -35,6 +34,7 @@ from edgek.runtime.credentials import Credentials
 from edgek.runtime.image_names import repository
 from edgek.runtime.model import CheckImage, Image
 from edgek.store.api import Write
+from edgek.updates.probation import pods_of
 
 log = logging.getLogger(__name__)
 

@@ -22,7 +22,6 @@ from edgek.api.updates import as_run
 from edgek.api.workload import Workload
 from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.writes import edit
-from edgek.controllers.workloads import migrations, pins
 from edgek.errors import Conflict, EdgekError
 from edgek.explain.findings import top_workload
 from edgek.images.architectures import OWN
@@ -36,6 +35,7 @@ from edgek.pods.updates import kept
 from edgek.runtime.credentials import Credentials
 from edgek.runtime.image_names import BY_DIGEST, LOCAL, meanings, repository
 from edgek.runtime.model import Image, StoredImage
+from edgek.updates import migrations, pins
 
 log = logging.getLogger(__name__)
 

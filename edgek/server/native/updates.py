@@ -16,12 +16,12 @@ from edgek.api.meta import ObjectKey
 from edgek.api.workload import Workload
 from edgek.behaviours.newer_images import Problems, item
 from edgek.controllers.runtime.events import event_document, put_event
-from edgek.controllers.workloads import probation, taking
 from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Reply, Request
 from edgek.server.native.insight import caught_up
 from edgek.server.routes import Route
+from edgek.updates import probation, start_update
 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:
@@ -47,7 +47,7 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
 def _chosen(context: Context, request: Request) -> list[Workload]:
     """Return the named workloads, or else all that the client may list."""
     snapshot, namespace = context.cache.snapshot, request.query.get("namespace")
-    found = {w.key: w for w in taking.candidates(snapshot, namespace or None)}
+    found = {w.key: w for w in start_update.candidates(snapshot, namespace or None)}
     parts = (word.partition("/") for word in request.query.all("workload"))
     named = dict.fromkeys(ObjectKey(kind, namespace, name) for kind, _, name in parts)
     for key in named:
@@ -67,9 +67,9 @@ async def _take(context: Context, request: Request) -> None:
         raise BadRequest("take updates: projects update one at a time, so name a namespace")
     snapshot, node, now = context.cache.snapshot, context.config.node_name, context.now()
     chosen = _chosen(context, request)
-    result = taking.take(chosen, snapshot, node, named=bool(request.query.get("workload")))
+    result = start_update.take(chosen, snapshot, node, named=bool(request.query.get("workload")))
     for workload in (w for w in chosen if any(n.about.key == w.key for n in result.notices)):
-        _require(context, taking.project_of(workload, snapshot))
+        _require(context, start_update.project_of(workload, snapshot))
     if result.refusal:
         raise Conflict(f"nothing was updated: {result.refusal}")
     if result.writes and not dry_run(request):

@@ -47,7 +47,6 @@ from edgek.controllers.storage.known_copies import (
     TRASH,
     KnownCopy,
 )
-from edgek.controllers.workloads.groups import LOSS
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.copies import restoring
 from edgek.storage.layout.on_disk import COPIES
@@ -65,6 +64,7 @@ from edgek.storage.operations.context import (
 )
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Create, Document, Write
+from edgek.updates.groups import LOSS
 
 COMMITS_MAX = 5  # when a volume changes between reading and writing it
 SETTLE_S, POLL_S = 10.0, 0.2  # Nothing signals that a peer has acknowledged a write.

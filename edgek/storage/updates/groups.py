@@ -31,13 +31,13 @@ from edgek.classes import evolve, field, frozen
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import switch
 from edgek.controllers.storage.losses import Gap
-from edgek.controllers.workloads import group_pods, groups
 from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.volumes.mover import with_hint
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
+from edgek.updates import group_pods, groups
 from edgek.util.backoff import backoff_s
 
 log = logging.getLogger(__name__)

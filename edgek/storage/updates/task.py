@@ -26,11 +26,11 @@ from edgek.controllers.partition.policy import on_partition
 from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
-from edgek.storage.updates import steps
-from edgek.storage.updates.steps import Do, Step
 from edgek.storage.volumes.mover import with_hint
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
+from edgek.updates import steps
+from edgek.updates.steps import Do, Step
 from edgek.util.backoff import backoff_s
 
 log = logging.getLogger(__name__)

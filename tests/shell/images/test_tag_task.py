@@ -16,11 +16,12 @@ from edgek.cache.cache import Cache
 from edgek.config import Config
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.images.tags import places, registry, rounds
+from edgek.images.tags import places, registry
 from edgek.images.tags.checks import Checker
 from edgek.images.tags.task import Task
 from edgek.notifications.updates import news
 from edgek.store.api import Create
+from edgek.updates import rounds
 from edgek.util.http_client import Response
 from tests.fakes.store import MemoryStore
 from tests.support.tagkit import Hosts, deployment, policy

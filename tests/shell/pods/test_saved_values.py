@@ -7,7 +7,7 @@ from edgek.api import saved, updates
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.meta import ObjectMeta
 from edgek.controllers.runtime import writes
-from edgek.controllers.workloads.probation import identity
+from edgek.updates.probation import identity
 from tests.shell.pods.test_kept_images import create, record, web
 from tests.shell.pods.test_volumes import mounted, put, volume
 from tests.support.podman_rig import pod_document, running_rig

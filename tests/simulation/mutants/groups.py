@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from edgek.controllers.workloads import group_pods, groups
+from edgek.updates import group_pods, groups
 from tests.simulation.updates import group, trials
 
 _waits, _why_held = groups.waits, group_pods.why_held

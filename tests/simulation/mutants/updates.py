@@ -8,11 +8,10 @@ from edgek.api.podspec import state as podstate
 from edgek.behaviours import faults, pod
 from edgek.cache import update_marks
 from edgek.cache.node_liveness import LivenessTracker
-from edgek.controllers.workloads import probation, values
 from edgek.explain import findings
 from edgek.settledness import pods
-from edgek.storage.updates import steps
 from edgek.storage.volumes.directories import Directories
+from edgek.updates import probation, saved_config, steps
 from tests.simulation.updates import trials
 
 _to_restore = steps._to_restore
@@ -62,7 +61,7 @@ BUGS = {
         ("broken", "daemonset", trials.steps, "serves-and-crashes"),
     ),
     "a rollback leaves the changed values": (
-        ((values, "in_force", lambda *_: {}),),
+        ((saved_config, "in_force", lambda *_: {}),),
         ("values", "deployment-with-data", trials.changed_secret),
     ),
     "a rollback restores nothing": (

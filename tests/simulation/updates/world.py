@@ -31,11 +31,11 @@ from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.restarts import CONFIG_HASH, RELOADER
 from edgek.behaviours import registry as behaviours
 from edgek.controllers.runtime.naming import template_hash
-from edgek.controllers.workloads import values
 from edgek.explain.findings import top_workload
 from edgek.explain.settled import UNSETTLED
 from edgek.mounts.env import decode_secret
 from edgek.store.api import Replace, Write
+from edgek.updates import saved_config
 from edgek.util.revisions import RESTORE_DATA
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine
@@ -257,7 +257,7 @@ class UpdateWorld(ClusterWorld):
             return False
         top, presence = top_workload(pod, agent.snapshot), agent.snapshot.presence
         is_unsure = top is not None and bool(presence.back or presence.starting)
-        is_late = is_unsure and values.may_be_late(pod, top, agent.snapshot)
+        is_late = is_unsure and saved_config.may_be_late(pod, top, agent.snapshot)
         return is_late or self._secret(agent, pod) is None
 
     def check_values(self, agent: Agent, pod: Pod) -> None:
@@ -269,7 +269,7 @@ class UpdateWorld(ClusterWorld):
 
     def _secret(self, agent: Agent, pod: Pod) -> Object | None:
         key, top = ObjectKey("Secret", "default", APP), top_workload(pod, agent.snapshot)
-        copies = values.for_pod(pod, top, agent.snapshot) if top else {}
+        copies = saved_config.for_pod(pod, top, agent.snapshot) if top else {}
         return copies.get(key) or agent.snapshot.find(key)
 
     def change_values(self, agent: Agent, value: str) -> None:

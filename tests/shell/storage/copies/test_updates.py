@@ -33,14 +33,14 @@ from edgek.behaviours import registry
 from edgek.cache import claims, update_marks
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
-from edgek.controllers.workloads import deployment, probation, replicaset, statefulset
-from edgek.controllers.workloads.updates import with_updates
+from edgek.controllers.workloads import deployment, replicaset, statefulset
 from edgek.errors import EdgekError, Forbidden, NotFound, Unavailable
 from edgek.runtime.model import Phase
 from edgek.storage.copies.interface import Copy
-from edgek.storage.updates import steps
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Apply, Bind, Delete, Replace
+from edgek.updates import probation, steps
+from edgek.updates.controller import with_updates
 from edgek.util.revisions import RESTORE_DATA
 from tests.shell.storage.volumes.conftest import node  # noqa: F401
 from tests.support.podman_rig import IMAGE, NODE, pod_document

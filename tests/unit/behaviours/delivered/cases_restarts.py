@@ -1,7 +1,7 @@
 """Restarts for changed configuration."""
 
 from tests.unit.behaviours.delivered.case import Case, applied, steps
-from tests.unit.controllers.workloads.test_restarts import policy, secret, settings, web
+from tests.unit.updates.test_restarts import policy, secret, settings, web
 
 CASES = tuple(
     Case(

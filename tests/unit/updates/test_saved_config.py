@@ -23,11 +23,10 @@ from edgek.api.updates import FAULT_PREFIX, PASSED, RETRY, ROLLED_BACK, update_o
 from edgek.backup import admit, plan
 from edgek.behaviours.registry import explain
 from edgek.controllers.runtime.writes import put_status
-from edgek.controllers.workloads import probation, values
-from edgek.storage.updates import steps
+from edgek.updates import probation, saved_config, steps
 from tests.support.controllerkit import Bench
 from tests.support.storagekit import manifest
-from tests.unit.controllers.workloads.test_restarts import policy, rest, secret, settings, web
+from tests.unit.updates.test_restarts import policy, rest, secret, settings, web
 
 pytestmark = pytest.mark.slow
 
@@ -79,7 +78,9 @@ class Site(Bench):
         """The values that its pods would start with now."""
         key, found = ObjectKey(kind, "default", name), set()
         for pod in self.live():
-            obj = values.for_pod(pod, self.web, self.snapshot).get(key, self.snapshot.find(key))
+            obj = saved_config.for_pod(pod, self.web, self.snapshot).get(
+                key, self.snapshot.find(key)
+            )
             text = obj and obj.data["a"]
             found.add(b64decode(text).decode() if kind == "Secret" else text)
         return found
@@ -148,7 +149,7 @@ def test_a_rollback_and_its_values_outlast_the_policy():
 @pytest.mark.parametrize("rules", [policy(**RULE), policy(together=True)])
 def test_nothing_is_saved_without_both_fields(rules):
     site = Site(rules, settings(), *service("old"))
-    assert (site.copies(), values.PREFIX in str(site.web)) == ([], False)
+    assert (site.copies(), saved_config.PREFIX in str(site.web)) == ([], False)
 
 
 def test_values_that_come_with_the_policy_are_not_taken_for_the_old_ones():

@@ -12,8 +12,9 @@ from edgek.api.updates import PASSED, ROLLED_BACK, wanted
 from edgek.behaviours.registry import explain
 from edgek.controllers.partition.policy import SAFE_UPDATE, rollback_of
 from edgek.controllers.runtime.writes import edit
-from edgek.controllers.workloads import next_images, pins
+from edgek.controllers.workloads import next_images
 from edgek.errors import Invalid
+from edgek.updates import pins
 from edgek.util import revisions
 from tests.support.controllerkit import Bench
 from tests.support.rollbackkit import Rollouts, version

@@ -24,8 +24,9 @@ from edgek.classes import field, frozen
 from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.types import Notice
 from edgek.controllers.runtime.writes import edit
-from edgek.controllers.workloads import groups, migrations, probation, snapshots
+from edgek.controllers.workloads import snapshots
 from edgek.store.api import Write
+from edgek.updates import groups, migrations, probation
 
 LEVEL = 4
 

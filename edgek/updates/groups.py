@@ -50,7 +50,8 @@ from edgek.classes import evolve, frozen
 from edgek.controllers.partition.policy import policy_for, rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.storage import places
-from edgek.controllers.workloads import deployment, history, next_images, probation, snapshots
+from edgek.controllers.workloads import deployment, history, next_images, snapshots
+from edgek.updates import probation
 
 # The last part of a path that holds a library or its intake. No version has its own format there.
 MEDIA = re.compile(

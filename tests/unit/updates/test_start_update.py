@@ -17,9 +17,9 @@ from edgek.api.updates import PASSED, PROBATION, ROLLED_BACK, update_of
 from edgek.behaviours.newer_images import item
 from edgek.controllers.networking.backends import Sockets
 from edgek.controllers.runtime.writes import create, edit, with_annotations
-from edgek.controllers.workloads import pins, taking
 from edgek.runtime.podman import responses
 from edgek.store.api import PutStatus
+from edgek.updates import pins, start_update
 from edgek.util.revisions import RESTORE_IMAGES
 from tests.support.controllerkit import controllers, facts
 from tests.support.groupkit import Project, database, group_policy, member
@@ -60,7 +60,7 @@ class Site(HistoryBench):
         self.commit(*edit(old, with_annotations(new, {f"{offers.PREFIX}n1": text})))
 
     def take(self, *names):
-        result = taking.take(map(self.deployment, names or ["web"]), self.snapshot, "n1")
+        result = start_update.take(map(self.deployment, names or ["web"]), self.snapshot, "n1")
         if result.writes:
             self.commit(*result.writes)
         return result
@@ -108,7 +108,7 @@ def test_a_failed_image_is_no_offer_until_the_tag_moves():
     said = site.said()
     assert (said["state"], said["images"][0]["running"]) == ("RolledBack", "1" * 12)
     assert "`edgek rollout retry deployment/web`" in said["notes"][0]
-    assert site.take() == taking.Taking()
+    assert site.take() == start_update.Taking()
     site.offer(digest=NEWER)
     assert site.said()["state"] == "Offered"
     assert site.take().writes
@@ -130,11 +130,11 @@ def test_a_failed_image_is_remembered_until_its_workload_is_named(then):
         site.finish_deletions()
         site.advance(65)
     assert digests.of(site.deployment()) == {"img:1": OLD}
-    assert site.take() == taking.Taking()
+    assert site.take() == start_update.Taking()
     assert site.said()["state"] == "Skipped"
     assert "`edgek update deployment/web`" in site.said()["message"]
     assert item(site.deployment(), site.snapshot, site.now, None, named=True)["state"] == "Offered"
-    retry = taking.take([site.deployment()], site.snapshot, "n1", named=True)
+    retry = start_update.take([site.deployment()], site.snapshot, "n1", named=True)
     assert retry.writes
     site.offer(digest=NEWER)
     assert site.take().writes
@@ -170,7 +170,7 @@ def test_nothing_is_taken_beside_an_older_member():
     site.commit(
         create(Member(metadata=ObjectMeta(name="n2", annotations={levels.ANNOTATION: "3"})))
     )
-    assert site.take() == taking.Taking(refusal="upgrade edgek on n2 first")
+    assert site.take() == start_update.Taking(refusal="upgrade edgek on n2 first")
 
 
 @pytest.mark.parametrize(
@@ -259,7 +259,9 @@ def test_a_member_tries_its_failed_image_again_after_an_undo(ruled):
     new = digests.with_record(web, digests.Digests(first={"web:1": [OLD]}), "n1")
     group.commit(*edit(web, with_annotations(new, {f"{offers.PREFIX}n1": text})))
     for _ in range(2):
-        group.commit(*taking.take([group.deployment()], group.snapshot, "n1", named=True).writes)
+        group.commit(
+            *start_update.take([group.deployment()], group.snapshot, "n1", named=True).writes
+        )
         group.work()
         assert NEW in group.pod_of("web").metadata.annotations[digests.STAMP]
         group.advance(10)
@@ -268,4 +270,6 @@ def test_a_member_tries_its_failed_image_again_after_an_undo(ruled):
         undo(group)
         group.work(125)
         assert update_of(group.deployment()).state != ROLLED_BACK  # `rollout retry` relies on it.
-        assert taking.take([group.deployment()], group.snapshot, "n1") == taking.Taking()
+        assert (
+            start_update.take([group.deployment()], group.snapshot, "n1") == start_update.Taking()
+        )

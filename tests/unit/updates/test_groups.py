@@ -16,7 +16,7 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.api.updates import PREFIX, RETRY, merged, update_of
 from edgek.controllers.runtime.writes import edit, put_status
 from edgek.controllers.storage.move_checks import why_immovable
-from edgek.controllers.workloads import taking
+from edgek.updates import start_update
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import Project, database, group_policy, member
 from tests.support.rollbackkit import DEADLINE_S, PROBATION_S
@@ -331,7 +331,7 @@ def test_a_new_image_is_not_taken_if_its_migration_would_not_run(image, is_skipp
     job = member("migrate", kind="Job").replace("migrate:1", image)
     bench = Project(*database(), job, web(1, needs="migrate=completed"))
     bench.delete(WorkloadPolicy, "project")
-    why = taking.hindrance(bench.deployment("web"), bench.snapshot)
+    why = start_update.hindrance(bench.deployment("web"), bench.snapshot)
     assert ("would not run again" in why) == is_skipped
 
 

@@ -15,9 +15,10 @@ from edgek.api.updates import wanted
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.workloads import groups, history, probation
-from edgek.controllers.workloads.groups import Attempt, Part
+from edgek.controllers.workloads import history
 from edgek.store.api import Write
+from edgek.updates import groups, probation
+from edgek.updates.groups import Attempt, Part
 
 
 def asker(attempt: Attempt) -> Part | None:

@@ -23,8 +23,8 @@ from edgek.api.updates import as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit
-from edgek.controllers.workloads import groups
 from edgek.store.api import Write
+from edgek.updates import groups
 
 MADE_IN = "edgek.dev/made-in-update"  # on a copy: "NUMBER PHASE" of the attempt
 ONE_APPLY_S = 30.0

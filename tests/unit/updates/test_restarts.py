@@ -13,9 +13,9 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.api.restarts import STAMP
 from edgek.api.updates import FAULT_PREFIX, PASSED, ROLLED_BACK, update_of, wanted
 from edgek.behaviours.registry import explain, settled
-from edgek.controllers.workloads.restarts import QUIET_S, WAIT_MAX_S
 from edgek.explain.loops import of_workload
 from edgek.store.api import PutStatus
+from edgek.updates.restarts import QUIET_S, WAIT_MAX_S
 from edgek.util import revisions
 from tests.support.controllerkit import Bench, deployment_yaml
 from tests.support.memberkit import member

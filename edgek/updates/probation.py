@@ -45,7 +45,8 @@ from edgek.controllers.partition.policy import rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.workloads import history, progress, published, snapshots
+from edgek.controllers.workloads import history, progress, snapshots
+from edgek.updates import port_check
 
 DEADLINE_S = progress.PROGRESS_DEADLINE_S
 UNDONE_MAX = 10
@@ -228,7 +229,7 @@ def passes_in_s(
     started = [pod for pod in new if counts(pod) and pod.status.phase == podstate.RUNNING]
     if not started or not all(podstate.is_available(pod, 0, now) for pod in started):
         return math.inf
-    if any(published.fault(workload, pod) for pod in started):
+    if any(port_check.fault(workload, pod) for pod in started):
         return math.inf
     if any(is_unsure(pod, snapshot.presence) for pod in started):
         return BACK_S

@@ -9,12 +9,12 @@ from edgek.api.kinds.job import Job
 from edgek.api.updates import RETRY, as_run, update_of
 from edgek.behaviours import newer_images
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.workloads import group_pods, migrations, taking
 from edgek.pods.options import gate
+from edgek.updates import group_pods, migrations, start_update
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import Project, database, member
 from tests.support.rollbackkit import PROBATION_S
-from tests.unit.controllers.workloads.test_group_undo import undo
+from tests.unit.updates.test_group_undo import undo
 
 pytestmark = pytest.mark.slow
 
@@ -49,7 +49,7 @@ class Wiki(Project):
     def take(self, digit):
         self.work(PROBATION_S + 1)
         old = self.deployment("web")
-        assert taking.hindrance(old, self.snapshot) == ""
+        assert start_update.hindrance(old, self.snapshot) == ""
         self.commit(*edit(old, digests.taken(old, {"web:1": "sha256:" + digit * 64}, NODE)))
         self.work()
 

@@ -31,9 +31,9 @@ from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit, with_annotations
-from edgek.controllers.workloads import probation
-from edgek.controllers.workloads.restarts import QUIET_S
 from edgek.store.api import Write
+from edgek.updates import probation
+from edgek.updates.restarts import QUIET_S
 
 # A node notes "HASH TIME" under it: the versions to save, and since when it has seen them.
 PREFIX = f"{records.PREFIX}values-"

@@ -19,7 +19,7 @@ from edgek.store.api import Replace
 from edgek.util.revisions import RESTORE_DATA, RESTORE_IMAGES
 from tests.support.groupkit import Project, database, group_policy, member
 from tests.support.rollbackkit import PROBATION_S
-from tests.unit.controllers.workloads.test_groups import OLD, on_probation, take, taken, web
+from tests.unit.updates.test_groups import OLD, on_probation, take, taken, web
 
 pytestmark = pytest.mark.slow
 

@@ -28,7 +28,7 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         if workload and (
             is_concerned(workload) or policy_for(workload, "restart_on_change", snapshot)
         ):
-            from edgek.controllers.workloads import restarts
+            from edgek.updates import restarts
 
             return restarts.reconcile(
                 workload, snapshot, now, node_name, partial(save, snapshot, key, now)
@@ -39,16 +39,16 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         workload = snapshot.get(cls, key.namespace, key.name)
         if workload is None or not _may_save(workload, snapshot):
             return roll(snapshot, key, now)
-        from edgek.controllers.workloads import values
+        from edgek.updates import saved_config
 
-        step = values.step(workload, snapshot, now, node_name)
+        step = saved_config.step(workload, snapshot, now, node_name)
         return step if step.writes else Gate(True, step).plus(roll(snapshot, key, now))
 
     def roll(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         workload = snapshot.get(cls, key.namespace, key.name)
         if workload is None or not _is_tracked(workload, snapshot):
             return controller.reconcile(snapshot, key, now)
-        from edgek.controllers.workloads import probation
+        from edgek.updates import probation
 
         if (plain := without_failed_digests(workload, node_name)) is not workload:
             return Result(edit(workload, plain, expected=True))
@@ -83,7 +83,7 @@ def _may_save(workload: Workload, snapshot: Snapshot) -> bool:
 def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result | None:
     if not (group_of(workload) or policy_for(workload, "together", snapshot)):
         return None
-    from edgek.controllers.workloads.group_leader import member_step
+    from edgek.updates.group_leader import member_step
 
     return member_step(workload, snapshot, now, me)
 

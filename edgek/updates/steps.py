@@ -40,8 +40,9 @@ from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
 from edgek.controllers.storage import switch
 from edgek.controllers.storage.losses import Gap
-from edgek.controllers.workloads import probation, snapshots, values
+from edgek.controllers.workloads import snapshots
 from edgek.store.api import Write
+from edgek.updates import probation, saved_config
 
 Top = Deployment | StatefulSet
 
@@ -170,8 +171,8 @@ def _repeats_the_update(pod: Pod, top: Top, update: Update, snapshot: Snapshot) 
     is_unproven = update.data and update.state != PASSED and not update.was_ready
     if not is_unproven or update.good is None or pod.status.phase != podstate.PENDING:
         return False
-    has_copies = values.in_force(top, update.good, snapshot)
-    if has_copies and not values.unsaved(top, update.good, snapshot):
+    has_copies = saved_config.in_force(top, update.good, snapshot)
+    if has_copies and not saved_config.unsaved(top, update.good, snapshot):
         return False
     is_held_back = top.spec.paused if isinstance(top, Deployment) else top.partition()
     is_old = pod.metadata.annotations.get(restarts.STAMP, "") != restarts.restarts_of(top).stamp

@@ -13,8 +13,8 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.policy import policy_for
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.workloads import taking
 from edgek.store.api import Write
+from edgek.updates import start_update
 
 Project = list[tuple[Workload, PolicyImages]]
 
@@ -22,7 +22,7 @@ Project = list[tuple[Workload, PolicyImages]]
 def projects(snapshot: Snapshot, namespace: str | None = None) -> dict[ObjectKey, Project]:
     """Return those with Tell or Apply, by their policy with `together`, or else with `images`."""
     found: dict[ObjectKey, Project] = {}
-    for workload in sorted(taking.candidates(snapshot, namespace), key=lambda w: w.key):
+    for workload in sorted(start_update.candidates(snapshot, namespace), key=lambda w: w.key):
         policy = policy_for(workload, "images", snapshot)
         if policy and (rule := policy.spec.images) and rule.follow != PIN:
             group = policy_for(workload, "together", snapshot)

@@ -45,9 +45,10 @@ from edgek.controllers.partition.policy import rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import delete
-from edgek.controllers.workloads import group_undo, groups, migrations, next_images, probation
-from edgek.controllers.workloads.groups import Attempt, Part
+from edgek.controllers.workloads import next_images
 from edgek.store.api import Write
+from edgek.updates import group_undo, groups, migrations, probation
+from edgek.updates.groups import Attempt, Part
 
 QUIET_S = 2.0  # An apply changes the members one by one, and that makes one attempt.
 STARTING_S = 60.0  # An unchanged member that is not ready after this long is not judged.

@@ -20,7 +20,7 @@ from edgek.api.updates import as_run, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache.node_liveness import away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.workloads import groups, migrations, probation
+from edgek.updates import groups, migrations, probation
 
 
 def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> tuple[str, bool]:

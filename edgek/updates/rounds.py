@@ -22,9 +22,9 @@ from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Notice, Result
-from edgek.controllers.workloads import following, probation, taking
-from edgek.controllers.workloads.following import Project
 from edgek.store.api import Write
+from edgek.updates import followed_tags, probation, start_update
+from edgek.updates.followed_tags import Project
 from edgek.util.backoff import backoff_s
 
 SPREAD_S = 900.0  # A cluster's checks are late by a fixed part of this.
@@ -48,7 +48,7 @@ class Rounds:
 
     def due(self, snapshot: Snapshot, now: float) -> list[Workload]:
         """Return the workloads that this node must check now. Call `checked` afterwards."""
-        projects = following.projects(snapshot)
+        projects = followed_tags.projects(snapshot)
         followed = [each for project in projects.values() for each in project]
         leads, old, found = _leads(projects, snapshot), self._due, []
         times = {rule: self._next(rule, now) for rule in {rule for _, rule in followed}}
@@ -84,7 +84,7 @@ class Rounds:
 
     def act(self, snapshot: Snapshot, now: float) -> Result:
         """Return one commit: what became of an update, or else the beginning of the next one."""
-        projects, is_busy = following.projects(snapshot), self._is_busy(snapshot, now)
+        projects, is_busy = followed_tags.projects(snapshot), self._is_busy(snapshot, now)
         if not _leads(projects, snapshot):
             return DONE
         for key, project in projects.items():
@@ -111,20 +111,20 @@ class Rounds:
                 }
         members = [workload for workload, _ in project if due.get(workload.key)]
         ripe = {offer for each in due.values() for offer in each.values()}
-        taken = taking.take(members, snapshot, self._node, ripe.__contains__)
+        taken = start_update.take(members, snapshot, self._node, ripe.__contains__)
         writes = list(taken.writes)
         for workload in members:
             if why := taken.skipped.get(workload.key, taken.refusal):
                 refused = {
                     image: evolve(it, refusal=why) for image, it in due[workload.key].items()
                 }
-                writes += following.record(workload, refused, self._node)
+                writes += followed_tags.record(workload, refused, self._node)
         return Result(tuple(writes), taken.notices)
 
     def _is_busy(self, snapshot: Snapshot, now: float) -> bool:
         old, self._busy = self._busy, {}
-        for workload in filter(digests.is_taken, taking.candidates(snapshot, None)):
-            if taking.under_way(workload, snapshot):
+        for workload in filter(digests.is_taken, start_update.candidates(snapshot, None)):
+            if start_update.under_way(workload, snapshot):
                 rule = probation.rule_of(workload, snapshot)
                 limit_s = STUCK_S + (rule.probation.seconds if rule and rule.probation else 0)
                 attempt = workload.key, digests.record_of(workload).count
@@ -157,15 +157,17 @@ def _outcome(policy: Object | None, project: Project, snapshot: Snapshot, node: 
             if update is None or not probation.is_current(update, workload):
                 continue
             state = {PASSED: UPDATED, ROLLED_BACK: UNDONE}.get(update.state, it.state)
-            if state != it.state and not any(taking.under_way(w, snapshot) for w, _ in project):
+            if state != it.state and not any(
+                start_update.under_way(w, snapshot) for w, _ in project
+            ):
                 changes[image] = evolve(it, state=state, since=update.since)
                 ended.append((image, changes[image]))
                 faults.add(update.fault)
-        writes += following.record(workload, changes, node)
+        writes += followed_tags.record(workload, changes, node)
     notices = []
-    if policy and (what := following.listed(it for it in ended if it[1].state == UPDATED)):
+    if policy and (what := followed_tags.listed(it for it in ended if it[1].state == UPDATED)):
         notices.append(Notice(policy, "Normal", UPDATED, f"Updated {what}"))
-    if policy and (what := following.listed(it for it in ended if it[1].state == UNDONE)):
+    if policy and (what := followed_tags.listed(it for it in ended if it[1].state == UNDONE)):
         why = min(faults - {""}, default="")  # The members of a group repeat one fault.
         notices.append(Notice(policy, "Warning", UNDONE, f"Undid {what}: {why}"))
     return Result(tuple(writes), tuple(notices))

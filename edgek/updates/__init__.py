@@ -1,0 +1,1 @@
+"""Updates of workloads: new images, probation and rollback."""
