@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import config_references, saved
+from edgek.api import config_references, saved_config
 from edgek.api.codec import unstructure
 from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
@@ -39,11 +39,13 @@ def users(namespace: str, snapshot: Snapshot) -> dict[str, ObjectKey]:
 def reason(namespace: str, name: str, snapshot: Snapshot) -> str:
     """Return why this Secret is a credential, or "". A copy for a rollback counts as its source."""
     found = users(namespace, snapshot) if namespace and name else {}
-    if found and name.startswith(saved.NAME_PREFIX):
+    if found and name.startswith(saved_config.NAME_PREFIX):
         copy = snapshot.get(Secret, namespace, name)
-        if copy is None or saved.RECORD not in copy.metadata.annotations:
+        if copy is None or saved_config.RECORD not in copy.metadata.annotations:
             return "it may be the copy of a credential"
-        name = source.name if (source := saved.source_of(copy)[1]).kind == Secret.KIND else ""
+        name = (
+            source.name if (source := saved_config.source_of(copy)[1]).kind == Secret.KIND else ""
+        )
     return f"{found[name]} uses it" if name in found else ""
 
 

@@ -19,7 +19,7 @@ from edgek.access.authorizer import (
 from edgek.admission import certificates, host_names
 from edgek.admission.request import Denied, Request
 from edgek.admission.reserved import is_record
-from edgek.api import saved
+from edgek.api import saved_config
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.rbac import Binding, ClusterRole, Role
 from edgek.api.meta import Object, ObjectKey
@@ -68,7 +68,7 @@ def _refusals(request: Request, rights: Rights) -> Refusals:
         yield _reserved("kind", f"write or delete a {kind}", RESERVED[kind])
     if is_record(request.key):
         yield _reserved("metadata.name", "write or delete it", "it lists what the agent may prune")
-    if saved.is_copy(request.key):
+    if saved_config.is_copy(request.key):
         yield _reserved("metadata.name", "change or delete it", "it has the values for a rollback")
     if kind == "Node" and request.operation != "update":
         yield _reserved("kind", "create or delete a Node", RESERVED["Member"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from attrs import evolve
 
 from edgek.admission.request import Denied, Request
-from edgek.api import saved
+from edgek.api import saved_config
 from edgek.api.records import records_in
 from edgek.errors import FieldError
 
@@ -17,8 +17,10 @@ def keep(request: Request) -> Request:
     """
     if request.by_controller or request.delete:
         return request
-    if saved.is_copy(request.key) and not _has_its_values(request):
-        message = f"only the agent writes a Secret whose name begins with {saved.NAME_PREFIX}"
+    if saved_config.is_copy(request.key) and not _has_its_values(request):
+        message = (
+            f"only the agent writes a Secret whose name begins with {saved_config.NAME_PREFIX}"
+        )
         hint = "change the ConfigMap or Secret that the workload names, or use another name"
         raise Denied(f"write {request.key}: {message}", FieldError("metadata.name", message, hint))
     meta = request.doc["metadata"]

@@ -35,7 +35,7 @@ from edgek.controllers.networking.endpoints import (
     serving_pods,
     target_port,
 )
-from edgek.controllers.partition.policy import is_lost
+from edgek.controllers.policies import is_lost
 from edgek.explain.remedies import hinted
 from edgek.explain.settled import (
     PATIENCE_S,

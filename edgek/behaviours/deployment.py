@@ -22,7 +22,7 @@ from edgek.behaviours.pod import (
 )
 from edgek.behaviours.replicaset import plan_pods
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import is_lost
+from edgek.controllers.policies import is_lost
 from edgek.controllers.workloads import progress, rollout
 from edgek.controllers.workloads.deployment import (
     CONTROLLER,

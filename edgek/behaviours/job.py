@@ -16,7 +16,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.jobs import job as controller
 from edgek.controllers.jobs.records import CronRecord, JobRecord
 from edgek.controllers.partition import home
-from edgek.controllers.partition.policy import is_lost
+from edgek.controllers.policies import is_lost
 from edgek.explain.dry_run import PodSet, active_pods, pod_set, uid_of
 from edgek.explain.loops import ControlLoop
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled, seconds_since

@@ -9,7 +9,7 @@ from edgek.api.kinds.workloadpolicy import LAN_ADDRESS, LAN_COMMAND, WorkloadPol
 from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import Pod
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import lan_policy, needs_lease
+from edgek.controllers.policies import lan_policy, needs_lease
 from edgek.explain.remedies import GRACE_S
 from edgek.explain.settled import SETTLING, UNSETTLED, Settled, seconds_since
 

@@ -47,7 +47,7 @@ from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.lifecycle import podgc
 from edgek.controllers.nodes import image_moves, taint_eviction
 from edgek.controllers.partition import failover, voter_warning
-from edgek.controllers.partition.policy import (
+from edgek.controllers.policies import (
     away_message,
     cut_off_message,
     lan_policy,

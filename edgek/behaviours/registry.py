@@ -25,7 +25,7 @@ from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve, frozen
 from edgek.controllers.lifecycle import gc
-from edgek.controllers.partition.policy import is_rebalanced
+from edgek.controllers.policies import is_rebalanced
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.types import Controller
 from edgek.explain import dry_run, findings, why

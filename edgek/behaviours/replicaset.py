@@ -14,7 +14,7 @@ from edgek.api.workload import Workload
 from edgek.behaviours.base import Behaviour
 from edgek.behaviours.pod import all_ready_s, because_of, if_placed, refused, waited_for, worst_pod
 from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.controllers.partition.policy import is_lost
+from edgek.controllers.policies import is_lost
 from edgek.controllers.workloads import progress, replicaset
 from edgek.controllers.workloads.surplus import ranked_for_deletion
 from edgek.explain.dry_run import PodSet, active_pods, pod_set, uid_of

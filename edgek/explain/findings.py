@@ -11,7 +11,7 @@ from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.cache.history import Finding
 from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.controllers.partition.policy import CUT_OFF
+from edgek.controllers.policies import CUT_OFF
 from edgek.util.humanize import counted
 
 EXPECTED = "edgek.dev/oscillation"  # With the value "expected", the history is not consulted.

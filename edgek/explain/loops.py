@@ -18,7 +18,7 @@ from edgek.api.updates import PROBATION, ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import frozen
-from edgek.controllers.partition.policy import is_rebalanced
+from edgek.controllers.policies import is_rebalanced
 from edgek.util.humanize import counted
 
 

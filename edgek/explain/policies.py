@@ -17,7 +17,7 @@ from edgek.api.policies import PodDisruptionBudget, WorkloadPolicy
 from edgek.api.selectors import matches
 from edgek.api.workload import WORKLOADS
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import maker, policies_of
+from edgek.controllers.policies import maker, policies_of
 from edgek.controllers.workloads import disruption
 from edgek.explain.remedies import GRACE_S
 from edgek.explain.settled import Caution, Judge, Settled, at_rest

@@ -20,7 +20,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.policies import policy_for
 from edgek.controllers.storage import places
 from edgek.controllers.storage.places import FOLDER, IMAGE, SHARE, Place
 from edgek.controllers.storage.replicas import replicas_of

@@ -15,7 +15,7 @@ from edgek.api.container import Container
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerStateRunning, ContainerStatus, Pod
 from edgek.api.podspec.state import container_statuses
-from edgek.controllers.partition.policy import CUT_OFF
+from edgek.controllers.policies import CUT_OFF
 from edgek.pods.status import HOST_STARTED, UNKNOWN_EXIT, end_reason
 from edgek.runtime.interface import Listed
 from edgek.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase, Sandbox

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from edgek.api.pod import Pod
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import STOP, WITNESS, on_partition
+from edgek.controllers.policies import STOP, WITNESS, on_partition
 from edgek.replication.backlog import Behind
 
 WAITING = "this node is catching up with the other members"

@@ -14,7 +14,7 @@ from signal import SIGKILL
 
 from edgek.api.container import Lifecycle, LifecycleHandler
 from edgek.classes import evolve, frozen
-from edgek.controllers.partition.policy import CUT_OFF
+from edgek.controllers.policies import CUT_OFF
 from edgek.pods.dependencies import Hooks
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.state import Context, PodState

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
-from edgek.api import digests, saved
+from edgek.api import digests, saved_config
 from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.grant import LOGS
 from edgek.api.ingress import Ingress, IngressClass
@@ -433,9 +433,11 @@ class _PodManager:
                     worker.wake()
         elif key.kind == WorkloadPolicy.KIND:
             self.wake_all()
-        elif key.kind in _REVISIONED or saved.is_copy(key):  # Pods may need other values now.
+        elif key.kind in _REVISIONED or saved_config.is_copy(
+            key
+        ):  # Pods may need other values now.
             found = self._deps.snapshot.find(key)
-            if saved.is_copy(key) or (
+            if saved_config.is_copy(key) or (
                 found and self._deps.snapshot.owned(Secret, found.metadata.uid or "")
             ):
                 self.wake_all()

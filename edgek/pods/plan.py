@@ -31,7 +31,7 @@ from edgek.api.pod import Pod
 from edgek.api.podspec.options import RESTART, restart_rule
 from edgek.api.podspec.state import AWAITS, is_evicted
 from edgek.classes import evolve, frozen
-from edgek.controllers.partition.policy import CUT_OFF
+from edgek.controllers.policies import CUT_OFF
 from edgek.pods.plan_builder import PlanBuilder
 from edgek.pods.termination import UNWANTED, end, grace_s
 from edgek.runtime.model import (

@@ -43,7 +43,7 @@ from edgek.api.podspec import references
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, restart_rule
 from edgek.api.podspec.state import has_docker_names
 from edgek.api.workload import NEXT_IMAGES, Workload
-from edgek.controllers.partition.policy import (
+from edgek.controllers.policies import (
     CUT_OFF,
     cut_off_message,
     lan_policy,

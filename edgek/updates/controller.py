@@ -15,7 +15,7 @@ from edgek.api.updates import OFF, group_of, update_of, without_failed_digests
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.home import Gate
-from edgek.controllers.partition.policy import policy_for, rollback_of
+from edgek.controllers.policies import policy_for, rollback_of
 from edgek.controllers.runtime.types import Controller, Result
 from edgek.controllers.runtime.writes import edit
 

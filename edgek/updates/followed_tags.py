@@ -10,7 +10,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.offers import Offer
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.store.api import Write

@@ -41,7 +41,7 @@ from edgek.api.updates import FAULT_PREFIX, Update, group_of, update_of, wanted
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
-from edgek.controllers.partition.policy import rollback_of
+from edgek.controllers.policies import rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import delete

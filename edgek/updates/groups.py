@@ -47,7 +47,7 @@ from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.cache.update_marks import Marks, Taken
 from edgek.classes import evolve, frozen
-from edgek.controllers.partition.policy import policy_for, rollback_of
+from edgek.controllers.policies import policy_for, rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.storage import places
 from edgek.controllers.workloads import deployment, history, next_images, snapshots

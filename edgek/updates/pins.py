@@ -13,7 +13,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.updates import OFF, PASSED, update_of, wanted
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.policies import policy_for
 from edgek.updates.probation import pods_of
 
 OLD_MAX = 10  # entries that no template needs any more: for an undo, and to remove their images

@@ -41,7 +41,7 @@ from edgek.api.workload import Workload
 from edgek.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
-from edgek.controllers.partition.policy import rollback_of
+from edgek.controllers.policies import rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations

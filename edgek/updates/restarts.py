@@ -21,7 +21,7 @@ from edgek.api.restarts import PREFIX, RELOADER, Restarts, restarts_of
 from edgek.api.workload import Workload
 from edgek.cache.claims import older_members
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.types import Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations

@@ -13,7 +13,7 @@ from typing import cast
 from attrs import evolve
 
 from edgek.admission.chain import Room
-from edgek.api import records, saved
+from edgek.api import records, saved_config
 from edgek.api.core import Secret
 from edgek.api.kinds.certificate import ISSUED_FOR
 from edgek.api.kinds.pod import CONFIG_CURRENT
@@ -27,7 +27,7 @@ from edgek.api.updates import PASSED, ROLLED_BACK, update_of, wanted
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.node_liveness import BACK_S, away_since
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit, with_annotations
@@ -71,11 +71,13 @@ def is_saving(workload: Workload, snapshot: Snapshot) -> bool:
     return any(policy_for(each, "together", snapshot) == policy for each in ruled)
 
 
-def for_pod(pod: Pod, workload: Workload, snapshot: Snapshot) -> dict[ObjectKey, saved.Values]:
+def for_pod(
+    pod: Pod, workload: Workload, snapshot: Snapshot
+) -> dict[ObjectKey, saved_config.Values]:
     """Return what the pod reads instead of the stored objects."""
     template = _template_of(pod, workload, snapshot)
     copies = in_force(workload, template, snapshot) if template else {}
-    return {key: saved.original(copy) for key, copy in copies.items()}
+    return {key: saved_config.original(copy) for key, copy in copies.items()}
 
 
 def may_be_late(pod: Pod, workload: Workload, snapshot: Snapshot) -> bool:
@@ -93,7 +95,7 @@ def in_force(
 
 
 def differs(copy: Secret, snapshot: Snapshot) -> bool:
-    return _copy(copy, *saved.source_of(copy), snapshot) != copy
+    return _copy(copy, *saved_config.source_of(copy), snapshot) != copy
 
 
 def unsaved(workload: Workload, template: PodTemplateSpec, snapshot: Snapshot) -> list[ObjectKey]:
@@ -145,7 +147,9 @@ def _save(workload: Workload, due: list[ObjectKey], snapshot: Snapshot) -> Itera
     template, room = probation.identity(wanted(workload)), Room(snapshot)
     copies, owners = _copies(workload, wanted(workload), snapshot), (controller_of(workload),)
     for key in due:
-        name = saved.NAME_PREFIX + short_hash(workload.metadata.uid, template, key, length=12)
+        name = saved_config.NAME_PREFIX + short_hash(
+            workload.metadata.uid, template, key, length=12
+        )
         meta = ObjectMeta(name=name, namespace=key.namespace, owner_references=owners)
         old = copies.get(key) or Secret(metadata=meta, type="Opaque")
         new = _copy(old, template, key, snapshot)
@@ -157,8 +161,10 @@ def _save(workload: Workload, due: list[ObjectKey], snapshot: Snapshot) -> Itera
 
 def _copy(old: Secret, template: str, key: ObjectKey, snapshot: Snapshot) -> Secret:
     stored = cast("saved.Values", snapshot.find(key))
-    marked: Secret = with_annotations(old, {saved.RECORD: saved.record_of(template, key, stored)})
-    return evolve(marked, data=saved.data_of(stored))
+    marked: Secret = with_annotations(
+        old, {saved_config.RECORD: saved_config.record_of(template, key, stored)}
+    )
+    return evolve(marked, data=saved_config.data_of(stored))
 
 
 def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret]:
@@ -170,19 +176,25 @@ def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret
         needed += (template for template, pods in found if any(map(podstate.is_active, pods)))
         needed.append(wanted(workload))
     hashes = set(map(probation.identity, needed))
-    return [copy for copy in _owned(workload, snapshot) if saved.source_of(copy)[0] not in hashes]
+    return [
+        copy for copy in _owned(workload, snapshot) if saved_config.source_of(copy)[0] not in hashes
+    ]
 
 
 def _copies(
     workload: Workload, template: PodTemplateSpec, snapshot: Snapshot
 ) -> dict[ObjectKey, Secret]:
     found, own = _owned(workload, snapshot), probation.identity(template)
-    return {source[1]: copy for copy in found if (source := saved.source_of(copy))[0] == own}
+    return {source[1]: copy for copy in found if (source := saved_config.source_of(copy))[0] == own}
 
 
 def _owned(workload: Workload, snapshot: Snapshot) -> list[Secret]:
     found = snapshot.owned(Secret, workload.metadata.uid or "")
-    return [s for s in found if saved.is_copy(s.key) and saved.RECORD in s.metadata.annotations]
+    return [
+        s
+        for s in found
+        if saved_config.is_copy(s.key) and saved_config.RECORD in s.metadata.annotations
+    ]
 
 
 def _ready(workload: Workload, snapshot: Snapshot) -> list[Pod]:

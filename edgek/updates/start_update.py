@@ -21,7 +21,7 @@ from edgek.api.updates import update_of
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import field, frozen
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.types import Notice
 from edgek.controllers.runtime.writes import edit
 from edgek.controllers.workloads import snapshots

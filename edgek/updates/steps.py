@@ -35,7 +35,7 @@ from edgek.cache.update_marks import (
     written_by,
 )
 from edgek.classes import evolve, frozen
-from edgek.controllers.partition.policy import lan_policy
+from edgek.controllers.policies import lan_policy
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
 from edgek.controllers.storage import switch

@@ -32,7 +32,7 @@ from edgek.behaviours import registry as behaviours
 from edgek.behaviours.base import Host
 from edgek.cache.cache import Cache
 from edgek.config import Config
-from edgek.controllers.partition.policy import needs_lease
+from edgek.controllers.policies import needs_lease
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.loop import Loop
 from edgek.controllers.runtime.writes import put_status

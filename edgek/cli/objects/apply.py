@@ -48,7 +48,7 @@ def apply(
     """
     from edgek.cli.client.http import Client
     from edgek.cli.objects import apply_request
-    from edgek.cli.output.lacks import lack_lines
+    from edgek.cli.output.prerequisites import lack_lines
 
     client = Client()
     printer = output.printer(form) if form else None

@@ -17,7 +17,7 @@ from edgek.cli.client.http import Client, failure_of
 from edgek.cli.failure import Failure
 from edgek.cli.manifests import files as manifests
 from edgek.cli.manifests import trust
-from edgek.cli.output.lacks import lack_lines
+from edgek.cli.output.prerequisites import lack_lines
 
 PATH = "/apis/edgek.dev/v1/apply"
 

@@ -13,7 +13,7 @@ from edgek.cli import options
 from edgek.cli.client import kinds
 from edgek.cli.objects import diff
 from edgek.cli.output import formats as output
-from edgek.cli.output.lacks import lack_lines
+from edgek.cli.output.prerequisites import lack_lines
 from edgek.util.humanize import counted
 
 EVICTED_MAX = 5  # pods named one by one

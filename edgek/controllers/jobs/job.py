@@ -50,7 +50,7 @@ from edgek.controllers.jobs.records import (
 )
 from edgek.controllers.partition import home
 from edgek.controllers.partition.lease_slots import FENCED
-from edgek.controllers.partition.policy import is_lost, lost_in_s, needs_lease
+from edgek.controllers.policies import is_lost, lost_in_s, needs_lease
 from edgek.controllers.runtime.adoption import claim
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result

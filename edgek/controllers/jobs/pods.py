@@ -13,7 +13,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.pinning import pinned
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import lease_slots
-from edgek.controllers.partition.policy import CUT_OFF, needs_lease
+from edgek.controllers.policies import CUT_OFF, needs_lease
 from edgek.controllers.runtime.disruptions import DISRUPTED, TRACKING
 from edgek.controllers.runtime.naming import NAME_CHARS_MAX, child_name
 from edgek.controllers.runtime.writes import controller_of, edit, with_annotations

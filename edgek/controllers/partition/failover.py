@@ -35,7 +35,7 @@ from edgek.cache import node_liveness
 from edgek.cache.claims import keeps_data_on_node
 from edgek.cache.node_liveness import away_since, concerns
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import ends_by_itself, lost_after_s
+from edgek.controllers.policies import ends_by_itself, lost_after_s
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, Wake
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.workloads.creator_grace import MADE_BY

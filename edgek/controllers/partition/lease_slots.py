@@ -27,7 +27,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.workload import Workload
 from edgek.cache.node_liveness import is_unsure
 from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.controllers.partition.policy import needs_lease
+from edgek.controllers.policies import needs_lease
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.store.api import Write
 

@@ -22,7 +22,7 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.ipam.delegation import is_leaving
 from edgek.controllers.partition.failover import Voters
-from edgek.controllers.partition.policy import needs_lease
+from edgek.controllers.policies import needs_lease
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 
 VOTERS_ADVISED = 3  # tolerates one failure; five tolerate two, but each renewal costs more

@@ -38,7 +38,7 @@ from edgek.cache import claims
 from edgek.cache.node_liveness import BACK_S
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
-from edgek.controllers.partition.policy import is_spare
+from edgek.controllers.policies import is_spare
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import put_status

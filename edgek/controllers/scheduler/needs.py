@@ -16,7 +16,7 @@ from edgek.api.podspec.hostports import ALLOWED
 from edgek.cache.claims import pinned_node
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve, frozen
-from edgek.controllers.partition.policy import lan_policy
+from edgek.controllers.policies import lan_policy
 from edgek.scheduling.affinity import admits
 from edgek.scheduling.filters import tolerated
 from edgek.scheduling.need import Need, granted

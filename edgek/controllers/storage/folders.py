@@ -1,7 +1,7 @@
 """The rules for a volume that is a person's folder. The functions are pure.
 
 A restore or a move makes an ordinary volume as for any claim. If that belongs in the folder, the
-claim's pods wait while its node takes three steps (`storage/volumes/placing.py`):
+claim's pods wait while its node takes three steps (`storage/volumes/folder_restore.py`):
 
 | step    | state afterwards                                                                   |
 |---------|------------------------------------------------------------------------------------|

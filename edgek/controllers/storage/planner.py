@@ -29,7 +29,7 @@ from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve, field, frozen
-from edgek.controllers.partition.policy import ends_by_itself
+from edgek.controllers.policies import ends_by_itself
 from edgek.controllers.runtime.types import Notice, Result
 from edgek.controllers.runtime.writes import create, delete, edit, with_annotations
 from edgek.controllers.storage import ephemeral, folder_claims, matching

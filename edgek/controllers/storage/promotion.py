@@ -16,7 +16,7 @@ from edgek.api.machinery import times
 from edgek.api.pod import Pod
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import LOST_AFTER_S, ends_by_itself
+from edgek.controllers.policies import LOST_AFTER_S, ends_by_itself
 from edgek.controllers.storage import known_copies, replicas, stops, switch
 from edgek.controllers.storage.losses import BEGINNING, Gap
 from edgek.controllers.storage.protection import consumers

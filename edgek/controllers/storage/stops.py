@@ -16,7 +16,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import asdict, field, frozen
-from edgek.controllers.partition.policy import lost_after_s
+from edgek.controllers.policies import lost_after_s
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import replicas
 from edgek.controllers.storage.protection import consumers

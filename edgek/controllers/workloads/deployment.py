@@ -37,7 +37,7 @@ from edgek.api.workload import NEXT_IMAGES
 from edgek.cache.claims import claim_named_by, users_of
 from edgek.cache.node_liveness import away_since, concerns
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.partition.policy import lost_in_s
+from edgek.controllers.policies import lost_in_s
 from edgek.controllers.runtime.adoption import claim, owner_keys
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result

@@ -26,7 +26,7 @@ from edgek.api.updates import update_of
 from edgek.api.workload import MOVED_FROM, OnNodeLost, Workload, on_node_lost, scalable
 from edgek.cache.claims import older_members
 from edgek.cache.snapshot import Snapshot, workload_of
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import create, delete
 from edgek.controllers.scheduler.needs import needs

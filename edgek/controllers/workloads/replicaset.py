@@ -11,7 +11,7 @@ can never run. Only the first eviction in a row is replaced at once, because it 
 and later ones to the pod.
 
 A pod on an unreachable node is a replica that is not ready. Once it is lost
-(`partition/policy.py`), it is no longer a replica. Its object stays, and its replacement gets a new
+(`controllers/policies.py`), it is no longer a replica. Its object stays, and its replacement gets a new
 slot and records which pod it replaces. If the node returns, the replacement is surplus once
 that pod is available (`surplus.py`). No pod is surplus just after a node returns, because its
 statuses are stale. Nor is a pod that another node has just created, because that node might create
@@ -49,7 +49,7 @@ from edgek.api.workload import REPLACES as REPLACES
 from edgek.cache.node_liveness import BACK_S, concerns, is_unsure
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.lease_slots import assign_slots
-from edgek.controllers.partition.policy import lost_in_s
+from edgek.controllers.policies import lost_in_s
 from edgek.controllers.runtime.adoption import claim, owner_keys
 from edgek.controllers.runtime.naming import child_name
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result

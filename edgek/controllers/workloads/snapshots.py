@@ -20,7 +20,7 @@ from edgek.api.workload import Workload
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.cache.update_marks import marks_of, written_by
-from edgek.controllers.partition.policy import rollback_of
+from edgek.controllers.policies import rollback_of
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folders
 from edgek.store.api import Write

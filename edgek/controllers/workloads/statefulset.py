@@ -39,7 +39,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import define, field, frozen
 from edgek.controllers.partition import home
 from edgek.controllers.partition.lease_slots import marked, unmark
-from edgek.controllers.partition.policy import policies_of
+from edgek.controllers.policies import policies_of
 from edgek.controllers.runtime.adoption import claim, owner_keys
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import create, delete, put_status, with_annotations

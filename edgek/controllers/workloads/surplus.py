@@ -27,7 +27,7 @@ from edgek.api.workload import MOVED_FROM, REPLACES, Workload
 from edgek.cache.node_liveness import NodeLiveness, away_since
 from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.partition.lease_slots import is_fenced
-from edgek.controllers.partition.policy import lan_policy
+from edgek.controllers.policies import lan_policy
 
 DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 REBALANCED = "edgek.dev/rebalanced"  # `rebalancing.py` began this move, and decides on a retry.

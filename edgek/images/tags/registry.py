@@ -25,7 +25,7 @@ from attrs import evolve
 
 from edgek.api.offers import NO_LOGIN, Offer
 from edgek.errors import EdgekError
-from edgek.images.tags.places import Place, places
+from edgek.images.tags.mirrors import Place, places
 from edgek.runtime import image_names
 from edgek.runtime.credentials import Credentials
 from edgek.scheduling.images import runs

@@ -13,7 +13,7 @@ from math import inf
 from attrs import evolve
 
 from edgek.api.podspec.options import restart_rule
-from edgek.controllers.partition.policy import CUT_OFF
+from edgek.controllers.policies import CUT_OFF
 from edgek.pods.adopt import interrupted
 from edgek.pods.plan import has_ended
 from edgek.pods.state import PodState

@@ -20,7 +20,7 @@ from edgek.api.pod import Pod
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.updates import as_run
 from edgek.api.workload import Workload
-from edgek.controllers.partition.policy import policy_for
+from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.writes import edit
 from edgek.errors import Conflict, EdgekError
 from edgek.explain.findings import top_workload

@@ -48,7 +48,7 @@ async def lacks_of_valid(context: Context, documents: Sequence[Any]) -> list[dic
 
 
 async def _lacks(context: Context, objects: Sequence[Object]) -> list[dict[str, Any]]:
-    from edgek.server.native.lacks import Survey
+    from edgek.server.native.prerequisites import Survey
 
     survey, turn = Survey(objects, context.cache.snapshot, context.config.lb_pool), TimeSlice()
     for obj in objects:

@@ -22,7 +22,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.pod import Pod
-from edgek.controllers.partition.policy import on_partition
+from edgek.controllers.policies import on_partition
 from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle

@@ -20,7 +20,7 @@ from edgek.storage.volumes.directories import Directories, directory_of
 if TYPE_CHECKING:
     from edgek.storage.copies.node import NodeCopies
     from edgek.storage.copies.snapshots import Snapshots
-    from edgek.storage.volumes.placing import Placing
+    from edgek.storage.volumes.folder_restore import Placing
 
 
 class NodeVolumes(Directories):
@@ -44,7 +44,7 @@ class NodeVolumes(Directories):
 
     @cached_property
     def placing(self) -> Placing:
-        from edgek.storage.volumes.placing import Placing
+        from edgek.storage.volumes.folder_restore import Placing
 
         return Placing(self._context, self, self.copies, self.snapshots)
 

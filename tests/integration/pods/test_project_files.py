@@ -14,7 +14,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import losses, placing, switch
+from edgek.controllers.storage import folder_restore, losses, switch
 from edgek.errors import Unavailable
 from edgek.runtime.exec.nsexec import open_zygote
 from edgek.storage.volumes.mover import Mover
@@ -187,7 +187,7 @@ async def test_a_move_that_an_older_agent_began_brings_everything(site, parts, h
     await site.mark(site.bound(), {pv.INTO_PARTS: parts})
     if has_begun:
         shutil.copytree(site.folder, site.rig.directory / ".edgek/trash/pvc-data-e1-replaced")
-        await site.commit(placing.begin(site.bound(), site.snapshot, trashed=True))
+        await site.commit(folder_restore.begin(site.bound(), site.snapshot, trashed=True))
         tree(site.folder, {".edgek-draft/HEAD": "se", "data/rows": "s"})
     await site.place()
     assert files(site.folder) == dict.fromkeys(ALL, "sent")
@@ -196,7 +196,7 @@ async def test_a_move_that_an_older_agent_began_brings_everything(site, parts, h
 async def test_a_resumed_restore_replaces_no_file_that_the_trash_lacks(site):
     await site.create("data", WRITTEN)
     await site.switch()
-    await site.commit(placing.begin(site.bound(), site.snapshot, trashed=False))
+    await site.commit(folder_restore.begin(site.bound(), site.snapshot, trashed=False))
     site.volumes.state.static.clear()  # as on a new host
     tree(site.folder, dict.fromkeys(ALL - {".env"}, "se"))
     with pytest.raises(Unavailable, match=r"other files, such as '\.env'"):

@@ -17,7 +17,7 @@ from edgek.controllers.scheduler.architectures import wait_s
 from edgek.controllers.scheduler.placement import place
 from edgek.errors import RuntimeFailed
 from edgek.images import platforms
-from edgek.images.tags import places, registry
+from edgek.images.tags import mirrors, registry
 from edgek.runtime.model import Image
 from edgek.store.api import PutStatus
 from tests.shell.images.test_sharing import MEMBER, rest, world  # noqa: F401
@@ -32,7 +32,7 @@ ROOM = {"cpu": "4", "memory": "8Gi", "pods": "100"}
 def hosts(monkeypatch, tmp_path):
     made = Hosts()
     monkeypatch.setattr(registry, "fetch", made.fetch)
-    monkeypatch.setattr(places, "ETC", tmp_path / "etc")
+    monkeypatch.setattr(mirrors, "ETC", tmp_path / "etc")
     monkeypatch.setenv("HOME", str(tmp_path))
     return made
 

@@ -7,7 +7,7 @@ import trio
 
 from edgek import registries
 from edgek.errors import EdgekError
-from edgek.images.tags import places, registry
+from edgek.images.tags import mirrors, registry
 from edgek.images.tags.registry import Passing, Registries
 from edgek.runtime.credentials import Credentials
 from edgek.util import http_client
@@ -24,7 +24,7 @@ BASIC = "Basic " + base64.b64encode(b"ann:s3cret").decode()
 def hosts(monkeypatch, tmp_path):
     made = Hosts()
     monkeypatch.setattr(registry, "fetch", made.fetch)
-    monkeypatch.setattr(places, "ETC", tmp_path / "etc")
+    monkeypatch.setattr(mirrors, "ETC", tmp_path / "etc")
     made.client, made.old = Registries(tmp_path), made.push("web", amd64="1", arm64="1", s390x="1")
     made.configure = (tmp_path / "registries.conf").write_text
     return made

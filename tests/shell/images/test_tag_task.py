@@ -16,7 +16,7 @@ from edgek.cache.cache import Cache
 from edgek.config import Config
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.images.tags import places, registry
+from edgek.images.tags import mirrors, registry
 from edgek.images.tags.checks import Checker
 from edgek.images.tags.task import Task
 from edgek.notifications.updates import news
@@ -107,7 +107,7 @@ def site(monkeypatch, tmp_path):
 
     hosts = Hosts()
     monkeypatch.setattr(registry, "fetch", hosts.fetch)
-    monkeypatch.setattr(places, "ETC", tmp_path)
+    monkeypatch.setattr(mirrors, "ETC", tmp_path)
     monkeypatch.setattr(rounds, "SLEEP_MAX_S", DAY)
     monkeypatch.setattr(trio.to_thread, "run_sync", inline)
 

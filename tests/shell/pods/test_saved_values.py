@@ -3,7 +3,7 @@
 import trio
 from attrs import evolve
 
-from edgek.api import saved, updates
+from edgek.api import saved_config, updates
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.meta import ObjectMeta
 from edgek.controllers.runtime import writes
@@ -33,11 +33,13 @@ async def test_files_and_variables_go_back_while_the_spec_has_another_template(
         await rig.until_phase("web", "Running")
         good, place, snapshot = web(rig).template(), mounted(rig), rig.cache.snapshot
         for obj in (snapshot.get(ConfigMap, "default", "c"), snapshot.get(Secret, "default", "s")):
-            meta = ObjectMeta(name=saved.NAME_PREFIX + obj.key.name, namespace="default")
-            marks = {saved.RECORD: saved.record_of(identity(good), obj.key, obj)}
+            meta = ObjectMeta(name=saved_config.NAME_PREFIX + obj.key.name, namespace="default")
+            marks = {saved_config.RECORD: saved_config.record_of(identity(good), obj.key, obj)}
             owners = (writes.controller_of(web(rig)),)
             meta = evolve(meta, annotations=marks, owner_references=owners)
-            rig.store.commit_now([writes.create(Secret(metadata=meta, data=saved.data_of(obj)))])
+            rig.store.commit_now(
+                [writes.create(Secret(metadata=meta, data=saved_config.data_of(obj)))]
+            )
 
         put(rig, "ConfigMap", "c", data={"a": "new"})
         put(rig, "Secret", "s", data={"A": "new"})

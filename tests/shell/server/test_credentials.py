@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.api import saved
+from edgek.api import saved_config
 from edgek.api.meta import ObjectKey
 from edgek.store.api import Create
 from tests.shell.server.test_roles import NATIVE, binding, cluster, doc, path, pod, rule, workload
@@ -88,8 +88,8 @@ async def test_a_cluster_wide_role_has_no_secret_where_cluster_wide_kinds_find_t
 async def test_a_watch_shows_no_change_of_a_credential_and_no_copy_of_it():
     async with cluster() as it:
         since = it.world.store.revision()
-        name = f"{saved.NAME_PREFIX}a"
-        copy = secret(name, meta={"annotations": {saved.RECORD: "h Secret c"}})
+        name = f"{saved_config.NAME_PREFIX}a"
+        copy = secret(name, meta={"annotations": {saved_config.RECORD: "h Secret c"}})
         await it.put(secret("c"), NOTIFIER, secret("plain"))
         await it.world.store.commit([Create(ObjectKey("Secret", "shop", name), copy)])
         assert await it.code("ed", "GET", path(copy)) == 403

@@ -8,12 +8,12 @@ from pathlib import Path
 from attrs import evolve
 
 from edgek.cache import claims
-from edgek.controllers.storage import folders, placing, recovery
+from edgek.controllers.storage import folder_restore, folders, recovery
 from edgek.controllers.storage.known_copies import BACKUP
 from edgek.storage.layout import on_disk
 from edgek.storage.volumes import directories
+from edgek.storage.volumes.folder_restore import Placing
 from edgek.storage.volumes.monitor import Monitor
-from edgek.storage.volumes.placing import Placing
 from tests.simulation.storage import restores as trials
 from tests.simulation.updates.trials import power_cut
 
@@ -34,10 +34,12 @@ async def _nothing_trashed(self, folder, stale_since):
 
 
 async def _ends_what_has_begun(self, volume):
-    if not placing.has_begun(volume):
+    if not folder_restore.has_begun(volume):
         return await _run(self, volume)
     target, snapshot = folders.target_of(volume), self._context.snapshot
-    return await self._volumes.snapshots.commit(lambda: placing.end(volume, target, snapshot))
+    return await self._volumes.snapshots.commit(
+        lambda: folder_restore.end(volume, target, snapshot)
+    )
 
 
 async def _removes_stale(self, name):

@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Callable
 from contextlib import suppress
 
-from edgek.api import levels, saved, updates
+from edgek.api import levels, saved_config, updates
 from edgek.api.cluster import Member
 from edgek.api.core import Secret
 from edgek.api.pod import Pod
@@ -244,7 +244,7 @@ def changed_secret(world: UpdateWorld) -> None:
     blackout(world, machine)
     world.calm()
     expect(world.running() == good, f"{world.running()} run")
-    copies = [s for s in world.agents[0].snapshot.list(Secret) if saved.is_copy(s.key)]
+    copies = [s for s in world.agents[0].snapshot.list(Secret) if saved_config.is_copy(s.key)]
     expect(len(copies) == 1, f"{len(copies)} copies are left")
 
 

@@ -8,7 +8,7 @@ from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.behaviours.registry import explain, settled
-from edgek.controllers.partition.policy import LOST_AFTER_S
+from edgek.controllers.policies import LOST_AFTER_S
 from tests.support.clusterkit import Cluster
 from tests.support.controllerkit import Bench, deployment_yaml
 from tests.support.quotakit import claim, container, limits, pod, quota

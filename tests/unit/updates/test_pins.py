@@ -10,7 +10,7 @@ from edgek.api import digests
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.updates import PASSED, ROLLED_BACK, wanted
 from edgek.behaviours.registry import explain
-from edgek.controllers.partition.policy import SAFE_UPDATE, rollback_of
+from edgek.controllers.policies import SAFE_UPDATE, rollback_of
 from edgek.controllers.runtime.writes import edit
 from edgek.controllers.workloads import next_images
 from edgek.errors import Invalid

@@ -9,7 +9,7 @@ import yaml
 from attrs import evolve
 
 from edgek.admission.batch import Batch
-from edgek.api import saved
+from edgek.api import saved_config
 from edgek.api.codec import structure_lenient
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.kinds.certificate import ISSUED_FOR
@@ -86,7 +86,7 @@ class Site(Bench):
         return found
 
     def copies(self):
-        return [each for each in self.snapshot.list(Secret) if saved.is_copy(each.key)]
+        return [each for each in self.snapshot.list(Secret) if saved_config.is_copy(each.key)]
 
     def why(self):
         return "\n".join(explain(self.web, self.snapshot, self.now))
@@ -252,5 +252,5 @@ async def test_they_come_back_with_a_backup():
 def test_the_stored_format_is_still_read():
     workload, stored, copy = map(structure_lenient, json.loads(FIXTURE.read_text()))
     assert isinstance(stored, ConfigMap)
-    assert saved.source_of(copy) == (probation.identity(workload.template()), stored.key)
-    assert (saved.original(copy), saved.data_of(stored)) == (stored, copy.data)
+    assert saved_config.source_of(copy) == (probation.identity(workload.template()), stored.key)
+    assert (saved_config.original(copy), saved_config.data_of(stored)) == (stored, copy.data)

@@ -10,7 +10,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import ContainerState, ContainerStateRunning, ContainerStatus, Pod
 from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.partition import failover
-from edgek.controllers.partition.policy import away_message
+from edgek.controllers.policies import away_message
 from edgek.errors import Forbidden
 from edgek.store.api import Delete, PutStatus
 from tests.support.controllerkit import Bench

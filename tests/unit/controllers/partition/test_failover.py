@@ -12,10 +12,10 @@ from edgek.api.podspec import state as podstate
 from edgek.api.policies import WorkloadPolicy
 from edgek.behaviours import registry as behaviours
 from edgek.cache.node_liveness import BACK_S, Away, Back, NodeLiveness
+from edgek.controllers import policies as partition
 from edgek.controllers.networking.endpoints import serving_pods
-from edgek.controllers.partition import policy as partition
 from edgek.controllers.partition.lease_slots import identity
-from edgek.controllers.partition.policy import LOST_AFTER_S, is_lost, stop_in_s
+from edgek.controllers.policies import LOST_AFTER_S, is_lost, stop_in_s
 from edgek.controllers.workloads.creator_grace import CREATOR_GRACE_S, MADE_BY
 from edgek.controllers.workloads.replicaset import REPLACES, slot_of
 from edgek.explain import settled

@@ -10,10 +10,10 @@ from edgek.api.podspec import state as podstate
 from edgek.api.policies import WorkloadPolicy
 from edgek.cache.index import Index
 from edgek.cache.node_liveness import BACK_S, Away, NodeLiveness
+from edgek.controllers import policies as partition
 from edgek.controllers.partition import lease_slots
-from edgek.controllers.partition import policy as partition
 from edgek.controllers.partition.lease_slots import SLOT, identity
-from edgek.controllers.partition.policy import LOST_AFTER_S
+from edgek.controllers.policies import LOST_AFTER_S
 from edgek.controllers.workloads.replicaset import REPLACES
 from tests.support.clusterkit import Cluster
 from tests.support.controllerkit import deployment_yaml

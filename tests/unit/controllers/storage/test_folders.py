@@ -8,7 +8,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.behaviours import registry
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import folders, losses, places, placing, recovery, switch
+from edgek.controllers.storage import folder_restore, folders, losses, places, recovery, switch
 from edgek.errors import Conflict
 from tests.support.storagekit import (
     claim,
@@ -55,12 +55,12 @@ def test_a_restore_ends_with_the_same_volume_and_nothing_uses_the_folder_meanwhi
     assert folders.target_of(new) == "/srv/disk"
     assert not folders.why_unfinished(volume(bench), bench.snapshot)
 
-    bench.commit(*placing.begin(new, bench.snapshot, trashed=True))
+    bench.commit(*folder_restore.begin(new, bench.snapshot, trashed=True))
     assert "has not ended" in folders.why_unfinished(volume(bench), bench.snapshot)
     with pytest.raises(Conflict, match="has not ended"):
         switch.reinstate(volume(bench), bench.snapshot, None)
 
-    bench.commit(*placing.end(bound(bench), "/srv/disk", bench.snapshot))
+    bench.commit(*folder_restore.end(bound(bench), "/srv/disk", bench.snapshot))
     assert (bound(bench).key.name, bound(bench).epoch()) == ("disk", 3)
     assert not folders.why_unfinished(volume(bench), bench.snapshot)
 
@@ -97,7 +97,7 @@ def moved_home(bench):
 def test_a_move_home_reports_what_was_changed_in_the_stale_folder(written_at, spans):
     bench = site()
     new = moved_home(bench)
-    bench.commit(*placing.begin(new, bench.snapshot, trashed=True, written_at=written_at))
+    bench.commit(*folder_restore.begin(new, bench.snapshot, trashed=True, written_at=written_at))
     found = [(loss.since, loss.until, loss.copy) for loss in losses.of(claim(bench))]
     assert found == [(*span, "disk-e1-replaced") for span in spans]
 
@@ -143,7 +143,7 @@ def test_a_loss_names_no_copy_if_the_folder_was_gone():
     bench = site()
     new = switch.successor(bound(bench), "n1", bench.snapshot)
     bench.commit(*switch.switch([new], bench.snapshot, keep=True, gap=losses.Gap("x", 5, 9)))
-    bench.commit(*placing.begin(bound(bench), bench.snapshot, trashed=False))
+    bench.commit(*folder_restore.begin(bound(bench), bench.snapshot, trashed=False))
     assert [loss.copy for loss in losses.of(claim(bench))] == [""]
 
 

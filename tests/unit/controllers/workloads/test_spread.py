@@ -10,7 +10,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.policies import PodDisruptionBudget
 from edgek.api.workload import MOVED_FROM
 from edgek.cache.node_liveness import BACK_S
-from edgek.controllers.partition.policy import LOST_AFTER_S
+from edgek.controllers.policies import LOST_AFTER_S
 from edgek.controllers.workloads.moves import STABLE_S
 from edgek.controllers.workloads.placement_rules import broken_rule
 from edgek.controllers.workloads.surplus import RETURN_S

@@ -19,8 +19,8 @@ from edgek.api.machinery import times
 from edgek.cache import claims
 from edgek.classes import asdict
 from edgek.controllers.runtime.writes import with_annotations
-from edgek.controllers.storage import folders, placing, project_files
-from edgek.controllers.storage.placing import Findings
+from edgek.controllers.storage import folder_restore, folders, project_files
+from edgek.controllers.storage.folder_restore import Findings
 from edgek.controllers.storage.project_files import Scope
 from edgek.errors import Conflict, EdgekError, Unavailable
 from edgek.mounts.folders import command, to_grant
@@ -121,12 +121,12 @@ class Placing:
         def begin(trashed: bool, written_at: float, found: Findings) -> Sequence[Write]:
             if latest().metadata.annotations.get(pv.INTO_FOLDER) != path:
                 raise Conflict("its folder was changed meanwhile")
-            return placing.begin(
+            return folder_restore.begin(
                 latest(), snapshot, trashed=trashed, written_at=written_at, found=found
             )
 
         await volumes.wait_stopped(volume)
-        has_begun, is_moved = placing.has_begun(volume), folders.is_moved(volume)
+        has_begun, is_moved = folder_restore.has_begun(volume), folders.is_moved(volume)
         await self._check_disk(volume, path, used)
         folder, claim = await volumes.as_pods_see(path), claims.claim_named_by(volume, snapshot)
         scope = await self._scope(volume, path, parts, source, is_rewind=folders.is_rewind(volume))
@@ -161,7 +161,7 @@ class Placing:
             since=times.to_epoch(made) if made else 0,
             **asdict(scope),
         )
-        await self._snapshots.commit(lambda: placing.end(latest(), target, snapshot))
+        await self._snapshots.commit(lambda: folder_restore.end(latest(), target, snapshot))
         note = folders.placed_note(volume, snapshot)
         if claim and note:
             self._context.emit(claim, "Normal", "FilesDiffered", note)
@@ -223,7 +223,7 @@ class Placing:
             return Findings()
         with _advising_grant(volume, path):
             found: Differences = await query(
-                "compare", part=saved.only(), since=placing.left_at(saved), own=scope.own
+                "compare", part=saved.only(), since=folder_restore.left_at(saved), own=scope.own
             )
         note = ""
         if names := listed(found["replaced"]):
