@@ -115,7 +115,8 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
             f"bound to volume {volume.key.name}{where}",
             warnings=tuple(
                 Caution(
-                    f"its folder {each.data_path()} on node {each.node()} is stale: pods do not use it",
+                    f"its folder {each.data_path()} on node {each.node()} is stale: "
+                    "pods do not use it",
                     _how_to_return(volume, each, snapshot),
                 )
                 for each in left

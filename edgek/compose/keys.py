@@ -186,9 +186,8 @@ _SERVICE = _keys(
             "a pod has its own namespaces; for more shared memory, set `shm_size`"
         ),
         "cpu_count cpu_percent cpu_shares cpu_quota cpu_period cpu_rt_period cpu_rt_runtime cpuset "
-        "mem_swappiness memswap_limit oom_kill_disable oom_score_adj blkio_config storage_opt": Unused(
-            "limit a service with `cpus` and `mem_limit`"
-        ),
+        "mem_swappiness memswap_limit oom_kill_disable oom_score_adj "
+        "blkio_config storage_opt": Unused("limit a service with `cpus` and `mem_limit`"),
         "device_cgroup_rules": Unused("list each device in `devices`"),
         "annotations attach develop pull_refresh_after": Unused("it is for Docker's own tools"),
         "extends": _FLATTEN,

@@ -33,7 +33,8 @@ _CAUSES: tuple[tuple[str, type[EdgekError], str, str], ...] = (
         r"Permission denied \(|Too many authentication failures",
         Refused,
         "the server refuses the login",
-        "the Secret's key identity needs a private key, without a passphrase, that the server knows",
+        "the Secret's key identity needs a private key, without a passphrase, "
+        "that the server knows",
     ),
     (
         "Authentication failed|could not read (Username|Password)|(returned error:|HTTP) 40[13]",

@@ -1,7 +1,7 @@
 """Looks up ConfigMaps and Secrets for one pod, and pins the immutable ones.
 
 As in Kubernetes, a pod keeps an immutable object's contents for its lifetime, even if the object is
-deleted and created again. A saved copy (`api/saved_config.py`) takes the place of the stored object.
+deleted and created again. A saved copy (`api/saved_config.py`) replaces the stored object.
 """
 
 from __future__ import annotations

@@ -160,7 +160,7 @@ def _save(workload: Workload, due: list[ObjectKey], snapshot: Snapshot) -> Itera
 
 
 def _copy(old: Secret, template: str, key: ObjectKey, snapshot: Snapshot) -> Secret:
-    stored = cast("saved.Values", snapshot.find(key))
+    stored = cast("saved_config.Values", snapshot.find(key))
     marked: Secret = with_annotations(
         old, {saved_config.RECORD: saved_config.record_of(template, key, stored)}
     )

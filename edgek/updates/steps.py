@@ -109,8 +109,8 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
         return Step(
             Do.WAIT,
             why=(
-                "it would get the changed ConfigMap or Secret too, and no rollback would protect its "
-                f"data; correct the value, or try it again: {command('rollout retry', top.key)}"
+                "it would get the changed ConfigMap or Secret too, and no rollback would protect "
+                f"its data; correct the value, or try it again: {command('rollout retry', top.key)}"
             ),
         )
     if snapshots.guarded(top, snapshot) and (step := _to_take(pod, top, update, items, foreign)):

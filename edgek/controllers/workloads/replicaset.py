@@ -11,8 +11,8 @@ can never run. Only the first eviction in a row is replaced at once, because it 
 and later ones to the pod.
 
 A pod on an unreachable node is a replica that is not ready. Once it is lost
-(`controllers/policies.py`), it is no longer a replica. Its object stays, and its replacement gets a new
-slot and records which pod it replaces. If the node returns, the replacement is surplus once
+(`controllers/policies.py`), it is no longer a replica. Its object stays, and its replacement gets a
+new slot and records which pod it replaces. If the node returns, the replacement is surplus once
 that pod is available (`surplus.py`). No pod is surplus just after a node returns, because its
 statuses are stale. Nor is a pod that another node has just created, because that node might create
 it again. Pods that break a `DoNotSchedule` constraint are moved (`placement_rules.py`).

@@ -63,7 +63,8 @@ _CAUSES = (
     ),
     (
         "Damaged",
-        "contains errors|damaged|ciphertext|decrypting|invalid data|does not (match|exist)|not found",
+        "contains errors|damaged|ciphertext|decrypting|invalid data"
+        "|does not (match|exist)|not found",
         "is damaged; repair it as `edgek help offsite` says, or use a new repository",
     ),
 )

@@ -48,8 +48,9 @@ class BootGate:
                 found = evolve(
                     found,
                     unheard=(
-                        f"the replica of the claim {name} may have been promoted while this node was "
-                        f"not using it; waiting to hear from {', '.join(sorted(self._holders(key)))} "
+                        f"the replica of the claim {name} may have been promoted while this node "
+                        "was not using it; waiting to hear from "
+                        f"{', '.join(sorted(self._holders(key)))} "
                         f"or a majority. If it was not, run `edgek volume resume "
                         f"{key.namespace}/{name}` on this node"
                     ),

@@ -1,4 +1,4 @@
-"""Carries out the steps of `steps.py` for the pods that ask whether they may run.
+"""Carries out the steps of `updates/steps.py` for the pods that ask whether they may run.
 
 It remembers nothing but its back-off. After a restart the pods ask again, and a step is repeated.
 """

@@ -23,7 +23,8 @@ from edgek.api.updates import FAULT_PREFIX, PASSED, RETRY, ROLLED_BACK, update_o
 from edgek.backup import admit, plan
 from edgek.behaviours.registry import explain
 from edgek.controllers.runtime.writes import put_status
-from edgek.updates import probation, saved_config, steps
+from edgek.updates import probation, steps
+from edgek.updates.saved_config import for_pod
 from tests.support.controllerkit import Bench
 from tests.support.storagekit import manifest
 from tests.unit.updates.test_restarts import policy, rest, secret, settings, web
@@ -78,9 +79,7 @@ class Site(Bench):
         """The values that its pods would start with now."""
         key, found = ObjectKey(kind, "default", name), set()
         for pod in self.live():
-            obj = saved_config.for_pod(pod, self.web, self.snapshot).get(
-                key, self.snapshot.find(key)
-            )
+            obj = for_pod(pod, self.web, self.snapshot).get(key, self.snapshot.find(key))
             text = obj and obj.data["a"]
             found.add(b64decode(text).decode() if kind == "Secret" else text)
         return found
