@@ -15,9 +15,10 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.cache import claims
-from edgek.classes import asdict
+from edgek.classes import asdict, frozen
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import folder_restore, folders, project_files
 from edgek.controllers.storage.folder_restore import Findings
@@ -36,7 +37,22 @@ from edgek.storage.volumes.directories import Directories, directory_of
 from edgek.store.api import Write
 
 
-class Placing:
+@frozen
+class _Plan:
+    """What one attempt at a restore will do to a folder."""
+
+    path: str  # the folder as its owner knows it
+    folder: str  # where its files have the owners that pods see
+    source: str  # the directory of the ordinary volume
+    claim: PersistentVolumeClaim | None
+    scope: Scope
+    saved: PersistentVolume | None  # the former volume, if its files go to the trash
+    findings: Findings
+
+
+class FolderRestore:
+    """Restores volumes into folders on this node, after a rewind, a recovery or a move."""
+
     def __init__(
         self, context: Context, volumes: Directories, copies: NodeCopies, snapshots: Snapshots
     ) -> None:
@@ -45,7 +61,9 @@ class Placing:
 
     async def prepare(self, folder: PersistentVolume, source: str) -> None:
         """Check that the folder's files can be replaced, and copy them ahead while its pods run."""
-        snapshot, path, parts = self._context.snapshot, folder.path(), [folder.only()]
+        snapshot = self._context.snapshot
+        path = folder.path()
+        parts = [folder.only()]
         claim = claims.claim_of(folder, snapshot)
         if claim and not folder.only():
             parts = folders.rewound_parts(folder, claim, snapshot)
@@ -57,13 +75,14 @@ class Placing:
             await self._copy(folder)
 
     async def carry_over(self, volume: PersistentVolume, new: PersistentVolume) -> PersistentVolume:
-        """Give the rewound successor of a volume that is away from its folder those present files
-        which a rewind in the folder would leave. Return it with a note of those that differed."""
+        """Copy into the rewound volume `new` the present files that a rewind must keep, for a
+        volume that is away from its folder. Return `new` with a note of the files that differed."""
         snapshot = self._context.snapshot
         claim = claims.claim_of(volume, snapshot)
         if claim is None or volume.is_folder() or not folders.left_by(volume, snapshot):
             return new
-        present, pattern = await self._volumes.data_of(volume), project_files.pattern(claim)
+        present = await self._volumes.data_of(volume)
+        pattern = project_files.pattern(claim)
         scope = project_files.rewound(
             folders.rewound_parts(volume, claim, snapshot),
             await self._find(pattern, present) if pattern else [],
@@ -96,89 +115,148 @@ class Placing:
             )
 
     async def run(self, volume: PersistentVolume) -> None:
-        """Raises an EdgekError with the remedies."""
+        """Restore the volume's data into its folder. Raises Unavailable with the remedies."""
         try:
-            await self._run(volume)
+            await self._restore(volume)
         except EdgekError as error:
             keep = f"edgek annotate pv {volume.key.name} {pv.INTO_FOLDER}-"
             hints = (error.hint, f"to go on with an ordinary volume instead, run `{keep}`")
             raise Unavailable(error.message, hint="; ".join(filter(None, hints))) from error
 
-    async def _run(self, volume: PersistentVolume) -> None:
-        volumes, snapshot, name = self._volumes, self._context.snapshot, volume.key.name
-        path, target = volume.metadata.annotations[pv.INTO_FOLDER], folders.target_of(volume)
-        parts, source = folders.parts_of(volume), str(await volumes.ensure(volume))
+    async def _restore(self, volume: PersistentVolume) -> None:
+        """Check the folder, save its present files, write the new ones, and switch the claim."""
+        volumes, snapshot = self._volumes, self._context.snapshot
+        path = volume.metadata.annotations[pv.INTO_FOLDER]
+        target = folders.target_of(volume)
+        source = str(await volumes.ensure(volume))
         former = folders.former_of(volume, snapshot)
         # Files are the claim's only if this node has used them for it.
         used = former if former and former.metadata.uid in volumes.state.static else None
 
-        def latest() -> PersistentVolume:
-            found = snapshot.get(PersistentVolume, "", name)
-            if found is None:
-                raise Conflict(f"the volume {name} was deleted meanwhile")
-            return found
-
-        def begin(trashed: bool, written_at: float, found: Findings) -> Sequence[Write]:
-            if latest().metadata.annotations.get(pv.INTO_FOLDER) != path:
-                raise Conflict("its folder was changed meanwhile")
-            return folder_restore.begin(
-                latest(), snapshot, trashed=trashed, written_at=written_at, found=found
-            )
-
         await volumes.wait_stopped(volume)
-        has_begun, is_moved = folder_restore.has_begun(volume), folders.is_moved(volume)
         await self._check_disk(volume, path, used)
-        folder, claim = await volumes.as_pods_see(path), claims.claim_named_by(volume, snapshot)
-        scope = await self._scope(volume, path, parts, source, is_rewind=folders.is_rewind(volume))
-        is_intact = used is not None and pv.PLACING not in used.metadata.annotations
-        saved = used if used and is_intact and await self._exists(used) else None
-        found = Findings() if has_begun else await self._compare(volume, scope, source, saved)
-        if is_moved and found.is_equal and claim and not folders.written_paths(claim, snapshot):
-            scope = Scope([])  # This needs neither room in the trash nor the right to its files.
-        unsaved = []
-        is_in_trash = used is not None and (has_begun or is_intact)
-        if not is_in_trash and (has_begun or used):  # An earlier attempt may have spared these.
-            unsaved = await self._find(project_files.USUAL_NAMES, folder)
-        replaces = has_begun or used is not None
-        await self._check_files(volume, path, scope, source, replaces=replaces, unsaved=unsaved)
-        if scope.parts and not has_begun:
-            written_at = 0.0
-            if saved:
-                if is_moved:
-                    written_at = await volumes.disks.written_at(await volumes.data_of(saved))
-                await self._trash(saved, written_at)
-                if is_moved:  # The trash keeps an edit made during the copy only as a loss.
-                    written_at = await volumes.disks.written_at(await volumes.data_of(saved))
-                    found = await self._compare(volume, scope, source, saved)
-            await self._snapshots.commit(partial(begin, saved is not None, written_at, found))
-        made = volume.metadata.creation_timestamp
-        await self._copies.run(
-            f"write {path}",
-            "put",
-            folder=folder,
-            source=source,
-            entries=self._entries(former) if former else [],
-            since=times.to_epoch(made) if made else 0,
-            **asdict(scope),
+        plan = await self._plan(volume, path, source, used)
+        await self._check_plan(volume, plan, used)
+        if plan.scope.parts and not folder_restore.has_begun(volume):
+            await self._begin(volume, plan)
+        await self._write_files(volume, plan, former)
+        await self._snapshots.commit(
+            lambda: folder_restore.end(self._latest(volume), target, snapshot)
         )
-        await self._snapshots.commit(lambda: folder_restore.end(latest(), target, snapshot))
+
         note = folders.placed_note(volume, snapshot)
-        if claim and note:
-            self._context.emit(claim, "Normal", "FilesDiffered", note)
-        if _is_replaced(volume, self._context):
-            with suppress(Unavailable):  # It then stays as an orphan.
-                await volumes.disks.change(
-                    "expire", directory_of(volume), entry=name, trashed=False
-                )
-        volumes.problems.pop(former.key.name if former else "", None)
+        if plan.claim and note:
+            self._context.emit(plan.claim, "Normal", "FilesDiffered", note)
+        await self._remove_if_replaced(volume)
+        if former:
+            volumes.problems.pop(former.key.name, None)
         volumes.recheck()
 
-    def _entries(self, folder: PersistentVolume) -> list[str]:
+    async def _plan(
+        self, volume: PersistentVolume, path: str, source: str, used: PersistentVolume | None
+    ) -> _Plan:
+        """Decide which files the restore replaces, and whether the folder goes to the trash first.
+
+        `used` is the folder's former volume, if this node has used that volume.
+        """
+        snapshot = self._context.snapshot
+        folder = await self._volumes.as_pods_see(path)
+        claim = claims.claim_named_by(volume, snapshot)
+        parts = folders.parts_of(volume)
+        scope = await self._scope(volume, path, parts, source, is_rewind=folders.is_rewind(volume))
+        saved = None
+        if used and _is_intact(used) and await self._exists(used):
+            saved = used
+        findings = Findings()
+        if not folder_restore.has_begun(volume):
+            findings = await self._compare(volume, scope, source, saved)
+        returns_unchanged = folders.is_moved(volume) and findings.is_equal
+        if returns_unchanged and claim and not folders.written_paths(claim, snapshot):
+            scope = Scope([])  # This needs neither room in the trash nor the right to its files.
+        return _Plan(path, folder, source, claim, scope, saved, findings)
+
+    async def _check_plan(
+        self, volume: PersistentVolume, plan: _Plan, used: PersistentVolume | None
+    ) -> None:
+        """Raise Unavailable if the plan cannot be carried out, or would overwrite unsaved files."""
+        has_begun = folder_restore.has_begun(volume)
+        replaces = has_begun or used is not None
+        is_in_trash = used is not None and (has_begun or _is_intact(used))
+        unsaved = []
+        if replaces and not is_in_trash:  # An earlier attempt may have spared these.
+            unsaved = await self._find(project_files.USUAL_NAMES, plan.folder)
+        await self._check_files(
+            volume, plan.path, plan.scope, plan.source, replaces=replaces, unsaved=unsaved
+        )
+
+    async def _begin(self, volume: PersistentVolume, plan: _Plan) -> None:
+        """Copy the folder's present files to the trash, and record that the restore has begun."""
+        saved = plan.saved
+        findings = plan.findings
+        written_at = 0.0
+        if saved and folders.is_moved(volume):
+            await self._trash(saved, await self._last_write_time(saved))
+            # The trash keeps an edit made during the copy only as a loss.
+            written_at = await self._last_write_time(saved)
+            findings = await self._compare(volume, plan.scope, plan.source, saved)
+        elif saved:
+            await self._trash(saved, 0.0)
+
+        def writes() -> Sequence[Write]:
+            """Return the writes that mark the restore as begun. Raises Conflict."""
+            latest = self._latest(volume)
+            if latest.metadata.annotations.get(pv.INTO_FOLDER) != plan.path:
+                raise Conflict("its folder was changed meanwhile")
+            return folder_restore.begin(
+                latest,
+                self._context.snapshot,
+                trashed=saved is not None,
+                written_at=written_at,
+                found=findings,
+            )
+
+        await self._snapshots.commit(writes)
+
+    async def _write_files(
+        self, volume: PersistentVolume, plan: _Plan, former: PersistentVolume | None
+    ) -> None:
+        """Replace the folder's files in the plan's scope with those of the volume."""
+        created = volume.metadata.creation_timestamp
+        await self._copies.run(
+            f"write {plan.path}",
+            "put",
+            folder=plan.folder,
+            source=plan.source,
+            entries=self._trash_paths(former) if former else [],
+            since=times.to_epoch(created) if created else 0,
+            **asdict(plan.scope),
+        )
+
+    async def _remove_if_replaced(self, volume: PersistentVolume) -> None:
+        """Give up the ordinary volume's directory if its claim now has the data in a folder."""
+        if _is_replaced(volume, self._context):
+            with suppress(Unavailable):  # The directory then stays as an orphan.
+                await self._volumes.disks.change(
+                    "expire", directory_of(volume), entry=volume.key.name, trashed=False
+                )
+
+    def _latest(self, volume: PersistentVolume) -> PersistentVolume:
+        """Return the volume's current version. Raises Conflict if it has been deleted."""
+        latest = self._context.snapshot.get(PersistentVolume, "", volume.key.name)
+        if latest is None:
+            raise Conflict(f"the volume {volume.key.name} was deleted meanwhile")
+        return latest
+
+    async def _last_write_time(self, folder: PersistentVolume) -> float:
+        return await self._volumes.disks.written_at(await self._volumes.data_of(folder))
+
+    def _trash_paths(self, folder: PersistentVolume) -> list[str]:
         """Return the paths at which this node's trash may have the folder's replaced files."""
         local = (path for path, is_shared in self._volumes.directories().items() if not is_shared)
         return [f"{path}/{TRASH}/{folders.entry_name(folder)}" for path in local]
 
     async def _find(self, pattern: str, *directories: str) -> list[str]:
+        """Return the names of the files in the directories that match the pattern."""
         names: list[str] = await self._copies.query(
             "list the folder", "find", directories=directories, pattern=pattern
         )
@@ -193,6 +271,7 @@ class Placing:
         *,
         is_rewind: bool,
     ) -> Scope:
+        """Return which parts of the folder are restored, and which files are the project's own."""
         snapshot = self._context.snapshot
         claim = claims.claim_named_by(volume, snapshot)
         # If the claim was deleted meanwhile, any folder may be the root of a project.
@@ -222,11 +301,11 @@ class Placing:
         if saved is None or folders.is_rewind(volume):
             return Findings()
         with _advising_grant(volume, path):
-            found: Differences = await query(
+            differences: Differences = await query(
                 "compare", part=saved.only(), since=folder_restore.left_at(saved), own=scope.own
             )
         note = ""
-        if names := listed(found["replaced"]):
+        if names := listed(differences["replaced"]):
             note = (
                 f"Files in {path} that differed went to the trash of node {saved.node()}, "
                 f"in the entry {folders.entry_name(saved)}: {names}."
@@ -235,24 +314,29 @@ class Placing:
             return Findings(note=note)
         return Findings(
             note=note,
-            edited=listed(found["edited"]),
-            edited_at=found["edited_at"],
-            is_equal=found["is_equal"],
+            edited=listed(differences["edited"]),
+            edited_at=differences["edited_at"],
+            is_equal=differences["is_equal"],
         )
 
     async def _check_disk(
         self, volume: PersistentVolume, path: str, used: PersistentVolume | None
     ) -> None:
-        volumes, grant = self._volumes, _grant_hint(volume, path)
+        """Raise Unavailable if the folder's disk is unusable, read-only or not mounted."""
+        volumes = self._volumes
+        grant = _grant_hint(volume, path)
         try:
-            found = await volumes.disks.inspect(volumes.reach(path))
+            inspection = await volumes.disks.inspect(volumes.reach(path))
         except Unavailable as error:
             is_denied = error.message.endswith("Permission denied")
             raise Unavailable(error.message, hint=grant if is_denied else "") from error
         point = volumes.state.static[used.metadata.uid or ""]["mount"] if used else None
-        if problem := checks.disk(found) or (found.read_only and checks.writing(found)):
+        problem = checks.disk(inspection)
+        if not problem and inspection.read_only:
+            problem = checks.writing(inspection)
+        if problem:
             raise Unavailable(problem)
-        if point is not None and not mounts.is_mounted(found.tables.host, point):
+        if point is not None and not mounts.is_mounted(inspection.tables.host, point):
             raise Unavailable(f"the disk of {path} is not mounted at {point}", hint="mount it")
 
     async def _check_files(
@@ -265,6 +349,7 @@ class Placing:
         replaces: bool,
         unsaved: Sequence[str] = (),
     ) -> None:
+        """Raise Unavailable unless the files of `source` can safely be put into the folder."""
         with _advising_grant(volume, path):
             await self._copies.run(
                 f"restore into {Path(path, *scope.parts) if len(scope.parts) == 1 else path}",
@@ -280,7 +365,8 @@ class Placing:
     async def _trash(self, folder: PersistentVolume, stale_since: float) -> None:
         """Put a copy of the folder into the trash. It stays there until it is dismissed, but that
         of a stale folder only if a loss names it."""
-        volumes, name = self._volumes, _copy_name(folder)
+        volumes = self._volumes
+        name = _copy_name(folder)
         async with self._snapshots.temporary(name):
             if not await self._copy(folder):
                 hint = "stop what else uses it, such as a container of Docker's"
@@ -290,19 +376,30 @@ class Placing:
             await self._copies.discard(name, volumes.record(folder), entry)
 
     async def _copy(self, folder: PersistentVolume) -> bool:
-        """Return whether nothing changed meanwhile."""
-        volumes, me, name = self._volumes, self._context.config.node_name, _copy_name(folder)
+        """Make or renew the local copy of the folder that will go to the trash. Return whether no
+        file changed meanwhile."""
+        volumes = self._volumes
+        me = self._context.config.node_name
+        name = _copy_name(folder)
         if all(copy.name != name for copy in await self._copies.list()):
-            data, what = Path(await volumes.data_of(folder)), "keep the folder's present files"
+            data = Path(await volumes.data_of(folder))
+            what = "keep the folder's present files"
             await room.require(volumes, volumes.directory_for(folder), data, what, trashes=True)
         return (await self._copies.send(folder, me, name, pause=nullcontext)).atomic
 
     async def _exists(self, folder: PersistentVolume) -> bool:
-        found = await self._volumes.disks.inspect(self._volumes.reach(folder.data_path()))
-        return found.mode is not None
+        """Return whether the folder's directory, or its one file, exists on the disk."""
+        inspection = await self._volumes.disks.inspect(self._volumes.reach(folder.data_path()))
+        return inspection.mode is not None
+
+
+def _is_intact(folder: PersistentVolume) -> bool:
+    """Return whether no restore has begun to overwrite the folder."""
+    return pv.PLACING not in folder.metadata.annotations
 
 
 def _grant_hint(volume: PersistentVolume, path: str) -> str:
+    """Return the advice to run the command that gives edgek access to the folder."""
     return f"run `{command(to_grant(volume, Path(path)), keep_owners=True)}`"
 
 
@@ -317,7 +414,7 @@ def _advising_grant(volume: PersistentVolume, path: str) -> Iterator[None]:
 
 
 def _is_replaced(volume: PersistentVolume, context: Context) -> bool:
-    """Return whether `placing.end` has given the claim a folder with the volume's data."""
+    """Return whether `folder_restore.end` has given the claim a folder with the volume's data."""
     claim = claims.claim_named_by(volume, context.snapshot)
     bound = claims.volume_of(claim, context.snapshot) if claim else None
     moved = bound.metadata.annotations.get(pv.MOVED) if bound and bound.is_folder() else ""
@@ -325,4 +422,5 @@ def _is_replaced(volume: PersistentVolume, context: Context) -> bool:
 
 
 def _copy_name(folder: PersistentVolume) -> str:
+    """Return the name of the copy that saves the folder's files before a restore."""
     return f"replaced-{folder.claim_uid()}-{folder.epoch()}"

@@ -20,7 +20,7 @@ from edgek.storage.volumes.directories import Directories, directory_of
 if TYPE_CHECKING:
     from edgek.storage.copies.node import NodeCopies
     from edgek.storage.copies.snapshots import Snapshots
-    from edgek.storage.volumes.folder_restore import Placing
+    from edgek.storage.volumes.folder_restore import FolderRestore
 
 
 class NodeVolumes(Directories):
@@ -43,10 +43,10 @@ class NodeVolumes(Directories):
         )
 
     @cached_property
-    def placing(self) -> Placing:
-        from edgek.storage.volumes.folder_restore import Placing
+    def placing(self) -> FolderRestore:
+        from edgek.storage.volumes.folder_restore import FolderRestore
 
-        return Placing(self._context, self, self.copies, self.snapshots)
+        return FolderRestore(self._context, self, self.copies, self.snapshots)
 
     async def trash(self) -> list[Entry]:
         """List the trash, oldest first. Disks that are missing are left out."""

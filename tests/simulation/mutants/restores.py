@@ -12,12 +12,12 @@ from edgek.controllers.storage import folder_restore, folders, recovery
 from edgek.controllers.storage.known_copies import BACKUP
 from edgek.storage.layout import on_disk
 from edgek.storage.volumes import directories
-from edgek.storage.volumes.folder_restore import Placing
+from edgek.storage.volumes.folder_restore import FolderRestore
 from edgek.storage.volumes.monitor import Monitor
 from tests.simulation.storage import restores as trials
 from tests.simulation.updates.trials import power_cut
 
-_gap, _run, _check_static = recovery.gap, Placing.run, Monitor._check_static
+_gap, _run, _check_static = recovery.gap, FolderRestore.run, Monitor._check_static
 
 
 def _no_gap_for_a_backup(claim, copy, snapshot, now):
@@ -59,11 +59,11 @@ BUGS = {
         ("kept", "folder", trials.back_after_a_failover, trials.nothing),
     ),
     "a restore in place keeps nothing of the folder": (
-        ((Placing, "_trash", _nothing_trashed),),
+        ((FolderRestore, "_trash", _nothing_trashed),),
         ("last copy", "folder", trials.from_a_snapshot),
     ),
     "a restore in place counts as done after a power cut": (
-        ((Placing, "run", _ends_what_has_begun),),
+        ((FolderRestore, "run", _ends_what_has_begun),),
         ("half", "folder", trials.from_a_snapshot, power_cut, trials.WRITING),
     ),
     "a new claim starts on a half-restored folder": (
