@@ -1,0 +1,155 @@
+"""The format of the record of a Compose project's own files: one Secret in kube-system.
+
+Its key `record` has a JSON object. The key `file-N` has the bytes of entry N of that object's
+`files`. `compose/own_files.py` collects a record, and `admission/project_records.py` writes it.
+"""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode, b64encode
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from edgek.api import records
+from edgek.api.meta import ObjectKey
+from edgek.classes import field, frozen
+
+if TYPE_CHECKING:
+    from edgek.api.meta import Object
+    from edgek.document import Doc
+
+VERSION = 1
+LEVEL = 5  # No record is written until every member has this feature level.
+NAMESPACE = "kube-system"
+NAME_PREFIX = "edgek-project-files-"
+MARK = f"{records.PREFIX}project-files"  # No version lets a client write this annotation.
+FILES_BYTES_MAX = 256 << 10  # of all files of one project
+DATA_BYTES_MAX = 512 << 10  # of the Secret's data, in base64
+
+# Why a file is left out.
+TOO_LARGE = "TooLarge"
+OUTSIDE = "OutsideFolder"
+UNREADABLE = "Unreadable"
+IN_OBJECT = "InObject"  # a `secrets` or `configs` file, which a Secret or ConfigMap already has
+
+
+@frozen
+class ProjectRecord:
+    """What one apply read. Paths inside the project's folder are relative to that folder."""
+
+    project: str  # its namespace
+    folder: str  # without links; "" if it came from git or from a stream
+    files: Mapping[str, bytes] = field(repr=False)
+    left_out: Mapping[str, str]  # the reason for each path
+    root_names: tuple[str, ...]  # the own files at the top of the folder, recorded or left out
+    options: Mapping[str, tuple[str, ...]]  # by the name of the flag of `edgek apply`
+    variables: Mapping[str, str] = field(repr=False)  # of the environment, if the files use them
+    author: str = ""
+    by_administrator: bool = False
+
+
+def key_of(project: str) -> ObjectKey:
+    return ObjectKey("Secret", NAMESPACE, NAME_PREFIX + project)
+
+
+def is_record(key: ObjectKey) -> bool:
+    """Return whether the key is reserved for the record of a project."""
+    return key.kind == "Secret" and key.namespace == NAMESPACE and key.name.startswith(NAME_PREFIX)
+
+
+def read(secret: Object | None) -> ProjectRecord | None:
+    """Return the record in a Secret, or None unless an agent wrote it in this format."""
+    if secret is None or MARK not in secret.metadata.annotations:
+        return None
+    try:
+        record = decode(getattr(secret, "data", None))
+    except ValueError:
+        return None
+    return record if key_of(record.project) == secret.key else None
+
+
+def document(record: ProjectRecord) -> Doc:
+    """Return the Secret that stores a record."""
+    metadata = {
+        "name": key_of(record.project).name,
+        "namespace": NAMESPACE,
+        "annotations": {MARK: record.project},
+    }
+    return {
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": metadata,
+        "type": "Opaque",
+        "data": encode(record),
+    }
+
+
+def encode(record: ProjectRecord) -> dict[str, str]:
+    """Return a record as the data of a Secret. A command sends it to the agent in this form too."""
+    paths = sorted(record.files)
+    index = {
+        "version": VERSION,
+        "project": record.project,
+        "folder": record.folder,
+        "author": record.author,
+        "byAdministrator": record.by_administrator,
+        "files": paths,
+        "leftOut": dict(record.left_out),
+        "rootNames": record.root_names,
+        "options": dict(record.options),
+        "variables": dict(record.variables),
+    }
+    data = {f"file-{number}": record.files[path] for number, path in enumerate(paths)}
+    data["record"] = json.dumps(index, indent=1, sort_keys=True).encode() + b"\n"
+    return {key: b64encode(value).decode() for key, value in data.items()}
+
+
+def decode(data: Any) -> ProjectRecord:
+    """Return the record in a Secret's data. Raises ValueError, which never quotes the data."""
+    try:
+        index = json.loads(b64decode(data["record"], validate=True))
+        record = _from_index(index, data) if index["version"] == VERSION else None
+    except (AttributeError, KeyError, RecursionError, TypeError, ValueError):
+        raise ValueError("the record is malformed") from None
+    if record is None:
+        raise ValueError(f"the record's format is not version {VERSION}")
+    if not all(map(_is_inside, (*record.files, *record.root_names))):
+        raise ValueError("the record has a path that is not inside the project's folder")
+    return record
+
+
+def _from_index(index: Doc, data: Mapping[str, str]) -> ProjectRecord:
+    """Build a record from its JSON object and its files, and check the type of each value."""
+    files = {
+        path: b64decode(data[f"file-{number}"], validate=True)
+        for number, path in enumerate(_require_strings(index["files"]))
+    }
+    return ProjectRecord(
+        project=_require_string(index["project"]),
+        folder=_require_string(index["folder"]),
+        files=files,
+        left_out={path: _require_string(why) for path, why in index["leftOut"].items()},
+        root_names=_require_strings(index["rootNames"]),
+        options={flag: _require_strings(values) for flag, values in index["options"].items()},
+        variables={name: _require_string(value) for name, value in index["variables"].items()},
+        author=_require_string(index["author"]),
+        by_administrator=index["byAdministrator"] is True,
+    )
+
+
+def _require_string(value: object) -> str:
+    if not isinstance(value, str):
+        raise TypeError("expected a string")
+    return value
+
+
+def _require_strings(values: object) -> tuple[str, ...]:
+    if not isinstance(values, list):
+        raise TypeError("expected a list")
+    return tuple(map(_require_string, values))
+
+
+def _is_inside(path: str) -> bool:
+    """Return whether a path is relative, normalized, and stays below its folder."""
+    return "\0" not in path and not {"", ".", ".."} & set(path.split("/"))
