@@ -1,4 +1,4 @@
-"""What offers add to verdicts. A warning is one for all workloads of a project."""
+"""What offers add to verdicts. A warning is one for all workloads of a policy."""
 
 from __future__ import annotations
 
@@ -11,15 +11,16 @@ from edgek.api.updates import as_run
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.explain.settled import Caution, Settled
-from edgek.updates import followed_tags, start_update
+from edgek.projects.project import Project
+from edgek.updates import followed_tags
 
 
 def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled:
     warnings = []
-    for key, project in followed_tags.projects(snapshot, workload.key.namespace).items():
+    for key, followers in followed_tags.by_policy(snapshot, workload.key.namespace).items():
         waiting = [
             (member.key, image, offer)
-            for member, rule in project
+            for member, rule in followers
             for image, offer in offers.of(member).items()
             if rule.follow == TELL or (offer.refusal and not offer.state)
         ]
@@ -30,7 +31,7 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
                 text += f"; not taken unattended: {why}"
             warnings.append(Caution(text, f"run `edgek update {names}{namespace_flag(key)}`", key))
         failed = [
-            (w.key, *it) for w, _ in project for it in offers.known(w).items() if it[1].problem
+            (w.key, *it) for w, _ in followers for it in offers.known(w).items() if it[1].problem
         ]
         if any(member == workload.key for member, _, _ in failed):
             problems = "; ".join(sorted({f"{image}: {it.problem}" for _, image, it in failed}))
@@ -44,7 +45,7 @@ def undone(workload: Workload, snapshot: Snapshot) -> str:
     """Name the images of its project that were rolled back."""
     return followed_tags.listed(
         (image, offer)
-        for member in start_update.project_of(workload, snapshot)
+        for member in Project(workload.key.namespace, snapshot).affected_by_update(workload)
         for image, offer in offers.known(member).items()
         if digests.of(member).get(image) == offer.digest
         if offer.digest not in as_run(member).template().metadata.annotations.get(digests.STAMP, "")

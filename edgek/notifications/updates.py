@@ -14,8 +14,8 @@ NEWS_S = 3000.0  # This is shorter than a Notifier remembers what it has sent.
 
 
 def news(snapshot: Snapshot, now: float) -> Iterator[Cause]:
-    for key, project in followed_tags.projects(snapshot).items():
-        entries = (entry for workload, _ in project for entry in offers.known(workload).items())
+    for key, followers in followed_tags.by_policy(snapshot).items():
+        entries = (entry for workload, _ in followers for entry in offers.known(workload).items())
         done = [
             it
             for it in entries

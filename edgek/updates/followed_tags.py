@@ -1,8 +1,9 @@
-"""Which workloads follow their tags, and which of them make one project. The functions are pure."""
+"""Finds the workloads that follow their tags, and records their offers. The functions are pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from edgek.api import offers
 from edgek.api.kinds.workloadpolicy import PIN, PolicyImages
@@ -13,22 +14,30 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.projects.project import group_policy, updatable
 from edgek.store.api import Write
-from edgek.updates import start_update
-
-Project = list[tuple[Workload, PolicyImages]]
 
 
-def projects(snapshot: Snapshot, namespace: str | None = None) -> dict[ObjectKey, Project]:
-    """Return those with Tell or Apply, by their policy with `together`, or else with `images`."""
-    found: dict[ObjectKey, Project] = {}
-    for workload in sorted(start_update.candidates(snapshot, namespace), key=lambda w: w.key):
+class Follower(NamedTuple):
+    """A workload whose tags are checked on a schedule, and the rule that asks for that."""
+
+    workload: Workload
+    rule: PolicyImages
+
+
+def by_policy(snapshot: Snapshot, project: str | None = None) -> dict[ObjectKey, list[Follower]]:
+    """Return the workloads with `follow: Tell` or `Apply`, of one project or of all, by policy.
+
+    The key is the policy of the workload's group, or else its policy with `images`. The workloads
+    of one key take their images in one commit, and share their Events and warnings.
+    """
+    followers: dict[ObjectKey, list[Follower]] = {}
+    for workload in sorted(updatable(snapshot, project), key=lambda w: w.key):
         policy = policy_for(workload, "images", snapshot)
-        if policy and (rule := policy.spec.images) and rule.follow != PIN:
-            group = policy_for(workload, "together", snapshot)
-            key = group.key if group and group.spec.together else policy.key
-            found.setdefault(key, []).append((workload, rule))
-    return found
+        if policy and policy.spec.images and policy.spec.images.follow != PIN:
+            key = group_policy(workload, snapshot) or policy.key
+            followers.setdefault(key, []).append(Follower(workload, policy.spec.images))
+    return followers
 
 
 def record(workload: Workload, changes: Mapping[str, Offer], node: str) -> tuple[Write, ...]:

@@ -22,9 +22,10 @@ from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Notice, Result
+from edgek.projects.project import updatable
 from edgek.store.api import Write
 from edgek.updates import followed_tags, probation, start_update
-from edgek.updates.followed_tags import Project
+from edgek.updates.followed_tags import Follower
 from edgek.util.backoff import backoff_s
 
 SPREAD_S = 900.0  # A cluster's checks are late by a fixed part of this.
@@ -48,7 +49,7 @@ class Rounds:
 
     def due(self, snapshot: Snapshot, now: float) -> list[Workload]:
         """Return the workloads that this node must check now. Call `checked` afterwards."""
-        projects = followed_tags.projects(snapshot)
+        projects = followed_tags.by_policy(snapshot)
         followed = [each for project in projects.values() for each in project]
         leads, old, found = _leads(projects, snapshot), self._due, []
         times = {rule: self._next(rule, now) for rule in {rule for _, rule in followed}}
@@ -84,7 +85,7 @@ class Rounds:
 
     def act(self, snapshot: Snapshot, now: float) -> Result:
         """Return one commit: what became of an update, or else the beginning of the next one."""
-        projects, is_busy = followed_tags.projects(snapshot), self._is_busy(snapshot, now)
+        projects, is_busy = followed_tags.by_policy(snapshot), self._is_busy(snapshot, now)
         if not _leads(projects, snapshot):
             return DONE
         for key, project in projects.items():
@@ -98,7 +99,7 @@ class Rounds:
                 self._confirmed -= keys
         return DONE
 
-    def _take(self, project: Project, snapshot: Snapshot, now: float) -> Result:
+    def _take(self, project: list[Follower], snapshot: Snapshot, now: float) -> Result:
         """A digest that was taken once is not taken again, also after a person has undone it."""
         due: dict[ObjectKey, dict[str, Offer]] = {}
         for workload, rule in project:
@@ -123,7 +124,7 @@ class Rounds:
 
     def _is_busy(self, snapshot: Snapshot, now: float) -> bool:
         old, self._busy = self._busy, {}
-        for workload in filter(digests.is_taken, start_update.candidates(snapshot, None)):
+        for workload in filter(digests.is_taken, updatable(snapshot)):
             if start_update.under_way(workload, snapshot):
                 rule = probation.rule_of(workload, snapshot)
                 limit_s = STUCK_S + (rule.probation.seconds if rule and rule.probation else 0)
@@ -145,7 +146,9 @@ def _leads(projects: Iterable[ObjectKey], snapshot: Snapshot) -> bool:
     return first is not None and snapshot.owns(first)
 
 
-def _outcome(policy: Object | None, project: Project, snapshot: Snapshot, node: str) -> Result:
+def _outcome(
+    policy: Object | None, project: list[Follower], snapshot: Snapshot, node: str
+) -> Result:
     """Record that offers were taken, and how that ended once it has for the whole project."""
     writes, faults, ended = list[Write](), set[str](), list[tuple[str, Offer]]()
     for workload, _ in project:

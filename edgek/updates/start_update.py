@@ -5,7 +5,7 @@ Only the record of digests is written. The controllers do the rest, as for any n
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from edgek.api import digests, levels, offers
 from edgek.api.advice import command
@@ -16,15 +16,14 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.workloadpolicy import KEEP
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec import state as podstate
-from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.updates import update_of
-from edgek.api.workload import WORKLOADS, Workload
+from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import field, frozen
-from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.types import Notice
 from edgek.controllers.runtime.writes import edit
 from edgek.controllers.workloads import snapshots
+from edgek.projects.project import Project, group_policy
 from edgek.store.api import Write
 from edgek.updates import groups, migrations, probation
 
@@ -56,7 +55,7 @@ def take(
         due = {i: it for i, it in offers.of(workload, failed=named).items() if is_due(it)}
         if not due:
             continue
-        for other in project_of(workload, snapshot):
+        for other in Project(workload.key.namespace, snapshot).affected_by_update(workload):
             if state := under_way(other, snapshot):
                 why = command("why", other.key)
                 return Taking(refusal=f"another update is under way ({state}); see `{why}`")
@@ -69,23 +68,6 @@ def take(
         notices.append(Notice(workload, "Normal", "Updating", f"Updating {what}"))
     refusal = "" if writes else "; ".join(f"{key}: {why}" for key, why in skipped.items())
     return Taking(tuple(writes), tuple(notices), refusal, skipped)
-
-
-def candidates(snapshot: Snapshot, namespace: str | None) -> Iterator[Workload]:
-    """Yield the workloads that can be updated."""
-    for cls in (cls for cls in WORKLOADS.values() if cls.REVISIONED):
-        yield from (w for w in snapshot.list(cls, namespace) if not w.metadata.deletion_timestamp)
-
-
-def project_of(workload: Workload, snapshot: Snapshot) -> list[Workload]:
-    """Return the workload and all others of its Compose project or its group."""
-
-    def ties(each: Workload) -> set[ObjectKey | str | None]:
-        project = each.metadata.labels.get(COMPOSE_PROJECT)
-        return {each.key, _group(each, snapshot), project} - {None}
-
-    own = ties(workload)
-    return [each for each in candidates(snapshot, workload.key.namespace) if own & ties(each)]
 
 
 def under_way(workload: Workload, snapshot: Snapshot) -> str:
@@ -120,7 +102,7 @@ def hindrance(workload: Workload, snapshot: Snapshot) -> str:
     new, update = digests.taken(workload, {}, ""), update_of(workload)
     if (rule := probation.rule_of(new, snapshot)) is None:
         return "its update strategy is OnDelete, so nothing could undo the update"
-    if not probation.has_claims(workload) or rule.data == KEEP or _group(workload, snapshot):
+    if not probation.has_claims(workload) or rule.data == KEEP or group_policy(workload, snapshot):
         return ""  # A group checks its data itself, and waits if it could not restore it.
     waive = "to update it without a snapshot, give it a policy with `rollback: {data: Keep}`"
     if not snapshots.restoring(new, snapshot):
@@ -134,12 +116,7 @@ def hindrance(workload: Workload, snapshot: Snapshot) -> str:
 def _migration(workload: Workload, snapshot: Snapshot) -> str:
     """Return the name of a migration that no group would run again, or ""."""
     for job in snapshot.list(Job, workload.key.namespace):
-        is_fixed = job.metadata.finalizers or not _group(workload, snapshot)
+        is_fixed = job.metadata.finalizers or not group_policy(workload, snapshot)
         if is_fixed and migrations.shared(job, workload.template()):
             return job.key.name
     return ""
-
-
-def _group(workload: Workload, snapshot: Snapshot) -> ObjectKey | None:
-    policy = policy_for(workload, "together", snapshot)
-    return policy.key if policy and policy.spec.together else None

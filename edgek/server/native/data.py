@@ -25,6 +25,7 @@ from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC
 from edgek.errors import Conflict, EdgekError
 from edgek.explain.unprotected import in_compose
 from edgek.printers.ages import human
+from edgek.projects.project import Project
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
 from edgek.server.native.insight import DATA_KINDS, caught_up, visible_places
@@ -47,7 +48,8 @@ async def serve(context: Context, _route: Route, request: Request) -> Answer:
         for kind in DATA_KINDS:
             context.require("list", ObjectKey(kind, namespace, ""))
     await caught_up(context)
-    found = [place for place in visible_places(context) if namespace in ("", place.namespace)]
+    snapshot = context.cache.snapshot
+    found = Project(namespace, snapshot).places() if namespace else visible_places(context)
     taken, silent = await _snapshots(context, request, namespace) if found else ({}, [])
     is_read = bool(found) and is_administrator(context)
     parts, unread = await _backups(context) if is_read else ([], [])

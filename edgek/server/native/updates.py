@@ -17,6 +17,7 @@ from edgek.api.workload import Workload
 from edgek.behaviours.newer_images import Problems, item
 from edgek.controllers.runtime.events import event_document, put_event
 from edgek.errors import BadRequest, Conflict, NotFound
+from edgek.projects.project import Project, updatable
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Reply, Request
 from edgek.server.native.insight import caught_up
@@ -47,7 +48,7 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
 def _chosen(context: Context, request: Request) -> list[Workload]:
     """Return the named workloads, or else all that the client may list."""
     snapshot, namespace = context.cache.snapshot, request.query.get("namespace")
-    found = {w.key: w for w in start_update.candidates(snapshot, namespace or None)}
+    found = {w.key: w for w in updatable(snapshot, namespace or None)}
     parts = (word.partition("/") for word in request.query.all("workload"))
     named = dict.fromkeys(ObjectKey(kind, namespace, name) for kind, _, name in parts)
     for key in named:
@@ -69,7 +70,7 @@ async def _take(context: Context, request: Request) -> None:
     chosen = _chosen(context, request)
     result = start_update.take(chosen, snapshot, node, named=bool(request.query.get("workload")))
     for workload in (w for w in chosen if any(n.about.key == w.key for n in result.notices)):
-        _require(context, start_update.project_of(workload, snapshot))
+        _require(context, Project(workload.key.namespace, snapshot).affected_by_update(workload))
     if result.refusal:
         raise Conflict(f"nothing was updated: {result.refusal}")
     if result.writes and not dry_run(request):
