@@ -21,9 +21,11 @@ from edgek.controllers.runtime.writes import edit
 
 
 def with_updates(controller: Controller, cls: type[Workload], node_name: str) -> Controller:
-    """A change of the record is committed alone, so it precedes all that the controller does."""
+    """Return the controller with restarts, saved configuration and probation in front of it. A
+    change of their records is committed alone, so it precedes all that the controller does."""
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        """Restart the workload if its configuration has changed, or else go on to `save`."""
         workload = snapshot.get(cls, key.namespace, key.name)
         if workload and (
             is_concerned(workload) or policy_for(workload, "restart_on_change", snapshot)
@@ -36,6 +38,7 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         return save(snapshot, key, now)
 
     def save(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        """Save copies of the workload's configuration if that is due, or else go on to `roll`."""
         workload = snapshot.get(cls, key.namespace, key.name)
         if workload is None or not _may_save(workload, snapshot):
             return roll(snapshot, key, now)
@@ -45,12 +48,14 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         return step if step.writes else Gate(True, step).plus(roll(snapshot, key, now))
 
     def roll(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        """Advance the workload's update record if that is due, or else run its own controller."""
         workload = snapshot.get(cls, key.namespace, key.name)
         if workload is None or not _is_tracked(workload, snapshot):
             return controller.reconcile(snapshot, key, now)
         from edgek.updates import probation
 
-        if (plain := without_failed_digests(workload, node_name)) is not workload:
+        plain = without_failed_digests(workload, node_name)
+        if plain is not workload:
             return Result(edit(workload, plain, expected=True))
         step = _group_step(workload, snapshot, now, node_name)
         step = step or probation.step(workload, snapshot, now, node_name)
@@ -59,13 +64,15 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         return Gate(True, step).plus(controller.reconcile(snapshot, key, now))
 
     def keys_beside(policy: Object, snapshot: Snapshot) -> list[ObjectKey]:
+        """Return the keys of the workloads in the policy's namespace."""
         return [workload.key for workload in snapshot.list(cls, policy.key.namespace)]
 
     def keys_concerned(obj: Object, snapshot: Snapshot) -> list[ObjectKey]:
+        """Return the workloads to reconcile when a ConfigMap, Secret or Member changes."""
         beside = snapshot.list(cls, obj.key.namespace or None)
-        found = [w.key for w in beside if is_concerned(w) or _may_save(w, snapshot)]
-        own = controller.watches.get(type(obj))
-        return [*found, *(own(obj, snapshot) if own else ())]
+        keys = [w.key for w in beside if is_concerned(w) or _may_save(w, snapshot)]
+        own_watch = controller.watches.get(type(obj))
+        return [*keys, *(own_watch(obj, snapshot) if own_watch else ())]
 
     watches = {**controller.watches, WorkloadPolicy: keys_beside}
     watches |= dict.fromkeys((ConfigMap, Secret, Member), keys_concerned)
@@ -73,6 +80,7 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
 
 
 def _may_save(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the workload may have copies of its configuration to save or remove."""
     if workload.metadata.deletion_timestamp is not None:
         return False
     ruled = any(p.spec.rollback for p in snapshot.list(WorkloadPolicy, workload.key.namespace))
@@ -81,6 +89,7 @@ def _may_save(workload: Workload, snapshot: Snapshot) -> bool:
 
 
 def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result | None:
+    """Return the workload's step as a member of a group, or None if it updates by itself."""
     if not (group_of(workload) or policy_for(workload, "together", snapshot)):
         return None
     from edgek.updates.group_leader import member_step
@@ -89,6 +98,7 @@ def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
 
 
 def _is_tracked(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the workload has a rollback rule, or an update record that is not Off."""
     if workload.metadata.deletion_timestamp is not None:
         return False
     update = update_of(workload)

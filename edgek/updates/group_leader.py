@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from attrs import evolve
 
@@ -56,17 +57,16 @@ AHEAD = 10  # The leader's numbers exceed what a member's controller may have re
 
 
 def member_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result | None:
-    """Return what replaces `probation.step`, or None if the workload updates by itself."""
-    update, policy = update_of(workload), groups.policy_of(workload, snapshot)
+    """Record that a member waits for its group's update, or that it no longer does. This takes the
+    place of `probation.step`. Return None if the workload updates by itself."""
+    update = update_of(workload)
+    policy = groups.policy_of(workload, snapshot)
     group = update.group if update else None
     if update and _is_alone(update):
         return None
     is_waiting = group is not None and group.phase == WAITING
-    if (
-        update
-        and not is_waiting
-        and ((group and group.is_led) or probation.is_current(update, workload))
-    ):
+    is_led = group is not None and group.is_led
+    if update and not is_waiting and (is_led or probation.is_current(update, workload)):
         return DONE if group else None
     part = groups.part_of(workload, snapshot)
     if not (policy and part.changes and rollback_of(workload, snapshot)):
@@ -74,44 +74,65 @@ def member_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
         return Result(_leave(part, now, me)) if leaves else None
     if group and is_waiting and group.policy == policy:
         return DONE
-    cause = part.uid if groups.is_retried(workload) else group.cause if group else ""
+    last_cause = group.cause if group else ""
+    cause = part.uid if groups.is_retried(workload) else last_cause
     waiting = Group(policy=policy, cause=cause, claims=group.claims if group else ())
     return Result(_put(part, waiting, updates.PROBATION, now, me))
 
 
 def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result:
-    """Every node calls this with the key of the policy, which need not exist any more."""
+    """Advance a group's update by one step, if this node is its leader.
+
+    Every node calls this with the key of the policy, which need not exist any more."""
     attempt = groups.current(key.namespace, key.name, snapshot)
     if attempt is None or (attempt.group.is_over and not group_undo.asker(attempt)):
         return DONE
-    named = (
+    candidates = (
         attempt.group.leader,
         *attempt.hosts(snapshot),
         *(n.key.name for n in snapshot.list(Node)),
     )
-    if next((name for name in named if snapshot.get(Node, "", name)), me) != me:
+    leading_node = next((name for name in candidates if snapshot.get(Node, "", name)), me)
+    if leading_node != me:
         return DONE
     if not attempt.is_whole or home.may_be_stale(attempt.parts[0].workload, snapshot):
         return Result(requeue_after_s=home.RETRY_S)
     leader = Leader(attempt, snapshot, now, me)
     if asker := group_undo.asker(attempt):
         return leader.undo(asker)
-    return (
-        leader.prepare() if attempt.group.phase in (WAITING, FETCHING, STOPPING) else leader.judge()
-    )
+    if attempt.group.phase in (WAITING, FETCHING, STOPPING):
+        return leader.prepare()
+    return leader.judge()
+
+
+class Fault(NamedTuple):
+    """A reason to roll the group back."""
+
+    member: Part
+    message: str
+    writes: tuple[Write, ...] = ()  # They keep a failed Job's pod for its log.
 
 
 class Leader:
+    """Computes the next commit of one attempt, on the node that leads it."""
+
     def __init__(self, attempt: Attempt, snapshot: Snapshot, now: float, me: str) -> None:
-        self.attempt, self.group, self.snapshot = attempt, attempt.group, snapshot
-        self.now, self.me = now, me
+        self.attempt = attempt
+        self.group = attempt.group
+        self.snapshot = snapshot
+        self.now = now
+        self.me = me
         self.waits = list(groups.waits(attempt, snapshot))
 
     def prepare(self) -> Result:
-        """No new template has run yet, so the attempt can still be replaced or given up."""
-        attempt, group, snapshot = self.attempt, self.group, self.snapshot
+        """Advance an attempt in Waiting, Fetching or Stopping towards the new templates.
+
+        No new template has run yet, so the attempt can still be replaced or given up."""
+        attempt = self.attempt
+        group = self.group
+        snapshot = self.snapshot
         plan = groups.planned(attempt.namespace, group.policy, snapshot)
-        is_stuck = group.phase == STOPPING and any(remedy for _, remedy in self.waits)
+        is_stuck = group.phase == STOPPING and any(wait.remedy for wait in self.waits)
         if plan is None or group.phase == WAITING or is_stuck or _aim(plan) != _aim(attempt):
             return self._begin(plan)
         if group.phase == STOPPING:
@@ -121,7 +142,8 @@ class Leader:
                 return self._end(ROLLED_BACK)
             return DONE if self.waits else self._switch()
         for part in attempt.changed():
-            if requests := next_images.hold(part.tried(), part.pods(snapshot), (), snapshot)[1]:
+            _, requests = next_images.hold(part.tried(), part.pods(snapshot), (), snapshot)
+            if requests:
                 return Result(tuple(requests))
         running = [part for part in attempt.parts if part.workload.desired()]
         judged = [part for part in running if part.changes or part.is_up(snapshot)]
@@ -129,7 +151,8 @@ class Leader:
         left_s = times.left_s(max(attempt.since, snapshot.presence.changed), needed_s, self.now)
         if self.waits or left_s:
             return Result(requeue_after_s=left_s or probation.RECHECK_S)
-        if not (heard := home.acknowledged(attempt.parts[0].workload, snapshot)).open:
+        heard = home.acknowledged(attempt.parts[0].workload, snapshot)
+        if not heard.open:
             return heard.result
         ended = (job for job in attempt.jobs(snapshot) if job.status.completion_time)
         self.group = evolve(
@@ -142,10 +165,14 @@ class Leader:
         return self._enter(STOPPING) if group.claims else self._switch()
 
     def judge(self) -> Result:
-        attempt, group, snapshot = self.attempt, self.group, self.snapshot
+        """Advance an attempt in Switching, Probation or Reverting towards Passed or RolledBack."""
+        attempt = self.attempt
+        group = self.group
+        snapshot = self.snapshot
         if group.phase != PROBATION:
             late = (p for p in attempt.pods(snapshot) if group.claims and groups.has_run(p))
-            if writes := tuple(delete(pod) for pod in late if podstate.is_active(pod)):
+            writes = tuple(delete(pod) for pod in late if podstate.is_active(pod))
+            if writes:
                 return Result(writes)
             if self.waits:
                 return Result(requeue_after_s=probation.RECHECK_S)
@@ -166,58 +193,74 @@ class Leader:
             self.attempt = evolve(asked, number=attempt.number + 1)
             return self._switch()
         judged = [part for part in attempt.parts if part.uid in group.judged]
-        if (left_s := max(map(self._passes_in_s, judged), default=0.0)) == 0:
+        left_s = max(map(self._passes_in_s, judged), default=0.0)
+        if left_s == 0:
             return self._end(PASSED)
-        if not self.waits and (found := next(self._faults(judged), None)):
-            return self._revert(*found)
+        fault = None if self.waits else next(self._faults(judged), None)
+        if fault:
+            return self._revert(fault.member, fault.message, fault.writes)
         return Result(requeue_after_s=min(left_s, probation.RECHECK_S))
 
     def undo(self, asker: Part) -> Result:
-        if isinstance(found := group_undo.reopened(self.attempt, self.snapshot), str):
-            return Result(group_undo.refuse(self.attempt, asker, found))
-        self.attempt = evolve(found, number=found.number + AHEAD)
-        return self._revert(min(found.changed(), key=lambda p: p.uid != asker.uid), UNDONE)
+        """Begin the rollback of a passed update that a person has asked for, or refuse it."""
+        reopened = group_undo.reopened(self.attempt, self.snapshot)
+        if isinstance(reopened, str):
+            return Result(group_undo.refuse(self.attempt, asker, reopened))
+        self.attempt = evolve(reopened, number=reopened.number + AHEAD)
+        return self._revert(min(reopened.changed(), key=lambda p: p.uid != asker.uid), UNDONE)
 
     def _passes_in_s(self, part: Part) -> float:
-        """A member that a person has stopped counts only if it has a new template."""
-        update, rule = update_of(part.workload), probation.rule_of(part.workload, self.snapshot)
+        """Return the seconds until the member passes its probation, which may be infinite.
+
+        A member that a person has stopped counts only if it has a new template."""
+        update = update_of(part.workload)
+        rule = probation.rule_of(part.workload, self.snapshot)
         if not (update and rule and part.workload.desired()):
             return math.inf if part.changes else 0.0
         new, old = probation.pods_of(part.tried(), self.snapshot)
         return probation.passes_in_s(part.workload, update, rule, new, old, self.snapshot, self.now)
 
-    def _faults(self, judged: list[Part]) -> Iterator[tuple[Part, str, tuple[Write, ...]]]:
-        """Changed members come first, because they are the likelier cause."""
+    def _faults(self, judged: list[Part]) -> Iterator[Fault]:
+        """Yield the failures of awaited Jobs, and then the faults that nodes have reported.
+
+        Changed members come first, because they are the likelier cause."""
         for job in self.attempt.jobs(self.snapshot):
             failed = get_condition(job.status.conditions, "Failed")
             names = groups.containers(job.template().spec)
-            for part in judged if failed and failed.status == "True" else ():
-                if failed and names & part.awaits("completed"):
+            if not failed or failed.status != "True":
+                continue
+            for part in judged:
+                if names & part.awaits("completed"):
                     how, keep = migrations.keep_failed(job, self.group.policy, self.snapshot)
                     how = how or failed.message or ""
-                    yield part, f"the Job {job.key.name}, which it waits for, failed: {how}", keep
+                    message = f"the Job {job.key.name}, which it waits for, failed: {how}"
+                    yield Fault(part, message, keep)
         for part in sorted(judged, key=lambda part: not part.changes):
             for key, text in sorted(part.workload.metadata.annotations.items()):
                 if key.startswith(FAULT_PREFIX) and text.startswith(f"{self.attempt.number} "):
-                    yield part, text.partition(" ")[2], ()
+                    yield Fault(part, text.partition(" ")[2])
 
     def _begin(self, plan: Attempt | None) -> Result:
-        """Record the plan, and release the members that are no longer in one."""
+        """Begin the planned attempt in Fetching, and release the members that are not part of
+        it."""
         gone = [p for p in self.attempt.parts if not plan or p.uid not in plan.group.members]
         parts = (groups.part_of(part.workload, self.snapshot) for part in gone)
         writes = tuple(write for part in parts for write in _leave(part, self.now, self.me))
         if plan is None:
             return Result(writes)
-        found = [update for part in plan.parts if (update := update_of(part.workload))]
-        led = (u.group for u in found if u.group and u.group.is_led)
-        if any(map(_is_alone, found)) or any(g.policy != self.group.policy for g in led):
+        records = list(filter(None, (update_of(part.workload) for part in plan.parts)))
+        led = (u.group for u in records if u.group and u.group.is_led)
+        if any(map(_is_alone, records)) or any(g.policy != self.group.policy for g in led):
             return Result(writes, requeue_after_s=probation.RECHECK_S)
-        number = max((update.number for update in found), default=0) + AHEAD
-        self.attempt, self.group = evolve(plan, number=number), plan.group
+        number = max((update.number for update in records), default=0) + AHEAD
+        self.attempt = evolve(plan, number=number)
+        self.group = plan.group
         return Result((*writes, *self._enter(FETCHING).writes))
 
     def _revert(self, cause: Part, fault: str, first: tuple[Write, ...] = ()) -> Result:
-        """A Job that ran on the new data is deleted. A migration runs again as it was before."""
+        """Begin the rollback: enter Reverting, in one commit with the writes of `first`.
+
+        A Job that ran on the new data is deleted. A migration runs again as it was before."""
         self.group = evolve(self.group, cause=cause.uid, fault=fault)
         writes = [*first, *self._enter(REVERTING).writes]
         for job in self.attempt.jobs(self.snapshot):
@@ -238,19 +281,23 @@ class Leader:
         return Result((*self._enter(phase).writes, *copies, *dropped))
 
     def _end(self, phase: str) -> Result:
+        """End the attempt as Passed or RolledBack, with the Events that say so."""
         attempt = self.attempt
-        told = sorted(attempt.changed(), key=lambda part: part.uid != self.group.cause)
+        subjects = sorted(attempt.changed(), key=lambda part: part.uid != self.group.cause)
         if phase == PASSED:
             self.group = evolve(self.group, earlier=group_undo.earlier(attempt))
             self.attempt = evolve(attempt, parts=[evolve(p, good=p.new) for p in attempt.parts])
         type_, text = probation.EVENTS[phase]
-        told = told if phase == PASSED else told[:1]
-        notices = (Notice(p.workload, type_, phase, text + self._fault_of(p)) for p in told)
+        subjects = subjects if phase == PASSED else subjects[:1]
+        notices = (Notice(p.workload, type_, phase, text + self._fault_of(p)) for p in subjects)
         return evolve(self._enter(phase), notices=tuple(notices))
 
     def _enter(self, phase: str) -> Result:
+        """Record the phase on every member. With claims, Switching and Reverting delete the
+        pods."""
         self.group = group = evolve(self.group, phase=phase, leader=self.me)
-        writes, number = list[Write](), self.attempt.number
+        writes = list[Write]()
+        number = self.attempt.number
         for part in self.attempt.parts:
             fault = self._fault_of(part)
             state = updates.ROLLED_BACK if fault else updates.PASSED
@@ -265,12 +312,15 @@ class Leader:
         """Return why the member does not get the template that it wants, or ""."""
         if not (self.group.fault and part.changes):
             return part.fault
-        causes = (p.name for p in self.attempt.parts if p.uid == self.group.cause != part.uid)
-        fault = self.group.fault
-        return "".join(f"{name} failed: " for name in causes if fault != UNDONE) + fault
+        if self.group.fault != UNDONE and part.uid != self.group.cause:
+            for other in self.attempt.parts:
+                if other.uid == self.group.cause:
+                    return f"{other.name} failed: {self.group.fault}"
+        return self.group.fault
 
 
 def _aim(attempt: Attempt) -> object:
+    """Return the claims and revisions of an attempt, to compare it with another attempt."""
     return attempt.group.claims, [(p.uid, p.revision, bool(p.fault)) for p in attempt.parts]
 
 
@@ -292,8 +342,10 @@ def _leave(part: Part, now: float, me: str) -> tuple[Write, ...]:
 def _put(
     part: Part, group: Group, state: str, now: float, me: str, number: int = 0
 ) -> tuple[Write, ...]:
+    """Return the writes that give the member a new update record with this group and state."""
     last = update_of(part.workload)
-    number = number or (last.number + 1 if last else 1)
+    if not number:
+        number = last.number + 1 if last else 1
     update = Update(
         number=number,
         first=number,

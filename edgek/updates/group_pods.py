@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from edgek.api.groups import (
     FETCHING,
     PASSED,
@@ -23,32 +25,40 @@ from edgek.cache.snapshot import Snapshot
 from edgek.updates import groups, migrations, probation
 
 
-def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> tuple[str, bool]:
+class Hold(NamedTuple):
+    why: str  # why the pod may not start, or ""
+    stops: bool  # The pod must also stop if it runs.
+
+
+def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> Hold:
     """Return why the pod may not start, or "", and whether it must stop too.
 
     The leader leaves a phase only after it has heard from each volume's node. So what such a node
     knows is never older than its own data."""
     if isinstance(top, Job):
-        return _why_job_waits(top, snapshot), False
+        return Hold(_why_job_waits(top, snapshot), stops=False)
     group = group_of(top)
     if not (group and group.claims and isinstance(top, Workload)):
-        return "", False
+        return Hold("", stops=False)
     if group.phase in (SWITCHING, REVERTING):
         what = "updated" if group.phase == SWITCHING else "rolled back"
-        return f"its group is being {what}", True
-    if group.phase == STOPPING and (
-        found := groups.recorded(top.key.namespace, group.policy, snapshot)
-    ):
-        here = (v for v in found.volumes(snapshot).values() if v.node() == pod.spec.node_name)
+        return Hold(f"its group is being {what}", stops=True)
+    attempt = None
+    if group.phase == STOPPING:
+        attempt = groups.recorded(top.key.namespace, group.policy, snapshot)
+    if attempt:
+        here = (v for v in attempt.volumes(snapshot).values() if v.node() == pod.spec.node_name)
         if any(groups.is_saved(volume, group) for volume in here):
-            return "its group is being updated", True
+            return Hold("its group is being updated", stops=True)
     own, others = ({p.key for p in some} for some in probation.pods_of(as_run(top), snapshot))
     stops = pod.key in others and group.phase not in (WAITING, FETCHING, STOPPING)
-    return "" if pod.key in own else "its group's data is another revision's", stops
+    return Hold("" if pod.key in own else "its group's data is another revision's", stops=stops)
 
 
 def _why_job_waits(job: Job, snapshot: Snapshot) -> str:
-    """A Job that a member waits for, such as a migration, belongs to the new templates."""
+    """Return why a group's update keeps the Job from running, or "".
+
+    A Job that a member waits for, such as a migration, belongs to the new templates."""
     is_copy = migrations.MADE_IN in job.metadata.annotations
     for workload in groups.workloads(job.key.namespace, snapshot):
         if not migrations.is_awaited(job, workload.template()):
@@ -71,18 +81,20 @@ def ready_since(workload: Workload, snapshot: Snapshot, patient: bool) -> float 
     and no `depends_on`. Two such members could wait for each other for ever, so one that is not
     ready delays the result only if `patient` is true."""
     group = group_of(workload)
-    found = groups.recorded(workload.key.namespace, group.policy, snapshot) if group else None
-    part = next((p for p in found.parts if p.workload.key == workload.key), None) if found else None
-    if not (found and part):
+    attempt = groups.recorded(workload.key.namespace, group.policy, snapshot) if group else None
+    if attempt is None:
         return 0.0
-    needed = found.dependencies(part) or [
+    part = next((p for p in attempt.parts if p.workload.key == workload.key), None)
+    if part is None:
+        return 0.0
+    needed = attempt.dependencies(part) or [
         other
-        for other in found.parts
+        for other in attempt.parts
         if other is not part and probation.has_claims(other.workload)
-        if not found.dependencies(other) and not other.awaits("completed")
+        if not attempt.dependencies(other) and not other.awaits("completed")
     ]
     since = [0.0]
-    for other in (p for p in needed if p.uid in found.group.judged):
+    for other in (p for p in needed if p.uid in attempt.group.judged):
         pods = other.pods(snapshot)
         is_away = any(
             away_since(p, snapshot.presence) or is_unsure(p, snapshot.presence) for p in pods

@@ -22,24 +22,26 @@ from edgek.updates.groups import Attempt, Part
 
 
 def asker(attempt: Attempt) -> Part | None:
+    """Return the member on which a person has asked to undo this passed attempt, if any."""
     parts = attempt.parts if attempt.group.phase == PASSED else ()
     number = str(attempt.number)
     return next((p for p in parts if p.workload.metadata.annotations.get(UNDO) == number), None)
 
 
 def earlier(attempt: Attempt) -> tuple[str, ...]:
-    """Return `Group.earlier` for an attempt that passes."""
+    """Return "UID HASH" of each changed member's previous template, for `Group.earlier`."""
     return tuple(f"{part.uid} {probation.identity(part.good)}" for part in attempt.changed())
 
 
 def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
     """Return the attempt as it was on probation, or why it cannot be rolled back."""
-    group, parts = attempt.group, list[Part]()
+    group = attempt.group
+    parts = list[Part]()
     same = {p.uid for p in attempt.parts if p.revision == template_hash(wanted(p.workload))}
     for workload in groups.workloads(attempt.namespace, snapshot):
         if workload.metadata.uid in {*group.members} - same:
             return f"{workload.KIND} {workload.key.name} has changed since the update"
-    before = dict(each.split() for each in group.earlier)
+    before = dict(entry.split() for entry in group.earlier)
     for part in attempt.parts:
         known = [probation.without_hash(r.template()) for r in snapshot.owned(ReplicaSet, part.uid)]
         known += map(history.template_of, snapshot.owned(ControllerRevision, part.uid))
@@ -47,11 +49,12 @@ def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
         if part.uid in before and good is None:
             return f"{part.name} no longer has its revision from before the update"
         parts.append(evolve(part, good=good or part.good))
-    found = evolve(attempt, parts=parts, group=evolve(group, phase=PROBATION, judged=()))
-    if not found.changed():
+    on_probation = evolve(attempt, parts=parts, group=evolve(group, phase=PROBATION, judged=()))
+    if not on_probation.changed():
         return "no member that the update changed is left"
-    return next((awaited for awaited, _ in groups.waits(found, snapshot)), found)
+    return next((awaited for awaited, _ in groups.waits(on_probation, snapshot)), on_probation)
 
 
 def refuse(attempt: Attempt, part: Part, why: str) -> tuple[Write, ...]:
+    """Return the write that adds the reason for a refusal to the member's undo request."""
     return edit(part.workload, with_annotations(part.workload, {UNDO: f"{attempt.number} {why}"}))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from shlex import quote
+from typing import NamedTuple
 
 from edgek.api import digests
 from edgek.api.advice import command
@@ -36,6 +37,7 @@ from edgek.api.podspec.options import DEPENDS_ON, entries
 from edgek.api.updates import (
     OFF,
     RETRY,
+    Update,
     group_of,
     update_of,
     wanted,
@@ -60,7 +62,21 @@ MEDIA = re.compile(
     re.IGNORECASE,
 )
 LOSS = "an update was rolled back with its data"
-Wait = tuple[str, str]  # what is awaited, and the remedy if a person must act
+
+
+class Wait(NamedTuple):
+    """Something that an attempt waits for."""
+
+    awaited: str
+    remedy: str  # It is "" unless a person must act.
+
+
+class _Record(NamedTuple):
+    """A member with the update record that a leader wrote on it."""
+
+    workload: Workload
+    update: Update
+    group: Group
 
 
 @frozen
@@ -79,20 +95,25 @@ class Part:
 
     @property
     def name(self) -> str:
+        """The member's kind and name, for messages."""
         return f"{self.workload.KIND} {self.workload.key.name}"
 
     @property
     def changes(self) -> bool:
+        """Whether the attempt gives the member another template."""
         return not probation.is_same(self.good, self.new)
 
     def tried(self) -> Workload:
+        """Return the workload with the template that the attempt tries."""
         return with_template(self.workload, self.new)
 
     def pods(self, snapshot: Snapshot) -> list[Pod]:
-        found = (pod for some in probation.pods_of(self.workload, snapshot) for pod in some)
-        return [pod for pod in found if not podstate.is_terminal(pod)]
+        """Return the member's pods of all revisions that have not ended."""
+        pods = (pod for some in probation.pods_of(self.workload, snapshot) for pod in some)
+        return [pod for pod in pods if not podstate.is_terminal(pod)]
 
     def is_up(self, snapshot: Snapshot) -> bool:
+        """Return whether the member has active pods, and all of them are available."""
         pods = list(filter(podstate.is_active, self.pods(snapshot)))
         return bool(pods) and all(podstate.is_available(pod, 0, 0) for pod in pods)
 
@@ -104,6 +125,8 @@ class Part:
 
 @frozen
 class Attempt:
+    """One try at updating a group, planned or recorded."""
+
     namespace: str
     group: Group
     parts: Sequence[Part]
@@ -112,37 +135,44 @@ class Attempt:
     is_whole: bool = True  # This node has the same record for all members.
 
     def changed(self) -> list[Part]:
+        """Return the members that get another template."""
         return [part for part in self.parts if part.changes]
 
     def keeps_images(self) -> bool:
+        """Return whether no member gets another image or digest."""
         return all(_images(part.good) == _images(part.new) for part in self.parts)
 
     def pods(self, snapshot: Snapshot) -> list[Pod]:
+        """Return the pods of all members that have not ended."""
         return [pod for part in self.parts for pod in part.pods(snapshot)]
 
     def awaited_jobs(self) -> set[str]:
-        """Return the names of their containers."""
+        """Return the container names of the Jobs whose completion a member waits for."""
         return {name for part in self.parts for name in part.awaits("completed")}
 
     def jobs(self, snapshot: Snapshot) -> list[Job]:
-        names, found = self.awaited_jobs(), snapshot.list(Job, self.namespace)
-        return [job for job in found if names & containers(job.template().spec)]
+        """Return the Jobs whose completion a member waits for."""
+        names = self.awaited_jobs()
+        jobs = snapshot.list(Job, self.namespace)
+        return [job for job in jobs if names & containers(job.template().spec)]
 
     def dependencies(self, part: Part, *goals: str) -> list[Part]:
+        """Return the members that `part` waits for, by default to be started or healthy."""
         names = part.awaits(*(goals or ("started", "healthy")))
         return [p for p in self.parts if p.uid != part.uid and names & containers(p.new.spec)]
 
     def volumes(self, snapshot: Snapshot) -> dict[str, PersistentVolume]:
         """Return the volumes of the claims that still exist, and have not been waived."""
-        names, find = set(self.group.claims), snapshot.find
+        names = set(self.group.claims)
+        find = snapshot.find
         if any(policy.spec.unprotected for policy in snapshot.list(WorkloadPolicy, self.namespace)):
             own = [p for part in self.parts for p in places.of(snapshot, part.workload) if p.claim]
             needed = {place.name for place in own if not (place.waived or place.read_only)}
             names -= {place.name for place in own if place.waived} - needed
-        found = (
-            (name, update_marks.volume_named(self.namespace, name, find)) for name in sorted(names)
-        )
-        return {name: volume for name, volume in found if volume}
+        volumes = {
+            name: update_marks.volume_named(self.namespace, name, find) for name in sorted(names)
+        }
+        return {name: volume for name, volume in volumes.items() if volume}
 
     def hosts(self, snapshot: Snapshot) -> list[str]:
         """Return the nodes with its data, and then those with its pods."""
@@ -153,6 +183,8 @@ class Attempt:
 
 @frozen(kw_only=True)
 class GroupState:
+    """A summary of a group's update, as it is shown to users."""
+
     policy: str
     members: tuple[ObjectKey, ...]
     phase: str  # It is Waiting also while something keeps the update from going beyond Fetching.
@@ -170,22 +202,27 @@ class GroupState:
 
 def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
     """Return the state of the update of the workload's group that is due, or else of its last."""
-    own, namespace = group_of(workload), workload.key.namespace
+    own = group_of(workload)
+    namespace = workload.key.namespace
     policy = own.policy if own and own.is_led else policy_of(workload, snapshot)
-    if (found := current(namespace, policy or (own.policy if own else ""), snapshot)) is None:
+    if own and not policy:
+        policy = own.policy
+    attempt = current(namespace, policy, snapshot)
+    if attempt is None:
         return None
-    group, (awaited, remedy) = found.group, next(waits(found, snapshot), ("", ""))
-    cause = next((p.workload.key for p in found.parts if p.uid == group.cause), None)
+    group = attempt.group
+    awaited, remedy = next(waits(attempt, snapshot), Wait("", ""))
+    cause = next((p.workload.key for p in attempt.parts if p.uid == group.cause), None)
     return GroupState(
         policy=group.policy,
-        members=tuple(part.workload.key for part in found.parts),
+        members=tuple(part.workload.key for part in attempt.parts),
         phase=WAITING if remedy and group.phase == FETCHING else group.phase,
         awaited=awaited,
         remedy=remedy,
         cause=cause if group.fault else None,
         fault=group.fault,
-        number=found.number,
-        since=found.since,
+        number=attempt.number,
+        since=attempt.since,
     )
 
 
@@ -200,16 +237,20 @@ def current(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
 def recorded(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     """Return the last attempt that a leader has recorded."""
     every = [(workload, update_of(workload)) for workload in workloads(namespace, snapshot)]
-    led = [(w, u, u.group) for w, u in every if u and u.group and u.group.leader]
-    if not (own := [each for each in led if each[2].policy == policy]):
+    records = [
+        _Record(workload, update, update.group)
+        for workload, update in every
+        if update and update.group and update.group.leader and update.group.policy == policy
+    ]
+    if not records:
         return None
-    _, last, group = max(own, key=lambda each: each[1].progress())
+    _, last, group = max(records, key=lambda record: record.update.progress())
     parts = [
-        Part(w, u.revision, u.good, u.new or u.good, u.fault)
-        for w, u, _ in own
+        Part(member, u.revision, u.good, u.new or u.good, u.fault)
+        for member, u, _ in records
         if u.number == last.number and u.good
     ]
-    listed = (u for w, u in every if w.metadata.uid in group.members)
+    listed = (u for member, u in every if member.metadata.uid in group.members)
     is_whole = all(u and u.progress() >= last.progress() for u in listed)
     return Attempt(namespace, group, parts, last.number, last.since, is_whole)
 
@@ -221,7 +262,8 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
         return None  # That member's controller writes first.
     parts, cause = asked_of(members, snapshot)
     rules = (rollback_of(part.workload, snapshot) for part in parts if part.changes)
-    if (rule := next(filter(None, rules), None)) is None:
+    rule = next(filter(None, rules), None)
+    if rule is None:
         return None
     group = Group(
         policy=policy,
@@ -248,10 +290,11 @@ def _only_moves_data(attempt: Attempt, snapshot: Snapshot) -> bool:
     """Return whether no image changes, and a member leaves a place that could not be restored, as
     when a folder becomes a claim. That needs no snapshot, and the old pod would spoil one."""
     own = ((at, p.new.spec) for p in attempt.changed() for at in places.of(snapshot, p.workload))
-    return attempt.keeps_images() and any(places.is_left(*each) for each in own)
+    return attempt.keeps_images() and any(places.is_left(place, spec) for place, spec in own)
 
 
 def _images(template: PodTemplateSpec) -> object:
+    """Return the template's image names and the stamp of its digests, for comparison."""
     names = {container.image for container in template.spec.every_container}
     return names, template.metadata.annotations.get(digests.STAMP)
 
@@ -276,12 +319,15 @@ def asked_of(members: Sequence[Workload], snapshot: Snapshot) -> tuple[list[Part
 
 
 def is_retried(workload: Workload) -> bool:
+    """Return whether a person has asked to retry the workload's last update."""
     update = update_of(workload)
     return bool(update and workload.metadata.annotations.get(RETRY) == str(update.number))
 
 
 def part_of(workload: Workload, snapshot: Snapshot) -> Part:
-    update, new = update_of(workload), wanted(workload)
+    """Return the workload as a member of an attempt, with its good and its new template."""
+    update = update_of(workload)
+    new = wanted(workload)
     good = good_of(workload, snapshot) or new
     fault = update.fault if update and probation.is_current(update, workload) else ""
     return Part(workload, template_hash(new), good, good if fault else new, fault)
@@ -290,12 +336,14 @@ def part_of(workload: Workload, snapshot: Snapshot) -> Part:
 def good_of(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
     """Return the last good template. Without a record it is the last that ran, even if it is broken
     or stopped, because a newer one must not meet the data that a rollback restores."""
-    if (update := update_of(workload)) and update.good and update.state != OFF:
+    update = update_of(workload)
+    if update and update.good and update.state != OFF:
         return update.good
     if ready := probation.running_before(workload, snapshot):
         return ready
     uid = workload.metadata.uid or ""
-    if last := max(snapshot.owned(ReplicaSet, uid), key=deployment.revision_of, default=None):
+    last = max(snapshot.owned(ReplicaSet, uid), key=deployment.revision_of, default=None)
+    if last:
         return probation.without_hash(last.template())
     revisions = history.in_order(snapshot.owned(ControllerRevision, uid))
     return history.template_of(revisions[-1]) if revisions else None
@@ -308,12 +356,14 @@ def policy_of(workload: Workload, snapshot: Snapshot) -> str:
 
 
 def workloads(namespace: str | None, snapshot: Snapshot) -> list[Workload]:
+    """Return the Deployments, StatefulSets and DaemonSets that are not being deleted."""
     kinds = (cls for cls in WORKLOADS.values() if cls.REVISIONED)
     found = (workload for cls in kinds for workload in snapshot.list(cls, namespace))
     return [workload for workload in found if workload.metadata.deletion_timestamp is None]
 
 
 def containers(spec: PodSpec) -> set[str]:
+    """Return the names of the containers, without the init containers."""
     return {container.name for container in spec.containers}
 
 
@@ -321,22 +371,26 @@ def containers(spec: PodSpec) -> set[str]:
 
 
 def marks_id(group: Group) -> str:
-    """Return what takes the place of a workload's uid in `cache/update_marks.py`."""
+    """Return the id under which the group's marks are stored on a volume. It takes the place of a
+    workload's uid in `cache/update_marks.py`."""
     return f"group-{short_hash(group.policy, length=10)}"
 
 
 def marks_of(volume: PersistentVolume, group: Group) -> Marks:
+    """Return the volume's record of the group's snapshots."""
     return update_marks.marks_of(volume, marks_id(group))
 
 
 def taken_of(volume: PersistentVolume, group: Group) -> Taken | None:
     """Return the attempt's snapshot, until it is restored or a person has chosen other data."""
-    found = marks_of(volume, group).snapshots
-    return next((each for each in found if each.name == group.snapshot and each.attempt), None)
+    every = marks_of(volume, group).snapshots
+    return next((taken for taken in every if taken.name == group.snapshot and taken.attempt), None)
 
 
 def is_saved(volume: PersistentVolume, group: Group) -> bool:
-    return (taken := taken_of(volume, group)) is not None and taken.epoch == volume.epoch()
+    """Return whether the volume has this attempt's snapshot, taken in its present epoch."""
+    taken = taken_of(volume, group)
+    return taken is not None and taken.epoch == volume.epoch()
 
 
 def problem_of(volume: PersistentVolume, group: Group) -> str:
@@ -350,17 +404,20 @@ def problem_of(volume: PersistentVolume, group: Group) -> str:
 
 def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield what keeps the attempt from its next phase, or in Probation from being rolled back."""
-    group, volumes = attempt.group, attempt.volumes(snapshot)
+    group = attempt.group
+    volumes = attempt.volumes(snapshot)
     if group.is_over:
         return
     hosts = attempt.hosts(snapshot) if group.claims or group.phase in (WAITING, FETCHING) else ()
     for name in (group.leader, *hosts):
         if name in snapshot.presence.away and snapshot.get(Node, "", name):
             remedy = f"bring it back; if it is gone for good, run `edgek node remove {name}`"
-            yield f"node {name} is unreachable", remedy
+            yield Wait(f"node {name} is unreachable", remedy)
     for part in attempt.changed():
         if isinstance(part.workload, Deployment) and part.workload.spec.paused:
-            yield f"{part.name} is paused", f"run `{command('rollout resume', part.workload.key)}`"
+            yield Wait(
+                f"{part.name} is paused", f"run `{command('rollout resume', part.workload.key)}`"
+            )
         if group.phase == PROBATION and part.uid in group.judged and not part.workload.desired():
             yield _stopped(part)
     if group.phase in (WAITING, FETCHING):
@@ -368,28 +425,33 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     for name, volume in volumes.items():
         taken = taken_of(volume, group)
         if group.phase == STOPPING and not is_saved(volume, group):
-            yield f"the snapshot of the claim {name} is being taken", ""
+            yield Wait(f"the snapshot of the claim {name} is being taken", "")
         elif group.phase == PROBATION or (group.phase == REVERTING and taken):
             why = update_marks.why_not_restorable(name, volume, taken) or problem_of(volume, group)
-            if why := why or snapshots.why_fixed(volume, snapshot):
-                yield f"it cannot be rolled back: {why}", _waiver(attempt, name)
+            why = why or snapshots.why_fixed(volume, snapshot)
+            if why:
+                yield Wait(f"it cannot be rolled back: {why}", _waiver(attempt, name))
             elif group.phase == REVERTING:
-                yield f"the claim {name} is being restored", ""
+                yield Wait(f"the claim {name} is being restored", "")
     if group.claims and group.phase not in (WAITING, FETCHING, STOPPING, PROBATION):
         for pod in (*attempt.pods(snapshot), *_job_pods(attempt, snapshot)):
             if podstate.is_deleting(pod) or has_run(pod):
-                yield f"pod {pod.key.name} is stopping", ""
+                yield Wait(f"pod {pod.key.name} is stopping", "")
 
 
 def has_run(pod: Pod) -> bool:
-    found = podstate.container_statuses(pod)
-    return any(c.container_id or c.state.running or c.state.terminated for c in found)
+    """Return whether one of the pod's containers has been created or has run."""
+    statuses = podstate.container_statuses(pod)
+    return any(c.container_id or c.state.running or c.state.terminated for c in statuses)
 
 
 def _job_pods(attempt: Attempt, snapshot: Snapshot) -> Iterator[Pod]:
     """Yield the pods of the Jobs that the leader has deleted or replaced."""
-    names, group = attempt.awaited_jobs(), attempt.group
-    for pod in snapshot.list(Pod, attempt.namespace) if names else ():
+    names = attempt.awaited_jobs()
+    group = attempt.group
+    if not names:
+        return
+    for pod in snapshot.list(Pod, attempt.namespace):
         ref = pod.metadata.controller_ref()
         if not (ref and ref.kind == Job.KIND and names & containers(pod.spec)):
             continue
@@ -401,70 +463,98 @@ def _job_pods(attempt: Attempt, snapshot: Snapshot) -> Iterator[Pod]:
 def _obstacles(
     attempt: Attempt, volumes: dict[str, PersistentVolume], snapshot: Snapshot
 ) -> Iterator[Wait]:
-    changed, stops = attempt.changed(), bool(attempt.group.claims)
+    """Yield what keeps the attempt from stopping or replacing its first pod."""
+    changed = attempt.changed()
+    stops = bool(attempt.group.claims)
     moves = _only_moves_data(attempt, snapshot)
     held = (job for job in attempt.jobs(snapshot) if not job.status.conditions)
     due = {name for job in held for name in containers(job.template().spec)}  # They run in it.
     for part in attempt.parts:
-        key, data = (
-            part.workload.key,
-            (rollback_of(part.workload, snapshot) or attempt.group.rule()).data,
-        )
+        key = part.workload.key
+        rule = rollback_of(part.workload, snapshot) or attempt.group.rule()
+        data = rule.data
         if part.changes and probation.to_update(part.workload) < part.workload.desired():
-            yield f"{part.name} has a partition", f"remove it with `{command('edit', key)}`"
+            yield Wait(f"{part.name} has a partition", f"remove it with `{command('edit', key)}`")
         if part.changes and probation.is_by_hand(part.workload):
-            yield f"{part.name} has the strategy OnDelete", f"run `{command('edit', key)}`"
+            yield Wait(f"{part.name} has the strategy OnDelete", f"run `{command('edit', key)}`")
         if data is None and probation.has_claims(part.workload):
-            yield f"{part.name} has a claim", "set its policy's rollback.data to Restore or Keep"
-        for place in places.of(snapshot, part.workload) if data == RESTORE and not moves else ():
-            if place.claim is None and not (place.waived or _is_media(place, part.new.spec)):
-                how = "make it a claim (see `edgek help protecting-data`); or, "
-                if places.is_left(place, part.new.spec):
-                    how = "apply this change with the images that run now first; or, "
-                yield f"edgek could not restore {place.title()}", how + _waiver(attempt, place.name)
-        restarts = part.workload.desired() and (stops or part.changes)
-        for other in attempt.dependencies(part) if restarts else ():
-            if not other.workload.desired():
-                yield _stopped(other)
-            elif not (
-                other.changes or other.is_up(snapshot) or other.awaits("completed") & due
-            ) and (other in attempt.dependencies(part, "healthy")):
-                remedy = f"see `{command('why', other.workload.key)}`"
-                yield f"{part.name} needs {other.name}, which is not ready", remedy
+            yield Wait(
+                f"{part.name} has a claim", "set its policy's rollback.data to Restore or Keep"
+            )
+        if data == RESTORE and not moves:
+            yield from _unrestorable_places(attempt, part, snapshot)
+        if part.workload.desired() and (stops or part.changes):
+            yield from _unready_dependencies(attempt, part, due, snapshot)
     if changed and not any(part.workload.desired() for part in changed):
         yield _stopped(changed[0])
     there = {name for job in attempt.jobs(snapshot) for name in containers(job.template().spec)}
     for name in sorted(attempt.awaited_jobs() - there):
-        yield f"the Job {name}, which must run first, does not exist", "apply the project again"
+        yield Wait(
+            f"the Job {name}, which must run first, does not exist", "apply the project again"
+        )
     for name, volume in volumes.items():
         if why := snapshots.why_fixed(volume, snapshot):
-            yield f"edgek could not restore the claim {name}, because {why}", _waiver(attempt, name)
+            yield Wait(
+                f"edgek could not restore the claim {name}, because {why}", _waiver(attempt, name)
+            )
         elif volume.metadata.annotations.keys() & {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}:
-            yield f"the claim {name} is being moved or restored", ""
+            yield Wait(f"the claim {name} is being moved or restored", "")
     for part in changed:
         for pod in part.pods(snapshot):
-            if (error := next_images.unanswered(pod)) is not None:
-                remedy = "correct the image, or wait for its registry" if error else ""
-                yield (
-                    f"the images of {part.name} are being fetched{f': {error}' * bool(error)}",
-                    remedy,
-                )
+            error = next_images.unanswered(pod)
+            fetching = f"the images of {part.name} are being fetched"
+            if error:
+                yield Wait(f"{fetching}: {error}", "correct the image, or wait for its registry")
+            elif error is not None:
+                yield Wait(fetching, "")
+
+
+def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield a Wait for each place with the member's data that a rollback could not restore."""
+    for place in places.of(snapshot, part.workload):
+        if place.claim is None and not (place.waived or _is_media(place, part.new.spec)):
+            how = "make it a claim (see `edgek help protecting-data`); or, "
+            if places.is_left(place, part.new.spec):
+                how = "apply this change with the images that run now first; or, "
+            yield Wait(
+                f"edgek could not restore {place.title()}", how + _waiver(attempt, place.name)
+            )
+
+
+def _unready_dependencies(
+    attempt: Attempt, part: Part, due_jobs: set[str], snapshot: Snapshot
+) -> Iterator[Wait]:
+    """Yield a Wait for each stopped or unhealthy member without which `part` could not restart."""
+    for other in attempt.dependencies(part):
+        if not other.workload.desired():
+            yield _stopped(other)
+            continue
+        may_be_up = other.changes or other.is_up(snapshot) or other.awaits("completed") & due_jobs
+        if not may_be_up and other in attempt.dependencies(part, "healthy"):
+            remedy = f"see `{command('why', other.workload.key)}`"
+            yield Wait(f"{part.name} needs {other.name}, which is not ready", remedy)
 
 
 def _stopped(part: Part) -> Wait:
-    return f"{part.name} is stopped", f"run `{command('start', part.workload.key)}`"
+    """Return the Wait for a stopped member, with the command that starts it."""
+    return Wait(f"{part.name} is stopped", f"run `{command('start', part.workload.key)}`")
 
 
 def _waiver(attempt: Attempt, place: str) -> str:
+    """Return the advice on how to update without protecting this place."""
     return f"to go on without it, run `edgek data -n {attempt.namespace} --waive {quote(place)}`"
 
 
 def _is_media(place: places.Place, spec: PodSpec) -> bool:
-    """A path on a host or a share counts by its own name, or by the one in the container."""
-    sources = {
-        v.name: v.host_path.path if v.host_path else f"{v.nfs.server}:{v.nfs.path}" if v.nfs else ""
-        for v in spec.volumes
-    }
+    """Return whether the place is named like a media library, and so needs no waiver.
+
+    A path on a host or a share counts by its own name, or by the one in the container."""
+    sources = dict[str, str]()
+    for volume in spec.volumes:
+        if volume.host_path:
+            sources[volume.name] = volume.host_path.path
+        elif volume.nfs:
+            sources[volume.name] = f"{volume.nfs.server}:{volume.nfs.path}"
     mounts = (mount for container in spec.containers for mount in container.volume_mounts)
     inside = [m.mount_path for m in mounts if sources.get(m.name, "").rstrip("/") == place.name]
     return place.kind != places.IMAGE and any(map(MEDIA.fullmatch, (place.name, *inside)))

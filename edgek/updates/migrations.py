@@ -31,6 +31,7 @@ ONE_APPLY_S = 30.0
 
 
 def is_awaited(job: Job, template: PodTemplateSpec) -> bool:
+    """Return whether the template's pods wait for the Job to complete."""
     needs = entries(template.metadata.annotations, DEPENDS_ON)
     names = groups.containers(job.template().spec)
     return any(other in names and goal == "completed" for _, other, goal in needs)
@@ -46,6 +47,7 @@ def source(job: Job, image: str, snapshot: Snapshot) -> Workload | None:
     """Return the workload whose digest the Job runs: one in an update, or the most updated."""
 
     def rank(workload: Workload) -> tuple[bool, int]:
+        """Order workloads by whether they are being updated, and then by their count of updates."""
         update = update_of(workload)
         return bool(update and update.new), digests.record_of(workload).count
 
@@ -92,9 +94,12 @@ def again(job: Job, number: int, phase: str) -> tuple[Write, ...]:
 
 def is_first(job: Job, workload: Workload | None) -> bool:
     """Return whether the Job came with the workload, which therefore never ran without it."""
-    made, since = job.metadata.creation_timestamp, workload and workload.metadata.creation_timestamp
-    is_early = made and since and (made - since).total_seconds() < ONE_APPLY_S
-    return bool(is_early) and MADE_IN not in job.metadata.annotations
+    made = job.metadata.creation_timestamp
+    since = workload.metadata.creation_timestamp if workload else None
+    if made is None or since is None:
+        return False
+    is_early = (made - since).total_seconds() < ONE_APPLY_S
+    return is_early and MADE_IN not in job.metadata.annotations
 
 
 def is_rerun(job: Workload | None) -> bool:
@@ -110,7 +115,8 @@ def keep_failed(job: Job, policy: str, snapshot: Snapshot) -> tuple[str, tuple[W
     pods = filter(podstate.is_terminal, snapshot.owned(Pod, job.metadata.uid or ""))
     for pod in sorted(pods, key=podstate.ended_at, reverse=True):
         for c in podstate.container_statuses(pod):
-            if owner and (end := c.state.terminated) and end.exit_code:
+            end = c.state.terminated
+            if owner and end and end.exit_code:
                 refs = (evolve(controller_of(owner), controller=None, block_owner_deletion=None),)
                 kept = evolve(pod, metadata=evolve(pod.metadata, labels={}, owner_references=refs))
                 logs = command("logs", pod.key, f"-c {c.name}")
@@ -119,12 +125,13 @@ def keep_failed(job: Job, policy: str, snapshot: Snapshot) -> tuple[str, tuple[W
 
 
 def drop_kept(attempt: groups.Attempt, snapshot: Snapshot) -> Iterator[Write]:
+    """Yield the deletions of the failed pods that `keep_failed` has kept for their logs."""
     if owner := snapshot.get(WorkloadPolicy, attempt.namespace, attempt.group.policy):
         yield from map(delete, snapshot.owned(Pod, owner.metadata.uid or ""))
 
 
 def is_ahead(job: Job, workload: Workload) -> bool:
-    """Return whether this node has a copy, but not yet the record that tells its digest."""
+    """Return whether this node has the Job's copy, but not yet the update record that made it."""
     number, _, phase = job.metadata.annotations.get(MADE_IN, "").partition(" ")
     update = update_of(workload)
     if not (update and number.isdecimal() and phase in PHASES):

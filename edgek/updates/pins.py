@@ -29,28 +29,36 @@ def noted(
     architecture: str,
     labels: Mapping[str, str] | None = None,
 ) -> Workload:
-    """Return the workload with what this pod has shown. A tag that was never updated is released
-    when no policy keeps it any more. `labels` has the versions of the host's images, by id."""
-    old, said = digests.record_of(workload), workload.metadata.annotations
-    if not (old.count or digests.FIRST in said or policy_for(workload, "images", snapshot)):
-        rest = {key: text for key, text in said.items() if not key.startswith(digests.PREFIX)}
+    """Return the workload with the digests and image ids that this pod ran added to its record. A
+    tag that was never updated is released when no policy keeps it any more. `labels` has the
+    versions of the host's images, by id."""
+    old = digests.record_of(workload)
+    annotations = workload.metadata.annotations
+    if not (old.count or digests.FIRST in annotations or policy_for(workload, "images", snapshot)):
+        rest = {
+            key: text for key, text in annotations.items() if not key.startswith(digests.PREFIX)
+        }
         return evolve(workload, metadata=evolve(workload.metadata, annotations=rest))
-    first, taken, ids, proven = dict(old.first), dict(old.taken), dict(old.ids), dict(old.proven)
-    pinned, update = digests.run_by(pod, old), update_of(workload)
+    first = dict(old.first)
+    taken = dict(old.taken)
+    ids = dict(old.ids)
+    proven = dict(old.proven)
+    pinned = digests.run_by(pod, old)
+    update = update_of(workload)
     versions = dict(old.versions)
     current, others = pods_of(workload, snapshot)
     is_proven = podstate.is_ready(pod) and (update is None or update.state in (PASSED, OFF))
     is_proven = is_proven and any(each.key == pod.key for each in current)
     for image, key in digests.keys_of(pod).items():
-        id, found = ran.get(image, ("", ()))
-        if found and image not in pinned:
-            pinned[image] = first[key] = list(found)
-        if set(found).isdisjoint(pinned.get(image, ())):
+        image_id, ran_digests = ran.get(image, ("", ()))
+        if ran_digests and image not in pinned:
+            pinned[image] = first[key] = list(ran_digests)
+        if set(ran_digests).isdisjoint(pinned.get(image, ())):
             continue
         digest = pinned[image][0]
-        ids.setdefault(f"{architecture} {digest}", id)
-        if labels and labels.get(id):
-            versions.setdefault(digest, labels[id])
+        ids.setdefault(f"{architecture} {digest}", image_id)
+        if labels and labels.get(image_id):
+            versions.setdefault(digest, labels[image_id])
         is_start = image not in proven and pinned[image] == first.get(key)
         if (is_proven or is_start) and proven.get(image, [""])[-1] != digest:
             proven[image] = [*proven.get(image, ())[-1:], digest]

@@ -23,9 +23,12 @@ def probed(template: Pod | PodTemplateSpec) -> set[int]:
 
 
 def fault(workload: Workload, pod: Pod) -> str:
-    """Return a sentence if none of those ports is open, and otherwise ""."""
+    """Return the fault of an updated pod that has opened none of its probed ports, or ""."""
     closed = set(sockets_of(pod).closed)
     is_judged = digests.is_taken(workload) or group_of(workload)
-    if not (closed and (ports := probed(pod)) and ports <= closed and is_judged):
+    if not (closed and is_judged):
+        return ""
+    ports = probed(pod)
+    if not ports or not ports <= closed:
         return ""
     return f"nothing listens on its published port {', '.join(map(str, sorted(ports)))}"

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from attrs import evolve
 
@@ -58,9 +59,16 @@ EVENTS = {
 }
 
 
+class Pods(NamedTuple):
+    new: list[Pod]  # of the template that the workload wants
+    old: list[Pod]
+
+
 def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
-    """Return the change of the record, if one is due. `me` is this node."""
-    update, rule = update_of(workload), rule_of(workload, snapshot)
+    """Return the write that begins, passes or rolls back the workload's update, if one is due. `me`
+    is this node."""
+    update = update_of(workload)
+    rule = rule_of(workload, snapshot)
     if update is not None and update.state == ROLLED_BACK and is_current(update, workload):
         return DONE
     number, undone = (update.number + 1, update.undone) if update else (1, ())
@@ -83,13 +91,17 @@ def under(rule: PolicyRollback, update: Update) -> Update:
 
 
 def rule_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
-    """Return the policy's settings. With OnDelete, the controller could not replace failed pods."""
+    """Return the workload's rollback rule, or else that of its group's open attempt. Its own rule
+    does not count with OnDelete, where the controller could not replace failed pods."""
     group = group_of(workload)
     shared = group.rule() if group and group.is_led else None
-    return shared if is_by_hand(workload) else rollback_of(workload, snapshot) or shared
+    if is_by_hand(workload):
+        return shared
+    return rollback_of(workload, snapshot) or shared
 
 
 def is_by_hand(workload: Workload) -> bool:
+    """Return whether the workload has the update strategy OnDelete."""
     return not isinstance(workload, Deployment) and workload.spec.update_strategy.type == ON_DELETE
 
 
@@ -101,6 +113,7 @@ def is_current(update: Update, workload: Workload) -> bool:
 
 
 def deadline_s(workload: Workload, rule: PolicyRollback) -> float:
+    """Return the seconds that the new pods have to become ready."""
     if rule.deadline is not None:
         return rule.deadline.seconds
     return progress.deadline_s(workload) if isinstance(workload, Deployment) else DEADLINE_S
@@ -115,9 +128,11 @@ def why_not(workload: Workload, update: Update, snapshot: Snapshot) -> str:
         )
     if update.good is None:
         return "no earlier template was ready"
-    new = pods_of(workload, snapshot)[0]
-    if update.data and (why := snapshots.why_not_restorable(workload, update, new, snapshot)):
-        return why
+    new = pods_of(workload, snapshot).new
+    if update.data:
+        why = snapshots.why_not_restorable(workload, update, new, snapshot)
+        if why:
+            return why
     return "it is paused" if isinstance(workload, Deployment) and workload.spec.paused else ""
 
 
@@ -142,13 +157,16 @@ def has_claims(workload: Workload) -> bool:
     return own or any(source and not source.read_only for source in sources)
 
 
-def pods_of(workload: Workload, snapshot: Snapshot) -> tuple[list[Pod], list[Pod]]:
+def pods_of(workload: Workload, snapshot: Snapshot) -> Pods:
     """Return the pods of the workload's template, and its other pods."""
     new: list[Pod] = []
     old: list[Pod] = []
     for template, pods in revisions(workload, snapshot):
-        (new if is_same(template, wanted(workload)) else old).extend(pods)
-    return new, old
+        if is_same(template, wanted(workload)):
+            new.extend(pods)
+        else:
+            old.extend(pods)
+    return Pods(new, old)
 
 
 def _begin(
@@ -156,17 +174,19 @@ def _begin(
 ) -> Update:
     """Fill in the record `new` for the attempt that follows `last`."""
     new = evolve(new, state=PROBATION, revision=template_hash(wanted(workload)))
-    good = (last.good if last else None) or running_before(workload, snapshot)
+    good = last.good if last and last.good else running_before(workload, snapshot)
     if good is None:
         return new
     if is_same(good, wanted(workload)):
         return evolve(new, state=PASSED, good=good)
     if last and last.good and last.is_open:  # The data may have changed since `good` ran.
-        untouched, new = last.data, evolve(new, first=last.first, was_ready=last.was_ready)
+        untouched = last.data
+        new = evolve(new, first=last.first, was_ready=last.was_ready)
     else:
-        untouched = not any(map(podstate.is_active, pods_of(workload, snapshot)[0]))
+        untouched = not any(map(podstate.is_active, pods_of(workload, snapshot).new))
     strategy = workload.spec.strategy if isinstance(workload, Deployment) else None
-    stops = isinstance(workload, StatefulSet) or (strategy and strategy.type) == "Recreate"
+    recreates = strategy is not None and strategy.type == "Recreate"
+    stops = isinstance(workload, StatefulSet) or recreates
     data = has_claims(workload) and rule.data == RESTORE and stops and untouched
     if has_claims(workload) and not data and rule.data != KEEP:
         return new
@@ -192,6 +212,7 @@ def _judge(
     now: float,
     me: str,
 ) -> Result:
+    """Record that the open update has passed or is rolled back, or say when to look again."""
     new, old = pods_of(workload, snapshot)
     if update.data and not update.was_ready and any(map(_was_ready, new)):
         return record(workload, evolve(update, was_ready=True), me)
@@ -221,9 +242,12 @@ def passes_in_s(
     snapshot: Snapshot,
     now: float,
 ) -> float:
-    """A rollout that cannot finish, as in a full cluster, passes later on the pods that it has."""
+    """Return the seconds until the probation is passed, or infinity while pods are not ready.
+
+    A rollout that cannot finish, as in a full cluster, passes later on the pods that it has."""
 
     def counts(pod: Pod) -> bool:
+        """Return whether the pod is active and its node is within reach."""
         return podstate.is_active(pod) and away_since(pod, snapshot.presence) is None
 
     started = [pod for pod in new if counts(pod) and pod.status.phase == podstate.RUNNING]
@@ -235,7 +259,7 @@ def passes_in_s(
         return BACK_S
     needed_s = math.ceil(rule.probation.seconds if rule.probation else 0)
     held_back = workload.desired() - to_update(workload)
-    if len(started) < to_update(workload) or sum(map(counts, old)) > held_back:
+    if len(started) < to_update(workload) or len(list(filter(counts, old))) > held_back:
         needed_s += math.ceil(max(DEADLINE_S, rule.deadline.seconds if rule.deadline else 0))
     waits_s = (podstate.available_in_s(pod, needed_s, now) or 0.0 for pod in started)
     begun = (update.since, snapshot.presence.clock_set)
@@ -245,7 +269,8 @@ def passes_in_s(
 def _may_roll_back(
     workload: Workload, update: Update, snapshot: Snapshot, now: float, me: str
 ) -> bool:
-    """Another node may have seen it pass. That wins later, but a restore would have happened."""
+    """Return whether this node knows enough to decide the rollback now. Another node may have seen
+    the update pass. That wins later, but a restore would have happened."""
     if not update.data:
         return not (snapshot.presence.back or snapshot.presence.starting)
     decides = not isinstance(workload, StatefulSet) or home.gate(workload, snapshot, me, now).open
@@ -253,6 +278,7 @@ def _may_roll_back(
 
 
 def record(workload: Workload, update: Update, me: str, *, tell: bool = False) -> Result:
+    """Return the write of this node's update record on the workload, with an Event if `tell`."""
     marks: dict[str, str | None] = {PREFIX + short_hash(me, length=10): update.text()}
     writes = edit(workload, with_annotations(workload, marks))
     if not tell:
@@ -272,7 +298,8 @@ def revisions(
     own = snapshot.owned(Pod, uid)
     for revision in snapshot.owned(ControllerRevision, uid):
         names = (revision.metadata.name, history.hash_of(revision))
-        if pods := tuple(pod for pod in own if pod.metadata.labels.get(REVISION_HASH) in names):
+        pods = tuple(pod for pod in own if pod.metadata.labels.get(REVISION_HASH) in names)
+        if pods:
             yield history.template_of(revision), pods
 
 
@@ -282,17 +309,22 @@ def identity(template: PodTemplateSpec) -> str:
 
 
 def without_hash(template: PodTemplateSpec) -> PodTemplateSpec:
+    """Return the template without the hash label that a ReplicaSet adds."""
     labels = {k: v for k, v in template.metadata.labels.items() if k != TEMPLATE_HASH}
     return evolve(template, metadata=evolve(template.metadata, labels=labels))
 
 
 def is_same(a: PodTemplateSpec, b: PodTemplateSpec) -> bool:
+    """Return whether two templates are equal, apart from defaults and the hash label."""
     return a == b or defaults.template(without_hash(a)) == defaults.template(without_hash(b))
 
 
 def _was_ready(pod: Pod) -> bool:
-    """A pod that has never been ready has had that condition since it started."""
-    ready, started = podstate.ready_condition(pod), pod.status.start_time
+    """Return whether the pod is ready or has ever been.
+
+    A pod that has never been ready has had that condition since it started."""
+    ready = podstate.ready_condition(pod)
+    started = pod.status.start_time
     changed = ready.last_transition_time if ready else None
     later_s = (changed - started).total_seconds() if changed and started else 0
     return podstate.is_ready(pod) or later_s > 1

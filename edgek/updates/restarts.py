@@ -34,7 +34,8 @@ _TRUE = ("true", "True", "TRUE", "t", "T", "1")  # as Go parses a boolean
 def reconcile(
     workload: Workload, snapshot: Snapshot, now: float, node: str, roll: Callable[[], Result]
 ) -> Result:
-    """Update the record, or else call `roll`, which is the rest of the workload's controller."""
+    """Record changes of the watched objects, and restart the pods once the changes pause. With
+    nothing to record, call `roll`, which is the rest of the workload's controller."""
     if workload.metadata.deletion_timestamp or older_members(snapshot):
         return roll()
     old = restarts_of(workload)
@@ -69,16 +70,19 @@ def compare(
     workload: Workload, old: Restarts, snapshot: Snapshot
 ) -> tuple[dict[str, str], list[str]]:
     """Return the versions of the watched objects, and the names of those that need a restart."""
-    refs, namespace = tuple(references.of_pod(workload.template().spec)), workload.key.namespace
+    refs = tuple(references.of_pod(workload.template().spec))
+    namespace = workload.key.namespace
     used = {ObjectKey(ref.kind, namespace, ref.name) for ref in refs}
     needed = {ObjectKey(ref.kind, namespace, ref.name) for ref in refs if not ref.source.optional}
     can_start = all(map(snapshot.find, needed))
-    versions, changed = {}, []
+    versions = {}
+    changed = []
     for key in _watched(workload, used, snapshot):
-        name, found = f"{key.kind} {key.name}", snapshot.find(key)
-        version = f"{found.metadata.uid}/{found.metadata.generation}" if found else ""
+        name = f"{key.kind} {key.name}"
+        obj = snapshot.find(key)
+        version = f"{obj.metadata.uid}/{obj.metadata.generation}" if obj else ""
         before = old.versions.get(name, version)
-        versions[name] = version if found and (can_start or not before) else before
+        versions[name] = version if obj and (can_start or not before) else before
         # No pod runs without an object that it needs, so that object's creation restarts none.
         if versions[name] != before and (before or key in used - needed):
             changed.append(name)
@@ -86,33 +90,38 @@ def compare(
 
 
 def _watched(workload: Workload, used: set[ObjectKey], snapshot: Snapshot) -> list[ObjectKey]:
-    said = {**workload.template().metadata.annotations, **workload.metadata.annotations}
+    """Return the ConfigMaps and Secrets whose change restarts the workload."""
+    settings = {**workload.template().metadata.annotations, **workload.metadata.annotations}
     policy = policy_for(workload, "restart_on_change", snapshot)
     by_default = "true" if policy and policy.spec.restart_on_change else ""
-    found = []
+    watched = []
     for kind in ("ConfigMap", "Secret"):
         own = f"{kind.lower()}.{RELOADER}"
-        auto = [said[key] for key in (f"{RELOADER}auto", f"{own}auto") if said.get(key)]
-        patterns = [_wildcards(entry) for entry in _entries(said, f"{own}reload")]
+        auto = [settings[key] for key in (f"{RELOADER}auto", f"{own}auto") if settings.get(key)]
+        patterns = [_wildcards(entry) for entry in _entries(settings, f"{own}reload")]
         named = {ObjectKey(kind, workload.key.namespace, p) for p in patterns if "*" not in p}
-        excluded = _entries(said, f"{kind.lower()}s.exclude.{RELOADER}reload")
+        excluded = _entries(settings, f"{kind.lower()}s.exclude.{RELOADER}reload")
         for key in sorted(key for key in used | named if key.kind == kind):
-            marks = obj.metadata.annotations if (obj := snapshot.find(key)) else {}
+            obj = snapshot.find(key)
+            marks = obj.metadata.annotations if obj else {}
             asked = (
                 any(value in _TRUE for value in auto or (by_default,))
                 or any(fnmatchcase(key.name, pattern) for pattern in patterns)
-                or said.get(f"{RELOADER}search") == marks.get(f"{RELOADER}match") == "true"
+                or settings.get(f"{RELOADER}search") == marks.get(f"{RELOADER}match") == "true"
             )
             if asked and key.name not in excluded and marks.get(f"{RELOADER}ignore") != "true":
-                found.append(key)
-    return found
+                watched.append(key)
+    return watched
 
 
 def _entries(annotations: StrMap, key: str) -> list[str]:
+    """Split an annotation's value at commas and spaces."""
     return annotations.get(key, "").replace(",", " ").split()
 
 
 def _wildcards(pattern: str) -> str:
-    """A regular expression could stall the agent, so any but the simplest matches every name."""
+    """Turn one of Reloader's regular expressions into a glob pattern.
+
+    A regular expression could stall the agent, so any but the simplest matches every name."""
     plain = pattern.replace(".*", "*")
     return plain if re.fullmatch(r"[\w.-]*", pattern.replace(".*", "")) else "*"

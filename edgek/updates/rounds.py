@@ -49,24 +49,27 @@ class Rounds:
 
     def due(self, snapshot: Snapshot, now: float) -> list[Workload]:
         """Return the workloads that this node must check now. Call `checked` afterwards."""
-        projects = followed_tags.by_policy(snapshot)
-        followed = [each for project in projects.values() for each in project]
-        leads, old, found = _leads(projects, snapshot), self._due, []
+        by_policy = followed_tags.by_policy(snapshot)
+        followed = [follower for followers in by_policy.values() for follower in followers]
+        leads = _leads(by_policy, snapshot)
+        old = self._due
+        to_check = []
         times = {rule: self._next(rule, now) for rule in {rule for _, rule in followed}}
         self._due = {}
         for workload, rule in followed:
             at = min(old.get((workload.key, rule), math.inf), times[rule])
             if at <= now and leads:
-                found.append(workload)
+                to_check.append(workload)
             is_over = at + (0 if leads else HANDOVER_S) <= now
             self._due[workload.key, rule] = times[rule] if is_over else at
         self._confirmed &= {workload.key for workload, _ in followed if leads}
-        return found
+        return to_check
 
     def checked(
         self, keys: Iterable[ObjectKey], waits: Mapping[ObjectKey, float], now: float
     ) -> None:
-        """`waits` has those that met a limit or an outage, with the least seconds to wait."""
+        """Note that these workloads' tags were checked, and schedule the retries. `waits` has the
+        workloads that met a rate limit or an outage, with the least seconds to wait."""
         for key in keys:
             self._confirmed.add(key)
             if key in waits:
@@ -79,30 +82,37 @@ class Rounds:
                 self._due[key, rule] = min(at, now + wait_s)
 
     def wake_at(self, now: float) -> float:
+        """Return the time at which `due` and `act` must next be called."""
         times = (at if at > now else now + RECHECK_S for at in self._due.values())
         pause_s = RECHECK_S if self._confirmed - self._failures.keys() else SLEEP_MAX_S
         return min((now + pause_s, *times)) if self._due else math.inf
 
     def act(self, snapshot: Snapshot, now: float) -> Result:
         """Return one commit: what became of an update, or else the beginning of the next one."""
-        projects, is_busy = followed_tags.by_policy(snapshot), self._is_busy(snapshot, now)
-        if not _leads(projects, snapshot):
+        by_policy = followed_tags.by_policy(snapshot)
+        is_busy = self._is_busy(snapshot, now)
+        if not _leads(by_policy, snapshot):
             return DONE
-        for key, project in projects.items():
-            if (result := _outcome(snapshot.find(key), project, snapshot, self._node)).writes:
+        for key, followers in by_policy.items():
+            result = _outcome(snapshot.find(key), followers, snapshot, self._node)
+            if result.writes:
                 return result
-        for project in projects.values() if not is_busy and home.prevails(snapshot) else ():
-            keys = {workload.key for workload, _ in project}
+        if is_busy or not home.prevails(snapshot):
+            return DONE
+        for followers in by_policy.values():
+            keys = {workload.key for workload, _ in followers}
             if keys & self._confirmed and not keys & self._failures.keys():
-                if (result := self._take(project, snapshot, now)).writes:
+                result = self._take(followers, snapshot, now)
+                if result.writes:
                     return result
                 self._confirmed -= keys
         return DONE
 
-    def _take(self, project: list[Follower], snapshot: Snapshot, now: float) -> Result:
-        """A digest that was taken once is not taken again, also after a person has undone it."""
+    def _take(self, followers: list[Follower], snapshot: Snapshot, now: float) -> Result:
+        """Start an update to the offered images that are old enough, or record why not. A digest
+        that was taken once is not taken again, also after a person has undone it."""
         due: dict[ObjectKey, dict[str, Offer]] = {}
-        for workload, rule in project:
+        for workload, rule in followers:
             if rule.follow == APPLY and workload.key in self._confirmed and workload.desired():
                 until = now - (rule.min_age.seconds if rule.min_age else 0)
                 due[workload.key] = {
@@ -110,7 +120,7 @@ class Rounds:
                     for image, it in offers.of(workload).items()
                     if not (it.state or it.problem) and it.seen <= until
                 }
-        members = [workload for workload, _ in project if due.get(workload.key)]
+        members = [workload for workload, _ in followers if due.get(workload.key)]
         ripe = {offer for each in due.values() for offer in each.values()}
         taken = start_update.take(members, snapshot, self._node, ripe.__contains__)
         writes = list(taken.writes)
@@ -123,7 +133,9 @@ class Rounds:
         return Result(tuple(writes), taken.notices)
 
     def _is_busy(self, snapshot: Snapshot, now: float) -> bool:
-        old, self._busy = self._busy, {}
+        """Return whether an image update is under way that does not count as stuck yet."""
+        old = self._busy
+        self._busy = {}
         for workload in filter(digests.is_taken, updatable(snapshot)):
             if start_update.under_way(workload, snapshot):
                 rule = probation.rule_of(workload, snapshot)
@@ -133,6 +145,7 @@ class Rounds:
         return any(now < until for until in self._busy.values())
 
     def _next(self, rule: PolicyImages, now: float) -> float:
+        """Return the time of the rule's next check, with this cluster's fixed delay."""
         times = schedule.parse(rule.schedule or CHECK_SCHEDULE, schedule.time_zone(rule.time_zone))
         late_s = self._share * (times.interval_s or SPREAD_S) // 1
         if times.interval_s:
@@ -140,37 +153,48 @@ class Rounds:
         return times.next(now - late_s) + late_s
 
 
-def _leads(projects: Iterable[ObjectKey], snapshot: Snapshot) -> bool:
-    policies = filter(None, map(snapshot.find, projects))
+def _leads(keys: Iterable[ObjectKey], snapshot: Snapshot) -> bool:
+    """Return whether this node checks the tags, as the owner of the oldest of these policies."""
+    policies = filter(None, map(snapshot.find, keys))
     first = min(policies, key=lambda p: (str(p.metadata.creation_timestamp), p.key), default=None)
     return first is not None and snapshot.owns(first)
 
 
 def _outcome(
-    policy: Object | None, project: list[Follower], snapshot: Snapshot, node: str
+    policy: Object | None, followers: list[Follower], snapshot: Snapshot, node: str
 ) -> Result:
-    """Record that offers were taken, and how that ended once it has for the whole project."""
-    writes, faults, ended = list[Write](), set[str](), list[tuple[str, Offer]]()
-    for workload, _ in project:
-        known, changes = offers.known(workload).items(), {}
-        for image, it in ((i, it) for i, it in known if it.is_new and it.state != UPDATED):
-            if digests.of(workload).get(image) != it.digest:
+    """Record which offers were taken, and how the update ended once it has for all followers."""
+    writes = list[Write]()
+    faults = set[str]()
+    ended = list[tuple[str, Offer]]()
+    for workload, _ in followers:
+        known = offers.known(workload).items()
+        changes = {}
+        for image, offer in known:
+            if not offer.is_new or offer.state == UPDATED:
                 continue
-            changes[image], update = evolve(it, state=it.state or TAKEN), update_of(workload)
+            if digests.of(workload).get(image) != offer.digest:
+                continue
+            changes[image] = evolve(offer, state=offer.state or TAKEN)
+            update = update_of(workload)
             if update is None or not probation.is_current(update, workload):
                 continue
-            state = {PASSED: UPDATED, ROLLED_BACK: UNDONE}.get(update.state, it.state)
-            if state != it.state and not any(
-                start_update.under_way(w, snapshot) for w, _ in project
+            state = {PASSED: UPDATED, ROLLED_BACK: UNDONE}.get(update.state, offer.state)
+            if state != offer.state and not any(
+                start_update.under_way(w, snapshot) for w, _ in followers
             ):
-                changes[image] = evolve(it, state=state, since=update.since)
+                changes[image] = evolve(offer, state=state, since=update.since)
                 ended.append((image, changes[image]))
                 faults.add(update.fault)
         writes += followed_tags.record(workload, changes, node)
     notices = []
-    if policy and (what := followed_tags.listed(it for it in ended if it[1].state == UPDATED)):
-        notices.append(Notice(policy, "Normal", UPDATED, f"Updated {what}"))
-    if policy and (what := followed_tags.listed(it for it in ended if it[1].state == UNDONE)):
+    updated = followed_tags.listed(
+        (image, offer) for image, offer in ended if offer.state == UPDATED
+    )
+    undone = followed_tags.listed((image, offer) for image, offer in ended if offer.state == UNDONE)
+    if policy and updated:
+        notices.append(Notice(policy, "Normal", UPDATED, f"Updated {updated}"))
+    if policy and undone:
         why = min(faults - {""}, default="")  # The members of a group repeat one fault.
-        notices.append(Notice(policy, "Warning", UNDONE, f"Undid {what}: {why}"))
+        notices.append(Notice(policy, "Warning", UNDONE, f"Undid {undone}: {why}"))
     return Result(tuple(writes), tuple(notices))

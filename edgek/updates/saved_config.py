@@ -41,7 +41,8 @@ PREFIX = f"{records.PREFIX}values-"
 
 def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
     """Return the writes that save and remove copies, if any are due."""
-    saves, mine = is_saving(workload, snapshot), PREFIX + short_hash(me, length=10)
+    saves = is_saving(workload, snapshot)
+    mine = PREFIX + short_hash(me, length=10)
     if surplus := _surplus(workload, snapshot, saves):
         if snapshot.presence.back or snapshot.presence.starting:  # It may not know of a need yet.
             return Result(requeue_after_s=BACK_S)
@@ -49,19 +50,22 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
     due, needed_s = _due(workload, snapshot) if saves else ([], 0.0)
     if not due:
         return Result(edit(workload, with_annotations(workload, {mine: None})))
-    found = (obj.metadata for key in due if (obj := snapshot.find(key)))
-    versions = [(meta.uid, meta.generation) for meta in found]  # Viewers can read the note.
+    metas = (obj.metadata for obj in map(snapshot.find, due) if obj)
+    versions = [(meta.uid, meta.generation) for meta in metas]  # Viewers can read the note.
     digest = short_hash(probation.identity(wanted(workload)), due, versions, length=10)
     noted, _, since = workload.metadata.annotations.get(mine, "").partition(" ")
     if noted != digest or float(since) > now:
         return Result(edit(workload, with_annotations(workload, {mine: f"{digest} {now}"})))
-    if (left_s := float(since) + needed_s - now) > 0:
+    left_s = float(since) + needed_s - now
+    if left_s > 0:
         return Result(requeue_after_s=left_s)
     return Result(tuple(_save(workload, due, snapshot)) if _ready(workload, snapshot) else ())
 
 
 def is_saving(workload: Workload, snapshot: Snapshot) -> bool:
-    """The default rule of `edgek update` does not count, because that changes no values."""
+    """Return whether the workload's configuration is saved: its group has a rollback rule.
+
+    The default rule of `edgek update` does not count, because that changes no values."""
     policy = policy_for(workload, "together", snapshot)
     if not (policy and policy.spec.together and workload.REVISIONED):
         return False
@@ -90,17 +94,20 @@ def in_force(
     workload: Workload, template: PodTemplateSpec, snapshot: Snapshot
 ) -> dict[ObjectKey, Secret]:
     """Return the copies that the template's pods use."""
-    copies, is_left = _copies(workload, template, snapshot), _is_left(workload, template)
+    copies = _copies(workload, template, snapshot)
+    is_left = _is_left(workload, template)
     return {k: copy for k, copy in copies.items() if is_left or _is_tied(workload, k, snapshot)}
 
 
 def differs(copy: Secret, snapshot: Snapshot) -> bool:
+    """Return whether the stored ConfigMap or Secret has changed since this copy was saved."""
     return _copy(copy, *saved_config.source_of(copy), snapshot) != copy
 
 
 def unsaved(workload: Workload, template: PodTemplateSpec, snapshot: Snapshot) -> list[ObjectKey]:
     """Return the template's objects that have no copy. A rollback never undoes a renewal."""
-    namespace, copies = workload.key.namespace, _copies(workload, template, snapshot)
+    namespace = workload.key.namespace
+    copies = _copies(workload, template, snapshot)
     used = {ObjectKey(ref.kind, namespace, ref.name) for ref in references.of_pod(template.spec)}
     found = ((key, snapshot.find(key)) for key in sorted(used - copies.keys()))
     return [key for key, obj in found if not (obj and ISSUED_FOR in obj.metadata.annotations)]
@@ -114,14 +121,16 @@ def _is_left(workload: Workload, template: PodTemplateSpec) -> bool:
 
 def _is_tied(workload: Workload, key: ObjectKey, snapshot: Snapshot) -> bool:
     """Return whether a change of the object comes with a new template."""
-    found, is_hashed = snapshot.find(key), CONFIG_HASH in workload.template().metadata.annotations
-    is_of_project = is_hashed and found is not None and COMPOSE_PROJECT in found.metadata.labels
+    obj = snapshot.find(key)
+    is_hashed = CONFIG_HASH in workload.template().metadata.annotations
+    is_of_project = is_hashed and obj is not None and COMPOSE_PROJECT in obj.metadata.labels
     return is_of_project or f"{key.kind} {key.name}" in restarts_of(workload).versions
 
 
 def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float]:
     """Return the objects to save for the wanted template, and for how long they must not change."""
-    template, state = wanted(workload), _state(workload)
+    template = wanted(workload)
+    state = _state(workload)
     if state == ROLLED_BACK or restarts_of(workload).pending:
         return [], 0.0
     pods = _ready(workload, snapshot)
@@ -130,10 +139,12 @@ def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float
     needed = {(r.kind, r.name) for r in references.of_pod(template.spec) if not r.source.optional}
 
     def runs_on(key: ObjectKey) -> bool:
+        """Return whether the ready pods run on the object as it is stored now."""
         is_there = snapshot.find(key) is not None or (key.kind, key.name) not in needed
         return is_there and f" {key.kind} {key.name} " not in older
 
-    if new := list(filter(runs_on, unsaved(workload, template, snapshot))):
+    new = list(filter(runs_on, unsaved(workload, template, snapshot)))
+    if new:
         return new, QUIET_S
     copies = _copies(workload, template, snapshot) if pods and state == PASSED else {}
     free = (key for key in sorted(copies) if not _is_tied(workload, key, snapshot))
@@ -143,9 +154,13 @@ def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float
 
 
 def _save(workload: Workload, due: list[ObjectKey], snapshot: Snapshot) -> Iterator[Write]:
-    """A copy that a quota has no room for is left out, so that the workload is not held up."""
-    template, room = probation.identity(wanted(workload)), Room(snapshot)
-    copies, owners = _copies(workload, wanted(workload), snapshot), (controller_of(workload),)
+    """Yield the writes that create or refresh the copies of the `due` objects.
+
+    A copy that a quota has no room for is left out, so that the workload is not held up."""
+    template = probation.identity(wanted(workload))
+    room = Room(snapshot)
+    copies = _copies(workload, wanted(workload), snapshot)
+    owners = (controller_of(workload),)
     for key in due:
         name = saved_config.NAME_PREFIX + short_hash(
             workload.metadata.uid, template, key, length=12
@@ -160,6 +175,7 @@ def _save(workload: Workload, due: list[ObjectKey], snapshot: Snapshot) -> Itera
 
 
 def _copy(old: Secret, template: str, key: ObjectKey, snapshot: Snapshot) -> Secret:
+    """Return the Secret `old`, filled with the present values of the object at `key`."""
     stored = cast("saved_config.Values", snapshot.find(key))
     marked: Secret = with_annotations(
         old, {saved_config.RECORD: saved_config.record_of(template, key, stored)}
@@ -168,12 +184,15 @@ def _copy(old: Secret, template: str, key: ObjectKey, snapshot: Snapshot) -> Sec
 
 
 def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret]:
-    """A rollback outlasts its policy, and so do its values."""
-    update, is_undone = update_of(workload), _state(workload) == ROLLED_BACK
+    """Return the saved copies that no template needs any more.
+
+    A rollback outlasts its policy, and so do its values."""
+    update = update_of(workload)
+    is_undone = _state(workload) == ROLLED_BACK
     needed = update.templates() if update and (saves or is_undone or update.new) else []
     if saves and not is_undone:
-        found = probation.revisions(workload, snapshot)
-        needed += (template for template, pods in found if any(map(podstate.is_active, pods)))
+        revisions = probation.revisions(workload, snapshot)
+        needed += (template for template, pods in revisions if any(map(podstate.is_active, pods)))
         needed.append(wanted(workload))
     hashes = set(map(probation.identity, needed))
     return [
@@ -184,28 +203,41 @@ def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret
 def _copies(
     workload: Workload, template: PodTemplateSpec, snapshot: Snapshot
 ) -> dict[ObjectKey, Secret]:
-    found, own = _owned(workload, snapshot), probation.identity(template)
-    return {source[1]: copy for copy in found if (source := saved_config.source_of(copy))[0] == own}
+    """Return the copies that were saved for this template, by the keys of their originals."""
+    identity = probation.identity(template)
+    copies = {}
+    for copy in _owned(workload, snapshot):
+        saved_for, original = saved_config.source_of(copy)
+        if saved_for == identity:
+            copies[original] = copy
+    return copies
 
 
 def _owned(workload: Workload, snapshot: Snapshot) -> list[Secret]:
-    found = snapshot.owned(Secret, workload.metadata.uid or "")
+    """Return all of the workload's saved copies."""
+    secrets = snapshot.owned(Secret, workload.metadata.uid or "")
     return [
-        s
-        for s in found
-        if saved_config.is_copy(s.key) and saved_config.RECORD in s.metadata.annotations
+        secret
+        for secret in secrets
+        if saved_config.is_copy(secret.key) and saved_config.RECORD in secret.metadata.annotations
     ]
 
 
 def _ready(workload: Workload, snapshot: Snapshot) -> list[Pod]:
-    pods = filter(podstate.is_ready, probation.pods_of(workload, snapshot)[0])
+    """Return the ready pods of the wanted template whose nodes are within reach."""
+    pods = filter(podstate.is_ready, probation.pods_of(workload, snapshot).new)
     return [p for p in pods if podstate.is_active(p) and away_since(p, snapshot.presence) is None]
 
 
 def _template_of(pod: Pod, workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
-    found = probation.revisions(workload, snapshot)
-    return next((each for each, pods in found if any(p.key == pod.key for p in pods)), None)
+    """Return the template of the revision that the pod belongs to."""
+    revisions = probation.revisions(workload, snapshot)
+    return next(
+        (template for template, pods in revisions if any(p.key == pod.key for p in pods)), None
+    )
 
 
 def _state(workload: Workload) -> str:
-    return update.state if (update := update_of(workload)) else ""
+    """Return the state of the workload's last update, or "" if it has had none."""
+    update = update_of(workload)
+    return update.state if update else ""

@@ -57,6 +57,8 @@ class Do(Enum):
 
 @frozen
 class Item:
+    """One of a pod's volumes in a Step."""
+
     claim: str
     volume: PersistentVolume
     marks: Marks  # as they are, or for NOTE as they are to be
@@ -65,6 +67,8 @@ class Item:
 
 @frozen
 class Step:
+    """The next thing to do to a pod's volumes."""
+
     do: Do
     workload: Workload | None = None
     items: Sequence[Item] = ()
@@ -72,25 +76,31 @@ class Step:
 
     @property
     def annotation(self) -> str:
+        """The key of the annotation that holds the workload's marks on a volume."""
         assert self.workload is not None
         return f"{UPDATES_PREFIX}{self.workload.metadata.uid}"
 
 
 def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
-    owner, top = workload_of(pod, snapshot), _top_of(pod, snapshot)
+    """Return what is due for the pod's volumes, such as a snapshot or a restore, or None."""
+    owner = workload_of(pod, snapshot)
+    top = _top_of(pod, snapshot)
     if not isinstance(top, Deployment | StatefulSet):
         is_unknown = top is None and (owner or pod).metadata.controller_ref() is not None
         waits = is_unknown and revision_of(pod)
         return Step(Do.WAIT, why="this node does not know its workload yet") if waits else None
-    uid, rules = top.metadata.uid or "", snapshots.restoring(top, snapshot)
-    revision, volumes = revision_of(pod), written_by(pod.spec, pod.key.namespace, snapshot.find)
+    uid = top.metadata.uid or ""
+    rules = snapshots.restoring(top, snapshot)
+    revision = revision_of(pod)
+    volumes = written_by(pod.spec, pod.key.namespace, snapshot.find)
     items = [
         Item(name, volume, marks_of(volume, uid))
         for name, volume in volumes.items()
         if not volume.is_shared() and volume.node() == pod.spec.node_name
         if rules or UPDATES_PREFIX + uid in volume.metadata.annotations
     ]
-    if unmarked := [item for item in items if not item.marks.revision]:
+    unmarked = [item for item in items if not item.marks.revision]
+    if unmarked:
         if rules:
             return _note(pod, top, unmarked, revision)
         items = [item for item in items if item not in unmarked]
@@ -113,11 +123,13 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
                 f"its data; correct the value, or try it again: {command('rollout retry', top.key)}"
             ),
         )
-    if snapshots.guarded(top, snapshot) and (step := _to_take(pod, top, update, items, foreign)):
-        return step
+    if snapshots.guarded(top, snapshot):
+        step = _to_take(pod, top, update, items, foreign)
+        if step:
+            return step
     if step := _note(pod, top, items, revision, update, exposed):
         return step
-    keep = rules.keep_snapshots or KEEP_SNAPSHOTS if rules else 0
+    keep = (rules.keep_snapshots or KEEP_SNAPSHOTS) if rules else 0
     surplus = [evolve(i, taken=t) for i in items for t in i.marks.snapshots[:-keep]]
     return Step(Do.PRUNE, top, surplus) if surplus else None
 
@@ -131,6 +143,7 @@ def is_exposed(pod: Pod, snapshot: Snapshot) -> bool:
 
 
 def _top_of(pod: Pod, snapshot: Snapshot) -> Object | None:
+    """Return the workload that owns the pod, looking through a ReplicaSet."""
     owner = workload_of(pod, snapshot)
     return workload_of(owner, snapshot) if isinstance(owner, ReplicaSet) else owner
 
@@ -138,7 +151,9 @@ def _top_of(pod: Pod, snapshot: Snapshot) -> Object | None:
 def _to_restore(
     revision: str, top: Top, update: Update, items: list[Item], exposed: bool
 ) -> Step | None:
-    """A restore comes before anything else, even if the workload has moved on since."""
+    """Return the step that restores a rollback's snapshots, or waits if they are gone, or None.
+
+    A restore comes before anything else, even if the workload has moved on since."""
     is_undone = update.state == ROLLED_BACK and update.data
     served = exposed or (is_undone and update.was_ready)  # An older agent noted only readiness.
     owed = {
@@ -166,8 +181,10 @@ def _to_restore(
 
 
 def _repeats_the_update(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
-    """After a restart for changed values, a pod of the good template is the same as a new one,
-    unless its own values were saved."""
+    """Return whether starting this old pod would give it the unproven configuration too.
+
+    After a restart for changed values, a pod of the good template is the same as a new one, unless
+    its own values were saved."""
     is_unproven = update.data and update.state != PASSED and not update.was_ready
     if not is_unproven or update.good is None or pod.status.phase != podstate.PENDING:
         return False
@@ -182,10 +199,14 @@ def _repeats_the_update(pod: Pod, top: Top, update: Update, snapshot: Snapshot) 
 def _to_take(
     pod: Pod, top: Top, update: Update, items: list[Item], foreign: list[Item]
 ) -> Step | None:
-    """A snapshot is due when the controller asks an old pod, or at the latest before a new one."""
+    """Return the step that takes the update's snapshots or keeps the old pod stopped, or None.
+
+    A snapshot is due when the controller asks an old pod, or at the latest before a new one."""
     asked = pod.metadata.annotations.get(snapshots.STOP_FOR) == str(update.number)
     asked = asked and not (isinstance(top, Deployment) and top.spec.paused)
-    if lacking := [i for i in (items if asked else foreign) if not i.marks.before(update.first)]:
+    candidates = items if asked else foreign
+    lacking = [item for item in candidates if not item.marks.before(update.first)]
+    if lacking:
         planned = [evolve(item, taken=_planned(item, top, update)) for item in lacking]
         return Step(Do.SNAPSHOT, top, planned, "a snapshot of its data is due" if foreign else "")
     return Step(Do.WAIT, why="it has been stopped for an update") if asked else None
@@ -200,19 +221,23 @@ def _is_undone_by_hand(top: Top, update: Update, item: Item) -> bool:
 
 
 def _is_wanted(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
-    """A pod can arrive before the record that says what to do with its data."""
+    """Return whether the update is recorded, and the pod has the template that is to run.
+
+    A pod can arrive before the record that says what to do with its data."""
     is_recorded = update.revision == template_hash(wanted(top))
     return is_recorded and any(
-        p.key == pod.key for p in probation.pods_of(as_run(top), snapshot)[0]
+        p.key == pod.key for p in probation.pods_of(as_run(top), snapshot).new
     )
 
 
 def _planned(item: Item, top: Top, update: Update) -> Taken:
-    """A repetition after a crash gets the same name, and so resumes the copy."""
-    revision, epoch = item.marks.revision, item.marks.epoch
-    name = (
-        f"update-{update.number}-{short_hash(f'{top.metadata.uid} {revision} {epoch}', length=8)}"
-    )
+    """Return the record of the snapshot that is to be taken of this volume.
+
+    A repetition after a crash gets the same name, and so resumes the copy."""
+    revision = item.marks.revision
+    epoch = item.marks.epoch
+    suffix = short_hash(f"{top.metadata.uid} {revision} {epoch}", length=8)
+    name = f"update-{update.number}-{suffix}"
     return Taken(name=name, epoch=epoch, at=0, revision=revision, attempt=update.first)
 
 
@@ -224,9 +249,12 @@ def _note(
     update: Update | None = None,
     exposed: bool = False,
 ) -> Step | None:
-    """Give the volumes to a revision. The pod must wait if that changes what a restore does."""
-    key, ready = f"{UPDATES_PREFIX}{top.metadata.uid}", podstate.is_ready(pod)
-    changed, waits = [], False
+    """Return the step that records which revision may run on the volumes, or None if nothing
+    changes. The pod must wait if the step changes what a restore does."""
+    key = f"{UPDATES_PREFIX}{top.metadata.uid}"
+    ready = podstate.is_ready(pod)
+    changed = []
+    waits = False
     for item in items:
         marks = _given(item.marks, revision, ordered(top, update, item.marks) if update else ())
         waits = waits or evolve(item.marks, problem="") != marks
@@ -241,7 +269,9 @@ def _note(
 
 
 def _given(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Marks:
-    """Once a revision runs again, its earlier snapshot must never be restored unasked."""
+    """Return the marks with `revision` as the one that may run on the volume.
+
+    Once a revision runs again, its earlier snapshot must never be restored unasked."""
     stale = {t for t in marks.snapshots if revision in ("", t.revision) or t in undone}
     kept = (evolve(t, revision="", attempt=0) if t in stale else t for t in marks.snapshots)
     return evolve(marks, revision=revision, snapshots=tuple(kept), problem="")
@@ -251,6 +281,7 @@ def _given(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Marks:
 
 
 def noted(step: Step, problem: str = "") -> list[Write]:
+    """Return the commit that stores the step's marks, and any problem, on its volumes."""
     return [w for i in step.items for w in _put(step, i, evolve(i.marks, problem=problem))]
 
 
@@ -274,7 +305,8 @@ def restored(
     step: Step, successors: Sequence[PersistentVolume], snapshot: Snapshot, now: float
 ) -> Sequence[Write]:
     """Return the commit that switches all of the pod's claims to the restored data."""
-    marked, gap = [], None
+    marked = []
+    gap = None
     for item, new in zip(step.items, successors, strict=True):
         assert item.taken is not None
         marks = evolve(_given(item.marks, item.taken.revision), epoch=new.epoch())
@@ -290,5 +322,6 @@ def restored(
 
 
 def _put(step: Step, item: Item, marks: Marks) -> tuple[Write, ...]:
+    """Return the write of the marks on the item's volume, which fails if the volume has changed."""
     marked = with_annotations(item.volume, {step.annotation: marks.encoded()})
     return edit(item.volume, marked, expected=True)

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import count
+from typing import NamedTuple
 
 import trio
 
@@ -42,7 +43,8 @@ from edgek.util.backoff import backoff_s
 
 log = logging.getLogger(__name__)
 
-RETRY_S, RETRY_MAX_S = 2.0, 120.0
+RETRY_S = 2.0
+RETRY_MAX_S = 120.0
 _KINDS = (
     Deployment,
     ReplicaSet,
@@ -57,7 +59,7 @@ _KINDS = (
 
 @frozen
 class Step:
-    """Its phase says what to do: take snapshots, remove surplus ones, or restore."""
+    """This node's part of a group's phase: take snapshots, remove surplus ones, or restore."""
 
     group: Group
     names: tuple[str, ...]  # of the volumes
@@ -65,13 +67,20 @@ class Step:
     subject: Object = field(eq=False)  # of its Events
 
 
+class GroupKey(NamedTuple):
+    namespace: str
+    policy: str
+
+
 def step_of(namespace: str, policy: str, node: str, snapshot: Snapshot) -> Step | None:
+    """Return what this node must do to its volumes in the group's present phase, or None."""
     attempt = groups.recorded(namespace, policy, snapshot)
     if attempt is None or not (attempt.is_whole and attempt.group.is_led):
         return None
     group = attempt.group
 
     def is_due(volume: PersistentVolume) -> bool:
+        """Return whether this phase has yet to take, remove or restore a snapshot of the volume."""
         if group.phase == PROBATION:
             return len(groups.marks_of(volume, group).snapshots) > group.keep
         return group.phase == (REVERTING if groups.is_saved(volume, group) else STOPPING)
@@ -83,46 +92,58 @@ def step_of(namespace: str, policy: str, node: str, snapshot: Snapshot) -> Step 
 
 class Groups:
     def __init__(self, context: Context, volumes: Callable[[], NodeVolumes]) -> None:
-        self._context, self._volumes = context, volumes
-        self._busy = set[tuple[str, str]]()  # namespaces and policies
+        self._context = context
+        self._volumes = volumes
+        self._busy = set[GroupKey]()
 
     def obstacle(self, pod: Pod, top: Object, found: Obstacle) -> Obstacle:
+        """Add to `found` why the update of the pod's group keeps the pod from running."""
         why, stops = group_pods.why_held(pod, top, self._context.snapshot)
-        stop = found.stop or why * stops
-        return (
-            evolve(found, message=found.message or why, switching=True, stop=stop) if why else found
-        )
+        if not why:
+            return found
+        stop = found.stop
+        if stops and not stop:
+            stop = why
+        return evolve(found, message=found.message or why, switching=True, stop=stop)
 
     async def run(self) -> None:
+        """Start a worker for each group that has a step due on this node, until cancelled."""
         context = self._context
         await context.pods.adopted.wait()
         async with trio.open_nursery() as nursery:
             with context.cache.changes(_KINDS) as changes:
                 while True:
                     context.pods.wake()
-                    for each in groups.workloads(None, context.snapshot):
-                        group = group_of(each)
-                        key = each.key.namespace, group.policy if group else ""
+                    for workload in groups.workloads(None, context.snapshot):
+                        group = group_of(workload)
+                        key = GroupKey(workload.key.namespace, group.policy if group else "")
                         if group and group.is_led and key not in self._busy and self._step(key):
                             self._busy.add(key)
                             nursery.start_soon(self._work, key)
                     await changes.wait()
 
-    def _step(self, key: tuple[str, str]) -> Step | None:
+    def _step(self, key: GroupKey) -> Step | None:
+        """Return the group's step that is due on this node, or None."""
         return step_of(*key, self._context.config.node_name, self._context.snapshot)
 
-    async def _next_step(self, key: tuple[str, str]) -> Step | None:
+    async def _next_step(self, key: GroupKey) -> Step | None:
+        """Wait until this node's store has caught up, and return the step that is due."""
         await self._context.cache.wait_current()
         return self._step(key)
 
-    async def _work(self, key: tuple[str, str]) -> None:
-        failures, last = count(1), None
+    async def _work(self, key: GroupKey) -> None:
+        """Carry out the group's steps until none is due, with a back-off after each failure."""
+        failures = count(1)
+        last = None
         while step := await self._next_step(key):
-            failures, last = failures if step == last else count(1), step
+            if step != last:
+                failures = count(1)
+            last = step
             try:
                 await self._do(key, step)
             except (EdgekError, OSError) as error:
-                if (failed := next(failures)) > 1:  # Another operation may have been in the way.
+                failed = next(failures)
+                if failed > 1:  # Another operation may have been in the way.
                     await self._report(key, step, error)
                 with trio.move_on_after(backoff_s(failed, RETRY_S, RETRY_MAX_S)):
                     with self._context.cache.changes(_KINDS) as changes:
@@ -130,25 +151,32 @@ class Groups:
                             await changes.wait()
         self._busy.remove(key)
 
-    async def _do(self, key: tuple[str, str], step: Step) -> None:
-        context, group, volumes = self._context, step.group, [*step.volumes.values()]
-        snapshots, copies = self._volumes().snapshots, self._volumes().copies
-        told = f"the snapshot {group.snapshot} of {', '.join(step.volumes)}"
+    async def _do(self, key: GroupKey, step: Step) -> None:
+        """Take the snapshots in Stopping, remove old ones in Probation, or restore in Reverting."""
+        context = self._context
+        group = step.group
+        volumes = [*step.volumes.values()]
+        snapshots = self._volumes().snapshots
+        copies = self._volumes().copies
+        what = f"the snapshot {group.snapshot} of {', '.join(step.volumes)}"
 
         def snapshotted() -> Sequence[Write]:
-            if (latest := self._step(key)) is None or latest != step:
+            """Return the commit that records the snapshots. Raises Conflict if they are not due."""
+            latest = self._step(key)
+            if latest is None or latest != step:
                 raise Conflict("the update has changed meanwhile")
             pairs = ((v, _with_snapshot(v, group, time.time())) for v in latest.volumes.values())
             return [write for old, new in pairs for write in edit(old, new, expected=True)]
 
         async def fill(new: PersistentVolume) -> None:
+            """Fill the new volume from its claim's snapshot."""
             async with snapshots.opened(new.claim_uid(), group.snapshot) as copy:
                 await copies.activate(copy.name, new, keep=True, trashes=True)
 
         if group.phase == STOPPING:
             names = {volume.claim_uid(): group.snapshot for volume in volumes}
             await snapshots.take_stopped(volumes, names, snapshotted)
-            context.emit(step.subject, "Normal", "SnapshotTaken", f"Took {told}")
+            context.emit(step.subject, "Normal", "SnapshotTaken", f"Took {what}")
         elif group.phase == PROBATION:
             for volume in volumes:
                 for taken in groups.marks_of(volume, group).snapshots[: -group.keep]:
@@ -156,29 +184,35 @@ class Groups:
                         await snapshots.remove(volume.claim_uid(), taken.name)
             if self._step(key) == step:
                 raise Conflict("an old snapshot is in use")
-        elif _may_be_promoted(key[0], context.snapshot):
+        elif _may_be_promoted(key.namespace, context.snapshot):
             await trio.sleep(RETRY_S)
         else:
             await snapshots.replace_all(
                 volumes, fill, lambda new: _restored(step, new, context.snapshot, time.time())
             )
-            message = f"Restored {told}; the data that it replaced is in the trash"
+            message = f"Restored {what}; the data that it replaced is in the trash"
             context.emit(step.subject, "Normal", "DataRestored", message)
 
-    async def _report(self, key: tuple[str, str], step: Step, error: EdgekError | OSError) -> None:
-        group, verb = step.group, {STOPPING: "take", REVERTING: "restore"}.get(step.group.phase)
-        text = (
-            f"cannot {verb or 'remove'} a snapshot of {', '.join(step.volumes)}: {with_hint(error)}"
-        )
+    async def _report(self, key: GroupKey, step: Step, error: EdgekError | OSError) -> None:
+        """Log a failed step, and note a failed snapshot or restore on the volumes for the
+        leader."""
+        group = step.group
+        verb = {STOPPING: "take", REVERTING: "restore"}.get(step.group.phase)
+        claims = ", ".join(step.volumes)
+        text = f"cannot {verb or 'remove'} a snapshot of {claims}: {with_hint(error)}"
         log.warning("volumes.group_step_failed policy=%s error=%s", "/".join(key), text)
 
         def writes() -> Sequence[Write]:
-            latest, problem = self._step(key), f"{group.snapshot} {group.phase}: {text}"
-            found = latest.volumes.values() if verb and latest and latest == step else ()
-            pairs = ((v, evolve(groups.marks_of(v, group), problem=problem)) for v in found)
-            return [
-                w for v, marks in pairs for w in edit(v, _marked(v, group, marks), expected=True)
-            ]
+            """Return the writes that note the problem, if the step is still due."""
+            latest = self._step(key)
+            problem = f"{group.snapshot} {group.phase}: {text}"
+            if not verb or latest is None or latest != step:
+                return []
+            edits = list[Write]()
+            for volume in latest.volumes.values():
+                marks = evolve(groups.marks_of(volume, group), problem=problem)
+                edits += edit(volume, _marked(volume, group, marks), expected=True)
+            return edits
 
         with suppress(EdgekError):  # The store's disk may be the full one.
             await self._volumes().snapshots.commit(writes)
@@ -192,10 +226,9 @@ def _may_be_promoted(namespace: str, snapshot: Snapshot) -> bool:
 
 
 def _with_snapshot(volume: PersistentVolume, group: Group, now: float) -> PersistentVolume:
-    marks, taken = (
-        groups.marks_of(volume, group),
-        Taken(name=group.snapshot, epoch=volume.epoch(), at=now, attempt=1),
-    )
+    """Return the volume with the attempt's snapshot added to its marks."""
+    marks = groups.marks_of(volume, group)
+    taken = Taken(name=group.snapshot, epoch=volume.epoch(), at=now, attempt=1)
     earlier = (each for each in marks.snapshots if each.name != taken.name)
     return _marked(volume, group, evolve(marks, snapshots=(*earlier, taken), problem=""))
 
@@ -203,10 +236,14 @@ def _with_snapshot(volume: PersistentVolume, group: Group, now: float) -> Persis
 def _restored(
     step: Step, successors: Sequence[PersistentVolume], snapshot: Snapshot, now: float
 ) -> Sequence[Write]:
-    """The members are each other's clients, so what is replaced stays until it is dismissed."""
-    marked, since = [], now
+    """Return the commit that switches the claims to the restored volumes.
+
+    The members are each other's clients, so what is replaced stays until it is dismissed."""
+    marked = []
+    since = now
     for old, new in zip(step.volumes.values(), successors, strict=True):
-        marks, taken = groups.marks_of(old, step.group), groups.taken_of(old, step.group)
+        marks = groups.marks_of(old, step.group)
+        taken = groups.taken_of(old, step.group)
         since = min(since, taken.at if taken else now)
         spent = tuple(evolve(each, attempt=0) for each in marks.snapshots)
         marks = evolve(marks, epoch=new.epoch(), snapshots=spent, problem="")
@@ -216,6 +253,7 @@ def _restored(
 
 
 def _marked(volume: PersistentVolume, group: Group, marks: Marks) -> PersistentVolume:
+    """Return the volume with these marks in the group's annotation."""
     key = UPDATES_PREFIX + groups.marks_id(group)
     marked: PersistentVolume = with_annotations(volume, {key: marks.encoded()})
     return marked

@@ -39,8 +39,11 @@ RETRY_S, RETRY_MAX_S = 5.0, 300.0  # A snapshot that fails late has stopped the 
 
 
 class Updates:
+    """Takes and restores the snapshots of this node's workloads that update outside a group."""
+
     def __init__(self, context: Context, volumes: NodeVolumes) -> None:
-        self._context, self._volumes = context, volumes
+        self._context = context
+        self._volumes = volumes
         self._send, self._due = trio.open_memory_channel[tuple[Pod, Step]](math.inf)
         self._busy = set[str]()  # names of volumes
         self._failures = Counter[tuple[str, Do]]()  # in a row, by the name of the first volume
@@ -62,10 +65,13 @@ class Updates:
         if not step.why or found.message:
             return found
         why = next((item.marks.problem for item in step.items if item.marks.problem), step.why)
-        stop = found.stop or (why if step.do is Do.RESTORE else "")
+        stop = found.stop
+        if not stop and step.do is Do.RESTORE:
+            stop = why
         return evolve(found, message=why, switching=True, stop=stop)
 
     async def run(self) -> None:
+        """Carry out each step that `obstacle` queues, until cancelled."""
         await self._context.pods.adopted.wait()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow_workloads)
@@ -73,6 +79,7 @@ class Updates:
                 nursery.start_soon(self._try, pod, step)
 
     async def _follow_workloads(self) -> None:
+        """Make the pods ask again whenever a workload, a policy or a Service changes."""
         kinds = (Deployment, ReplicaSet, StatefulSet, ControllerRevision, WorkloadPolicy, Service)
         with self._context.cache.changes(kinds) as changes:
             while True:
@@ -80,6 +87,7 @@ class Updates:
                 await changes.wait()
 
     async def _try(self, pod: Pod, step: Step) -> None:
+        """Carry out the step and wake the pods. After a failure, report it and back off."""
         key = (step.items[0].volume.key.name, step.do)
         try:
             await self._do(pod, step)
@@ -96,19 +104,24 @@ class Updates:
             self._context.pods.wake()
 
     async def _do(self, pod: Pod, step: Step) -> None:
-        snapshots, copies = self._volumes.snapshots, self._volumes.copies
+        """Write the marks, or take, restore or remove the snapshots, as the step says."""
+        snapshots = self._volumes.snapshots
+        copies = self._volumes.copies
         volumes = [item.volume for item in step.items]
         names = {i.volume.claim_uid(): i.taken.name for i in step.items if i.taken}
-        told = f"the snapshot {', '.join(dict.fromkeys(names.values()))} of {_claims(step)}"
+        what = f"the snapshot {', '.join(dict.fromkeys(names.values()))} of {_claims(step)}"
 
         async def fill(new: PersistentVolume) -> None:
+            """Fill the new volume from its claim's snapshot."""
             async with snapshots.opened(new.claim_uid(), names[new.claim_uid()]) as copy:
                 await copies.activate(copy.name, new, keep=True, trashes=True)
 
         def restored(successors: Sequence[PersistentVolume]) -> Sequence[Write]:
+            """Return the commit that switches the claims to the restored volumes."""
             return steps.restored(step, successors, self._context.snapshot, time.time())
 
         def snapshotted() -> Sequence[Write]:
+            """Return the commit that records the snapshots. Raises Conflict if they are not due."""
             if (latest := self._latest(pod, step)) is None:
                 raise Conflict("the update has changed meanwhile")
             return steps.snapshotted(latest, pod, time.time())
@@ -117,10 +130,10 @@ class Updates:
             await self._note(pod, step, "")
         elif step.do is Do.SNAPSHOT:
             await snapshots.take_stopped(volumes, names, snapshotted)
-            self._context.emit(step.workload or pod, "Normal", "SnapshotTaken", f"Took {told}")
+            self._context.emit(step.workload or pod, "Normal", "SnapshotTaken", f"Took {what}")
         elif step.do is Do.RESTORE:
             await snapshots.replace_all(volumes, fill, restored)
-            message = f"Restored {told}; the data that it replaced is in the trash"
+            message = f"Restored {what}; the data that it replaced is in the trash"
             self._context.emit(step.workload or pod, "Normal", "DataRestored", message)
         else:
             for item in step.items:
@@ -130,20 +143,24 @@ class Updates:
 
     def _latest(self, pod: Pod, step: Step) -> Step | None:
         """Return the step with the volumes as they are stored now, if it is still due."""
-        found = self._context.snapshot.find(pod.key)
-        if not isinstance(found, Pod) or found.metadata.uid != pod.metadata.uid:
+        stored = self._context.snapshot.find(pod.key)
+        if not isinstance(stored, Pod) or stored.metadata.uid != pod.metadata.uid:
             return None
-        latest = steps.next_step(found, self._context.snapshot)
+        latest = steps.next_step(stored, self._context.snapshot)
         return latest if latest is not None and _aim(latest) == _aim(step) else None
 
     async def _note(self, pod: Pod, step: Step, problem: str) -> None:
+        """Store the step's marks and the problem on its volumes, if the step is still due."""
+
         def writes() -> Sequence[Write]:
+            """Return the writes of the marks, for the volumes as they are stored now."""
             latest = self._latest(pod, step)
             return steps.noted(latest, problem) if latest is not None else ()
 
         await self._volumes.snapshots.commit(writes)
 
     async def _report(self, pod: Pod, step: Step, error: EdgekError | OSError) -> None:
+        """Log a failed step. A failed snapshot or restore also gets an Event and a mark."""
         text = f"cannot {step.do.value} of {_claims(step)}: {with_hint(error)}"
         log.warning("volumes.update_step_failed pod=%s error=%s", pod.key, text)
         if step.do in (Do.SNAPSHOT, Do.RESTORE) and self._latest(pod, step):
@@ -153,9 +170,12 @@ class Updates:
 
 
 def _aim(step: Step) -> object:
+    """Return the action, volumes and snapshot names of a step, to compare it with another step."""
     return step.do, [(item.volume.key, item.taken and item.taken.name) for item in step.items]
 
 
 def _claims(step: Step) -> str:
+    """Name the step's claims for a message."""
     names = dict.fromkeys(item.claim for item in step.items)
-    return f"the claim{'s' * (len(names) > 1)} {', '.join(names)}"
+    noun = "claims" if len(names) > 1 else "claim"
+    return f"the {noun} {', '.join(names)}"
