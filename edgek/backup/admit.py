@@ -30,12 +30,13 @@ _ADVISORY = {
 
 
 async def check(plan: Plan, view: View, config: Config) -> None:
-    """Change the plan as the chain says. `view` must have the plan's Namespaces. Raises what a step
-    of _FATAL does."""
+    """Admit each object of the plan, and take the refused objects out of it. `view` must have the
+    plan's Namespaces. Raises the error of a step in _FATAL."""
     refused = set[ObjectKey]()
     for number, write in enumerate(plan.writes):
         await trio.lowlevel.checkpoint()
-        key, doc = write.key, write.doc
+        key = write.key
+        doc = write.doc
         request = Request(doc, None, view, config)
         for step in (step for step in chain.STEPS if step not in _SKIPPED):
             try:

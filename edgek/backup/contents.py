@@ -17,7 +17,7 @@ CATCH_UP_S = 0.5  # for the cache, in which the volumes are looked up next
 
 
 async def contents(context: Context, members: Members) -> list[Document]:
-    """Return what else to fetch, the CA, and then every object."""
+    """Return a backup's documents: a list of its images and volumes, the CA, and every object."""
     with trio.move_on_after(CATCH_UP_S):
         await context.cache.wait_revision(context.store.revision())
     if context.store.get(ObjectKey("Member", "", context.config.node_name)) is None:

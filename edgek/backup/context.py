@@ -29,15 +29,25 @@ class Job:
 class Members(Protocol):
     """Calls `images.local` or `offsite.send` on another member. Raises EdgekError."""
 
-    async def images(self, node: str) -> Sequence[Document]: ...
-    async def send(self, node: str, job: Job) -> str: ...
+    async def images(self, node: str) -> Sequence[Document]:
+        """Return the images that the node has."""
+
+    async def send(self, node: str, job: Job) -> str:
+        """Have the node save one source to the repository, and return the snapshot's id."""
 
 
 class Cluster(Protocol):
-    def describe(self) -> Document: ...
-    def user_objects(self) -> list[Document]: ...
-    def authority(self) -> Authority: ...
-    def replace_authority(self, restored: Authority) -> bool: ...
+    def describe(self) -> Document:
+        """Return a summary of the cluster, with its id under "cluster"."""
+
+    def user_objects(self) -> list[Document]:
+        """Return the objects that users have made."""
+
+    def authority(self) -> Authority:
+        """Return the cluster's CA."""
+
+    def replace_authority(self, restored: Authority) -> bool:
+        """Take a backup's CA, and return whether the agent restarts for it."""
 
 
 class Context(operations.Context, Protocol):

@@ -35,12 +35,13 @@ class Target(NamedTuple):
 
 
 def target(docs: Iterable[Document], node: str, old: str, moves: Mapping[str, str]) -> Target:
-    """`node` and `old` say where it was."""
+    """Return where to restore the folder that was at the path `old` on `node`."""
     nodes = (structure_lenient(doc) for doc in docs if doc["kind"] == Node.KIND)
     saved = (
         g for n in nodes if isinstance(n, Node) and n.key.name == node for g in n.status.grants
     )
-    had, new = folders.Folders(saved).holding(Path(old)), Path(_moved(old, moves))
+    had = folders.Folders(saved).holding(Path(old))
+    new = Path(_moved(old, moves))
     tops = map(Path, (_moved(str(had.path) if had else old, moves), *moves.values()))
     top = next((t for t in tops if new.is_relative_to(t) and folders.is_personal(t)), new)
     is_named = any(map(Path(old).is_relative_to, moves))
@@ -57,14 +58,14 @@ def path_of(doc: Document) -> str:
 
 
 def check_moves(moves: Iterable[str], paths: Collection[str]) -> None:
-    """Raises NotFound for a prefix that none of the paths has."""
+    """Raise NotFound if a prefix that is to be moved holds none of the backup's folders."""
     for old in (old for old in moves if not any(Path(p).is_relative_to(old) for p in paths)):
         hint = f"its folders are in {', '.join(sorted({*paths}))}" if paths else ""
         raise NotFound(f"restore: the backup has no folder to restore in {old}", hint=hint)
 
 
 def _moved(path: str, moves: Mapping[str, str]) -> str:
-    """Replace the longest prefix that `moves` has."""
+    """Return the path with its longest prefix in `moves` replaced by the new one."""
     old = max((old for old in moves if Path(path).is_relative_to(old)), key=len, default=None)
     return path if old is None else str(moves[old] / Path(path).relative_to(old))
 
@@ -88,11 +89,11 @@ def static_at(doc: Document, node: str, path: str) -> Document:
 def check_disks(targets: Iterable[Target], is_mounted: Callable[[str], bool]) -> None:
     """Raises Conflict for a folder that was on a disk which this host has not mounted. Many hosts
     have /home on the system's disk."""
-    for each in (each for each in targets if each.disk not in ("", "/", "/home")):
-        if not is_mounted(each.disk):
-            here = shlex.quote(f"{each.disk}={each.disk}")
+    for folder in (folder for folder in targets if folder.disk not in ("", "/", "/home")):
+        if not is_mounted(folder.disk):
+            here = shlex.quote(f"{folder.disk}={folder.disk}")
             raise Conflict(
-                f"restore: {each.path} was on a disk at {each.disk}, and none is mounted there",
+                f"restore: {folder.path} was on a disk at {folder.disk}, and none is mounted there",
                 hint=f"mount it, or name a place with --folder; `--folder {here}` keeps the path",
             )
 
@@ -100,41 +101,55 @@ def check_disks(targets: Iterable[Target], is_mounted: Callable[[str], bool]) ->
 def grants(targets: Iterable[Target], own: folders.Folders, denied: Collection[Path]) -> list[str]:
     """Return the commands for the grants that this node lacks: those that the folders had, and
     those for the paths to which it is `denied` access."""
-    needed = dict[Path, bool]()
-    for each in targets:
-        has, had = own.holding(each.path), each.had
-        if had is None and has is None and each.path in denied:
-            needed[each.top] = True
-        elif had is not None and (has is None or had.keeps_owners > has.keeps_owners):
-            needed[each.top] = needed.get(each.top) or had.keeps_owners
-    return [
-        folders.command(top, keep_owners=keeps)
-        for top, keeps in sorted(needed.items())
-        if not any(needed.get(above, -1) >= keeps for above in top.parents)
-    ]
+    needed = dict[Path, bool]()  # whether each grant must keep the files' owners
+    for folder in targets:
+        has = own.holding(folder.path)
+        had = folder.had
+        if had is None and has is None and folder.path in denied:
+            needed[folder.top] = True
+        elif had is not None and (has is None or (had.keeps_owners and not has.keeps_owners)):
+            needed[folder.top] = needed.get(folder.top) or had.keeps_owners
+    commands = []
+    for top, keeps_owners in sorted(needed.items()):
+        above = [needed[parent] for parent in top.parents if parent in needed]
+        is_covered = any(above) if keeps_owners else bool(above)
+        if not is_covered:
+            commands.append(folders.command(top, keep_owners=keeps_owners))
+    return commands
 
 
 def lacking(docs: Iterable[Document]) -> dict[ObjectKey, list[str]]:
     """Return the host folders of each workload, which no backup restores. An image's VOLUME is not
     among them, because every new pod finds that empty."""
-    found = dict[ObjectKey, list[str]]()
+    by_workload = dict[ObjectKey, list[str]]()
     for place in places.of_documents(docs):
-        for user in place.users if place.kind == places.FOLDER and not place.waived else ():
-            found.setdefault(user, []).append(place.name)
-    return found
+        if place.kind == places.FOLDER and not place.waived:
+            for user in place.users:
+                by_workload.setdefault(user, []).append(place.name)
+    return by_workload
 
 
-def pinned(key: ObjectKey, doc: Document, node: str) -> tuple[str, str]:
+class Pin(NamedTuple):
+    other_node: str
+    command: str
+
+
+def pinned(key: ObjectKey, doc: Document, node: str) -> Pin:
     """Return the other node to which a workload's template is pinned, or "", and the command that
     pins it to this one."""
-    steps = ["spec", "jobTemplate"] * (key.kind == "CronJob") + ["spec", "template", "spec"]
+    steps = ["spec", "template", "spec"]
+    if key.kind == "CronJob":
+        steps = ["spec", "jobTemplate", *steps]
     spec = {} if key.kind == "Job" or doc["metadata"].get("ownerReferences") else doc
     for step in steps:
         spec = spec.get(step) or {}
-    name, label = spec.get("nodeName"), (spec.get("nodeSelector") or {}).get(HOSTNAME)
+    name = spec.get("nodeName")
+    label = (spec.get("nodeSelector") or {}).get(HOSTNAME)
     patch: Document = {"nodeName": node} if name else {}
     patch = {**patch, "nodeSelector": {HOSTNAME: node}} if label else patch
     for step in reversed(steps):
         patch = {step: patch}
-    other = name or label or node
-    return other * (other != node), command("patch", key, f"-p {shlex.quote(json.dumps(patch))}")
+    other = name or label
+    if not other or other == node:
+        other = ""
+    return Pin(other, command("patch", key, f"-p {shlex.quote(json.dumps(patch))}"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import trio
 
@@ -18,14 +18,21 @@ from edgek.store.api import Document
 LISTING_S = 15.0
 
 
-async def listing(
-    context: Context, members: Members
-) -> tuple[list[Document], list[str], list[str]]:
+class Listing(NamedTuple):
+    images: list[Document]
+    missing: list[str]
+    warnings: list[str]
+
+
+async def listing(context: Context, members: Members) -> Listing:
     """Return each imported image with a node that has it, those that no node in reach has, and
     warnings. An imported name without an Image object is known only to its own node."""
-    me, held, warnings = context.config.node_name, dict[str, Sequence[Document]](), []
+    me = context.config.node_name
+    held = dict[str, Sequence[Document]]()
+    warnings = []
 
     async def ask(node: str) -> None:
+        """Collect the images of one node, or a warning if it does not answer."""
         try:
             with trio.fail_after(LISTING_S):
                 held[node] = await (local(context) if node == me else members.images(node))
@@ -42,12 +49,14 @@ async def listing(
         for node in sorted(held, key=lambda node: (node != me, node))
         for item in held[node]
     ]
-    found, missing, shared = dict[tuple[str, str], Document](), [], _shared(context)
+    chosen = dict[tuple[str, str], Document]()
+    missing = []
+    shared = _shared(context)
     for spec in shared:
         holder = next((copy["node"] for copy in copies if copy["id"] == spec["id"]), "")
         if holder:
             item = {field: spec[field] for field in ("name", "id", "architecture")}
-            found[_key(spec)] = item | {"node": holder}
+            chosen[_key(spec)] = item | {"node": holder}
         else:
             missing.append(
                 f"image {spec['name']}: no node within reach has it for {spec['architecture']}"
@@ -55,8 +64,8 @@ async def listing(
     published = set(map(_key, shared))
     for copy in copies:
         if copy.pop("imported") and _key(copy) not in published:
-            found.setdefault(_key(copy), copy)
-    return list(found.values()), missing, sorted(warnings)
+            chosen.setdefault(_key(copy), copy)
+    return Listing(list(chosen.values()), missing, sorted(warnings))
 
 
 async def wanted(
@@ -69,7 +78,8 @@ async def wanted(
     references = {text for write in plan.writes for text in strings(write.doc, "image")}
     used = {name for reference in references for name in image_names.meanings(reference)}
     known = [*_shared(context), *(item for item in await local(context) if item["imported"])]
-    paths, kept = [], []
+    paths = []
+    kept = []
     for item in (item for item in saved if item["name"] in used):
         ids = {each["id"].removeprefix("sha256:") for each in known if _key(each) == _key(item)}
         if not ids:
@@ -82,22 +92,27 @@ async def wanted(
 async def imported(context: Context, saved: Sequence[Document]) -> list[str]:
     """Return the paths of the backup's images that an earlier attempt has imported here."""
     shared = {(*_key(spec), spec["id"]) for spec in _shared(context)}
-    found = [item for item in saved if (*_key(item), item["id"]) in shared]
-    here = {each["id"].removeprefix("sha256:") for each in await local(context)} if found else ()
-    return [item["path"] for item in found if item["id"] in here]
+    published = [item for item in saved if (*_key(item), item["id"]) in shared]
+    here = (
+        {image["id"].removeprefix("sha256:") for image in await local(context)} if published else ()
+    )
+    return [item["path"] for item in published if item["id"] in here]
 
 
 def _key(image: Document) -> tuple[str, str]:
+    """Return the name and the architecture, which identify an image in the cluster."""
     return image["name"], image.get("architecture", architectures.OWN)
 
 
 def _shared(context: Context) -> list[Document]:
-    """The specs of the Image objects. Importing in this order gives short names their meaning."""
+    """Return the specs of the Image objects, by precedence. Importing in this order gives short
+    names their meaning."""
     specs = (doc["spec"] for doc in context.store.list("Image").docs)
     return sorted(specs, key=lambda spec: spec.get("precedence", 0))
 
 
 async def local(context: Context) -> Sequence[Document]:
+    """Return the images that this node has. A witness has none."""
     if context.images is None:
         return ()
     items: Sequence[dict[str, Any]] = await (await context.images()).list()
@@ -105,6 +120,7 @@ async def local(context: Context) -> Sequence[Document]:
 
 
 async def export(context: Context, image_id: str, send: Send) -> None:
+    """Stream an archive of the image to `send`."""
     if context.images is None:
         raise RuntimeUnavailable("export image: a witness has no images")
     await (await context.images()).runtime.save(image_id, send)

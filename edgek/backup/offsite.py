@@ -34,6 +34,7 @@ _turns = defaultdict[str, trio.Lock](trio.Lock)
 
 
 def access(context: Context, schedule: BackupSchedule) -> Access:
+    """Return what restic needs to open the schedule's repository."""
     return Access.of(schedule, context.cache.snapshot, str(context.config.state_dir / CACHE))
 
 
@@ -47,20 +48,24 @@ async def put(
 
 
 def _args(context: Context, tags: str, parent: str) -> Sequence[str]:
-    """By itself, restic might choose a draft as the parent."""
+    """Return restic's flags for a new snapshot's host, tags and parent.
+
+    By itself, restic might choose a draft as the parent."""
     host = context.config.node_name
     return f"--host={host}", f"--tag={tags}", f"--parent={parent}" if parent else "--force"
 
 
 async def send(context: Context, job: Job) -> str:
-    """Return the id of the new snapshot."""
-    snapshot, tags = context.cache.snapshot, job.tags
+    """Save the job's image, path or volume to the repository, and return the snapshot's id."""
+    snapshot = context.cache.snapshot
+    tags = job.tags
     schedule = lookup.named(snapshot, BackupSchedule, job.schedule)
     if image := job.image:
         export = partial(images.export, context, image)
         return await put(context, schedule, layout.IMAGE, tags, export)
 
     async def save(do: str, source: Path, parent: str, **more: Any) -> Any:
+        """Run one backup pass over the directory `source`, and return the worker's answer."""
         more |= {"do": do, "source": str(source), "had_files": job.filled}
         more["args"] = _args(context, tags, parent)
         start = context.pod_io.start_as_root
@@ -69,7 +74,8 @@ async def send(context: Context, job: Job) -> str:
     if path := job.path:
         source, excluded = await _listed(context, path, schedule.spec.repository)
         return str((await save("path", source, job.parent, excluded=excluded))["snapshot"])
-    local, limit = await node_volumes(context), schedule.spec.freeze_limit
+    local = await node_volumes(context)
+    limit = schedule.spec.freeze_limit
     volume = lookup.named(snapshot, PersistentVolume, job.volume)
     assert limit is not None, "it has a default"
     tags += f",origin={volume.claim_uid()}:{volume.epoch()}"
@@ -81,10 +87,10 @@ async def send(context: Context, job: Job) -> str:
 async def _listed(context: Context, path: str, repository: str) -> tuple[Path, list[str]]:
     """Return where a listed path is read, and the places below it that are left out."""
     local = await node_volumes(context)
-    found = await local.disks.inspect(local.reach(path))  # It fails if a file server is down.
-    if problem := checks.disk(found):
+    inspected = await local.disks.inspect(local.reach(path))  # It fails if a file server is down.
+    if problem := checks.disk(inspected):
         raise Unavailable(problem)
-    if found.mode is None:
+    if inspected.mode is None:
         raise Unavailable("it does not exist", hint="mount its disk, or take it out of spec.paths")
     assert context.images is not None, "a host with volumes has images"
     storage = (await (await context.images()).runtime.info()).storage
@@ -94,15 +100,18 @@ async def _listed(context: Context, path: str, repository: str) -> tuple[Path, l
         (f"{at}/{MARKER}" if is_shared else at, is_shared)
         for at, is_shared in local.directories().items()
     ]
-    absent = {m.point for m in found.tables.fstab if "noauto" not in m.options}
-    absent -= {m.point for m in found.tables.host}  # An automount is in that table.
+    absent = {m.point for m in inspected.tables.fstab if "noauto" not in m.options}
+    absent -= {m.point for m in inspected.tables.host}  # An automount is in that table.
 
     def look() -> tuple[Path, list[str]]:
+        """Resolve the path and list what to exclude. Raises Unavailable if it may not be saved."""
         protected = Protected.of(config, storage, classes)
-        if protected.holds(real := Path(os.path.realpath(path))):
+        real = Path(os.path.realpath(path))
+        if protected.holds(real):
             raise Unavailable("it holds files of edgek, Podman or pods", hint="list another path")
         places = [*protected.masked(), *map(Path, _OF_THE_KERNEL), real / "lost+found"]
-        places += [Path(os.path.realpath(repository))] if repository.startswith("/") else []
+        if repository.startswith("/"):
+            places.append(Path(os.path.realpath(repository)))
         if real in places:
             raise Unavailable("it is always left out of backups", hint="list another path")
         for point in map(Path, sorted(absent)):

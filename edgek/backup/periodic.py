@@ -15,6 +15,7 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import trio
 
@@ -40,8 +41,10 @@ edgek.cli.main.main()"""
 
 
 async def run(config: Config, cluster_id: str, health: HealthRegistry) -> None:
-    """Run until cancelled. A backup that was missed while the agent was down is made up for."""
-    times, folder = schedule.parse(config.backup_schedule), Folder(config, cluster_id)
+    """Write a backup file at each scheduled time, and report the outcome, until cancelled. A backup
+    that was missed while the agent was down is made up for."""
+    times = schedule.parse(config.backup_schedule)
+    folder = Folder(config, cluster_id)
     await trio.sleep(START_S)
     last = await trio.to_thread.run_sync(folder.newest_time, abandon_on_cancel=True)
     if last is not None and last <= time.time() + SKEW_S:
@@ -58,12 +61,18 @@ async def run(config: Config, cluster_id: str, health: HealthRegistry) -> None:
 
 
 async def _wait(times: schedule.Schedule, last: float) -> None:
+    """Sleep until the first scheduled time after `last`."""
     while (left_s := times.next(last) - time.time()) > 0:
         await trio.sleep(min(left_s, RECHECK_S))
         last = min(last, time.time())  # The clock may have been set back.
 
 
-async def back_up(config: Config, folder: Folder) -> tuple[bool, str]:
+class Outcome(NamedTuple):
+    written: bool
+    problem: str
+
+
+async def back_up(config: Config, folder: Folder) -> Outcome:
     """Make one backup. Return whether there is a new file, and what went wrong."""
     try:
         path = await trio.to_thread.run_sync(folder.next_path, abandon_on_cancel=True)
@@ -85,35 +94,43 @@ async def back_up(config: Config, folder: Folder) -> tuple[bool, str]:
         # As a child of the agent, age would push the agent to its memory limit.
         async with open_zygote(config.exec_socket) as helper:
             code, output, errors = await helper.run_on_host(argv)
-        said = " ".join(errors.decode(errors="replace").replace("edgek: ", "").split())[-600:]
+        stderr = " ".join(errors.decode(errors="replace").replace("edgek: ", "").split())[-600:]
         complete = False
-        if written := code in (0, _PARTIAL_CODE):
+        written = code in (0, _PARTIAL_CODE)
+        if written:
             # An older file may have what a replica lacks.
             volumes = json.loads(output)["volumes"]
-            complete = not code and not any("replica" in each for each in volumes)
+            complete = not code and not any("replica" in volume for volume in volumes)
             await trio.to_thread.run_sync(folder.keep, path, complete)
-            log.info("backup.written path=%s complete=%s %s", path, complete, said)
+            log.info("backup.written path=%s complete=%s %s", path, complete, stderr)
     except OSError as error:
-        return False, f"{error.filename}: {error.strerror}; user edgek must be able to write there"
+        problem = f"{error.filename}: {error.strerror}; user edgek must be able to write there"
+        return Outcome(False, problem)
     except EdgekError as error:
-        return False, str(error)
-    return written, "" if complete else said or f"it ended with code {code}"
+        return Outcome(False, str(error))
+    if complete:
+        return Outcome(written, "")
+    return Outcome(written, stderr or f"it ended with code {code}")
 
 
 class Folder:
     """The files that this node has made for this cluster. Methods block, and raise OSError."""
 
     def __init__(self, config: Config, cluster_id: str) -> None:
-        self._path, self._kept = Path(config.backup_dir), config.backup_keep
+        self._path = Path(config.backup_dir)
+        self._kept = config.backup_keep
         self._prefix = f"edgek-{config.node_name[:150]}-{cluster_id[:8]}-"
 
     def newest_time(self) -> float | None:
+        """Return when the newest complete backup was written, or None if none can be found."""
         with suppress(OSError, IndexError):
             return [p for _, p in self._files() if not _is_partial(p)][-1].stat().st_mtime
         return None
 
     def next_path(self) -> Path:
-        """The file counts as partial until `keep` has been told otherwise. The directory is never
+        """Remove unfinished drafts, and return the path for the next backup.
+
+        The file counts as partial until `keep` has been told otherwise. The directory is never
         created, because its disk may not be mounted."""
         number = max((number for number, _ in self._files()), default=0) + 1
         stamp = time.strftime("%Y%m%dT%H%MZ", time.gmtime())
@@ -122,7 +139,8 @@ class Folder:
         return self._path / f"{self._prefix}{number:06}-{stamp}{_PARTIAL}"
 
     def keep(self, new: Path, complete: bool) -> None:
-        """Remove what a verified file supersedes. A partial one supersedes no complete one."""
+        """Name a verified backup as complete if it is, and remove the files that it supersedes. A
+        partial backup supersedes no complete one."""
         if complete:
             new = new.rename(str(new).removesuffix(_PARTIAL) + ".age")
             sync_directory(self._path)
@@ -134,7 +152,7 @@ class Folder:
             path.unlink()
 
     def _files(self) -> list[tuple[int, Path]]:
-        """Oldest first."""
+        """Return the number and the path of each backup file, oldest first."""
         form = re.compile(rf"{re.escape(self._prefix)}(\d+)-\d+T\d+Z(-partial)?\.age")
         matches = filter(None, map(form.fullmatch, os.listdir(self._path)))
         return sorted((int(match[1]), self._path / match[0]) for match in matches)

@@ -31,7 +31,8 @@ from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.errors import BadRequest, NotFound
 from edgek.store.api import Create, Document, Replace
 
-VOLUME, CLAIM = "PersistentVolume", "PersistentVolumeClaim"
+VOLUME = "PersistentVolume"
+CLAIM = "PersistentVolumeClaim"
 _OF_HOSTS = ("Node", "Member", "Event")
 _MADE_AGAIN = ("Pod", "EndpointSlice", "Endpoints")  # if they have a controller
 _SUSPENDED = ("BackupSchedule", "GitSource")  # They would save or change what is not checked yet.
@@ -64,6 +65,8 @@ _NAMED_BY = {
 
 @define
 class Plan:
+    """What a restore will write, and what it tells the user."""
+
     writes: list[Create] = field(factory=list)  # An object follows those that it refers to.
     edits: list[Replace] = field(factory=list)  # of the built-in namespaces
     kept: list[ObjectKey] = field(factory=list)  # They exist already.
@@ -90,7 +93,9 @@ def make(
     moves: Mapping[str, str] = {},
     now: float = 0,
 ) -> Plan:
-    """`with_data` names the volumes whose files the backup has. `directory` gives this node's
+    """Plan the restore of a backup's objects on `node`: one namespace, or with "" all of them.
+
+    `with_data` names the volumes whose files the backup has. `directory` gives this node's
     directory for a storage class. `token` is random, so that a new volume never has the name of a
     directory that exists. `moves` has new prefixes of folders by their old ones. Raises BadRequest
     or NotFound."""
@@ -116,15 +121,18 @@ def make(
         elif is_free or any(o in created or (o and key.kind == CLAIM) for o in owners):
             created[key] = _portable(doc, node)
     volumes = [key for key in created if key.kind == VOLUME]
-    homes = {k: at for k in volumes if k.name in with_data and (at := folders.path_of(created[k]))}
+    paths = {key: folders.path_of(created[key]) for key in volumes if key.name in with_data}
+    homes = {key: path for key, path in paths.items() if path}
     folders.check_moves(moves, homes.values())
     for key, path in homes.items():
         marks = created[key]["metadata"]["annotations"]
-        plan.targets.append(target := folders.target(docs, marks[pv.NODE], path, moves))
+        target = folders.target(docs, marks[pv.NODE], path, moves)
+        plan.targets.append(target)
         _for_folder(plan, created, key, node, str(target.path), default_class, not existing(key))
         created[key] = _marked(created[key], {pv.GRANT_AT: str(target.top)})
     for key in volumes:
-        if key not in homes and (path := folders.path_of(created[key])):
+        path = "" if key in homes else folders.path_of(created[key])
+        if path:
             had = folders.target(docs, created[key]["metadata"]["annotations"][pv.NODE], path, {})
             created[key] = _marked(created[key], {pv.GRANT_AT: str(had.top)})
         _place_volume(plan, created, key, node, key.name in with_data, directory, token)
@@ -152,9 +160,11 @@ def make(
 def leave_out(plan: Plan, refused: Collection[ObjectKey]) -> None:
     """Take refused objects out of the plan, with what only they own and with their volumes. Claims
     outlive their owners. The files of a volume are still unpacked, and so become an orphan."""
-    gone, writes = set(refused), []
+    gone = set(refused)
+    writes = []
     for write in plan.writes:
-        meta, referents = write.doc["metadata"], write.referents or {}
+        meta = write.doc["metadata"]
+        referents = write.referents or {}
         owners = meta.get("ownerReferences") or ()
         left = [owner for owner in owners if referents.get(owner["uid"]) not in gone]
         orphaned = owners and not left and write.key.kind != CLAIM
@@ -164,11 +174,13 @@ def leave_out(plan: Plan, refused: Collection[ObjectKey]) -> None:
             doc = {**write.doc, "metadata": {**meta, "ownerReferences": left}}
             writes.append(write if len(left) == len(owners) else evolve(write, doc=doc))
     plan.writes = writes
-    plan.warnings += (
-        f"the files of volume {name} are kept as the orphan {key.name}; see `edgek volume trash`"
-        for name, doc in plan.filled.items()
-        if (key := key_of(doc)) in gone
-    )
+    for name, volume in plan.filled.items():
+        key = key_of(volume)
+        if key in gone:
+            plan.warnings.append(
+                f"the files of volume {name} are kept as the orphan {key.name}; "
+                "see `edgek volume trash`"
+            )
 
 
 def key_of(doc: Document) -> ObjectKey:
@@ -188,7 +200,9 @@ def strings(value: Any, under: str = "", name: str = "") -> Iterator[str]:
 
 
 def _is_restored(doc: Document) -> bool:
-    key, meta = key_of(doc), doc["metadata"]
+    """Return whether a restore brings this object back. Raises BadRequest for an unknown kind."""
+    key = key_of(doc)
+    meta = doc["metadata"]
     if KINDS.get(key.kind) is None:
         hint = "install the version of edgek that made the backup, or a newer one"
         raise BadRequest(f"restore {key}: this edgek does not know that kind", hint=hint)
@@ -203,6 +217,7 @@ def _is_restored(doc: Document) -> bool:
 
 
 def _of_namespace(docs: dict[ObjectKey, Document], name: str) -> dict[ObjectKey, Document]:
+    """Return a namespace's objects, and the cluster-wide ones that they need. Raises NotFound."""
     inside = {key: doc for key, doc in docs.items() if key.namespace == name}
     own = ObjectKey("Namespace", "", name)
     if own not in docs and not inside:
@@ -222,21 +237,28 @@ def _of_namespace(docs: dict[ObjectKey, Document], name: str) -> dict[ObjectKey,
 def _built_in_namespaces(
     docs: dict[ObjectKey, Document], existing: Callable[[ObjectKey], Document | None]
 ) -> Iterator[Replace]:
-    """They exist already, but without labels such as that of Pod Security."""
+    """Yield the edits that give the built-in namespaces their saved labels and annotations.
+
+    They exist already, but without labels such as that of Pod Security."""
     for key in filter(is_ensured, docs):
-        if (have := existing(key)) is not None:
-            meta, saved = have["metadata"], docs[key]["metadata"]
+        have = existing(key)
+        if have is not None:
+            meta = have["metadata"]
+            saved = docs[key]["metadata"]
             marks = {n: saved.get(n, {}) | meta.get(n, {}) for n in ("labels", "annotations")}
             yield Replace(key, {**have, "metadata": {**meta, **marks}}, base=have)
 
 
 def _owners_first(docs: dict[ObjectKey, Document], keys: dict[str, ObjectKey]) -> list[ObjectKey]:
-    """Namespaces come first, and an object comes after those whose uids it has. The contents of a
+    """Return the keys in the order in which to create the objects.
+
+    Namespaces come first, and an object comes after those whose uids it has. The contents of a
     namespace that was being deleted are left out."""
     ordered: dict[ObjectKey, None] = {}
     seen: set[ObjectKey] = set()
 
     def visit(key: ObjectKey) -> None:
+        """Add the objects that this one refers to, and then the object itself, to the order."""
         home = ObjectKey("Namespace", "", key.namespace)
         if key not in seen and (not key.namespace or home in docs or is_ensured(home)):
             seen.add(key)
@@ -253,9 +275,12 @@ def _owners_first(docs: dict[ObjectKey, Document], keys: dict[str, ObjectKey]) -
 def _is_wanted_volume(
     doc: Document, keys: dict[str, ObjectKey], created: Mapping[ObjectKey, Document]
 ) -> bool:
-    """A volume comes with the claim that uses it, or without one if it is to be retained."""
+    """Return whether the PersistentVolume is restored.
+
+    A volume comes with the claim that uses it, or without one if it is to be retained."""
     uid = (doc["spec"].get("claimRef") or {}).get("uid")
-    if (claim := keys.get(uid or "")) and claim in created:
+    claim = keys.get(uid or "")
+    if claim and claim in created:
         return bool(created[claim]["spec"].get("volumeName") == doc["metadata"]["name"])
     retained = doc["spec"].get("persistentVolumeReclaimPolicy") != "Delete"
     static = pv.EPOCH not in doc["metadata"].get("annotations", {})
@@ -263,7 +288,9 @@ def _is_wanted_volume(
 
 
 def _portable(doc: Document, node: str) -> Document:
-    kind, old = doc["kind"], doc["metadata"]
+    """Return the object without what ties it to the old cluster, such as its uid and home node."""
+    kind = doc["kind"]
+    old = doc["metadata"]
     meta = {name: old[name] for name in (*_KEPT_META, "creationTimestamp") if old.get(name)}
     marks = {k: v for k, v in old.get("annotations", {}).items() if k not in _DROPPED_MARKS}
     marks = {k: v for k, v in marks.items() if not k.startswith(_DROPPED_PREFIXES)}
@@ -291,7 +318,9 @@ def _for_folder(
     """Turn a volume into a provisioned one whose files go to `path`. A hand-made one also comes
     back itself if its name `is_free`, so that its manifest still applies."""
     doc = created[key]
-    marks, spec, ref = doc["metadata"]["annotations"], doc["spec"], doc["spec"]["claimRef"]
+    marks = doc["metadata"]["annotations"]
+    spec = doc["spec"]
+    ref = doc["spec"]["claimRef"]
     claim = ObjectKey(CLAIM, ref["namespace"], ref["name"])
     is_made = claim in created and pvc.FOLDER in created[claim]["metadata"]["annotations"]
     if is_made:
@@ -349,9 +378,11 @@ def _place_volume(
     """Bind a volume to this node if it has data here, or never had any. Any other stays on its
     node, and is marked so that it is never replaced by an empty directory."""
     doc = created[key]
-    marks, ref = doc["metadata"]["annotations"], doc["spec"].get("claimRef") or {}
+    marks = doc["metadata"]["annotations"]
+    ref = doc["spec"].get("claimRef") or {}
     claim_key = ObjectKey(CLAIM, ref.get("namespace", ""), ref.get("name", ""))
-    provisioned, was_on = pv.PROVISIONED_BY in marks and pv.EPOCH in marks, marks.get(pv.NODE)
+    provisioned = pv.PROVISIONED_BY in marks and pv.EPOCH in marks
+    was_on = marks.get(pv.NODE)
     if not (provisioned and was_on and (has_data or pv.CREATED not in marks)):
         if ref.get("uid") and not provisioned:
             created[key] = _marked(doc, {pv.CREATED: "true"})
@@ -393,7 +424,7 @@ def _epoch_of(replica: Document, created: Mapping[ObjectKey, Document]) -> str:
 
 
 def _losses(doc: Document) -> list[str]:
-    """Return what the claim had lost before the backup, unless that was dismissed."""
+    """Return a warning for each loss of writes that the claim records, unless it was dismissed."""
     if not any(name.startswith(pvc.LOSS_PREFIX) for name in doc["metadata"].get("annotations", ())):
         return []
     claim = structure_lenient(doc)
@@ -406,5 +437,6 @@ def _losses(doc: Document) -> list[str]:
 
 
 def _marked(doc: Document, marks: Mapping[str, str]) -> dict[str, Any]:
+    """Return a copy of the document with these annotations added."""
     meta = doc["metadata"]
     return {**doc, "metadata": {**meta, "annotations": {**meta["annotations"], **marks}}}

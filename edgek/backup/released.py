@@ -26,13 +26,16 @@ async def keep(
     node: str,
     moves: Mapping[str, str],
 ) -> tuple[list[Document], list[str]]:
-    """Return the objects with each such claim unbound and without its volumes, and the warnings."""
+    """Change the backup's claims so that they reuse the folders that deleted claims left here.
+    Return the objects, with each such claim unbound and without its volumes, and the warnings."""
     warnings = []
     for doc in [d for d in docs if key_of(d)[:2] == (pvc.PersistentVolumeClaim.KIND, namespace)]:
-        key, left = key_of(doc), _left_by(doc, snapshot)
+        key = key_of(doc)
+        left = _left_by(doc, snapshot)
         if left is None or any(map(Path(left.path()).is_relative_to, moves)):
             continue
-        path, name = left.data_path(), f"{key.namespace}/{key.name}"
+        path = left.data_path()
+        name = f"{key.namespace}/{key.name}"
         if left.node() != node:
             warnings.append(
                 f"the deleted claim {name} has left {path} on node {left.node()}, which may be "
@@ -42,10 +45,12 @@ async def keep(
             claim = _unbound(doc, left)
             kept = (d for d in docs if _claim_uid(d) != doc["metadata"]["uid"])
             docs = [claim if each is doc else each for each in kept]
-            free = f" once you run `edgek patch pv {left.key.name} {_FREE}`"
+            free = ""
+            if "volumeName" in claim["spec"]:
+                free = f" once you run `edgek patch pv {left.key.name} {_FREE}`"
             warnings.append(
                 f"{path} is not restored: it has the files of the deleted claim {name}, which may "
-                f"be newer, and the claim goes on with them{free * ('volumeName' in claim['spec'])}"
+                f"be newer, and the claim goes on with them{free}"
                 f". `{recover_command(key)}` offers the backups of a schedule instead; a restore "
                 "from a file fills the folder only if it is empty and the claim is missing"
             )
@@ -65,7 +70,9 @@ def _left_by(doc: Document, snapshot: Snapshot) -> PersistentVolume | None:
 
 
 def _unbound(doc: Document, left: PersistentVolume) -> Document:
-    """A project's claim takes its folder by itself. Any other asks for the volume."""
+    """Return the claim without its old binding, and pointed at the folder of the volume `left`.
+
+    A project's claim takes its folder by itself. Any other asks for the volume."""
     marks = {k: v for k, v in doc["metadata"].get("annotations", {}).items() if k not in _BINDING}
     spec = {**doc["spec"], "volumeName": left.key.name}
     if pvc.FOLDER in marks and spec.get("storageClassName") == pvc.FOLDER_CLASS:
@@ -75,5 +82,6 @@ def _unbound(doc: Document, left: PersistentVolume) -> Document:
 
 
 def _claim_uid(doc: Document) -> str | None:
+    """Return the uid of a PersistentVolume's claim, or None for any other document."""
     ref = doc["spec"].get("claimRef") if doc["kind"] == PersistentVolume.KIND else None
     return ref.get("uid") if ref else None

@@ -21,6 +21,7 @@ async def points(context: Context, access: Access, schedule: str | None = None) 
 
 
 async def dump(context: Context, access: Access, snapshot: str, file: str, output: Send) -> None:
+    """Stream one file of a restic snapshot to `output`."""
     start = context.pod_io.start_as_root
     await sender.run(start, access, "dump", "--no-lock", snapshot, f"/{file}", output=output)
 
@@ -29,13 +30,17 @@ async def fetch(
     context: Context, access: Access, snapshot: str, volume: str, directory: str
 ) -> str:
     """Stage the files of a volume's snapshot, as `volumes.unpack` does those of an archive."""
-    start, local = context.pod_io.start_as_root, await node_volumes(context)
+    start = context.pod_io.start_as_root
+    local = await node_volumes(context)
     return await reader.fetch(start, access, local, snapshot, volume, directory)
 
 
 def _described(cluster: str, schedule: str | None, point: layout.Point) -> Document:
-    """A point is `own` if this cluster has made it, by the schedule if one is named."""
+    """Return the JSON summary of a point in time.
+
+    A point is `own` if this cluster has made it, by the schedule if one is named."""
     saved = point.saved
+    gaps = saved.get("gaps")
     return {
         "id": saved.id,
         "time": times.epoch_to_wire(saved.time),
@@ -45,7 +50,7 @@ def _described(cluster: str, schedule: str | None, point: layout.Point) -> Docum
         "own": saved.get("cluster") == cluster and schedule in (None, saved.get("schedule")),
         "leftOut": [*map(unquote, saved.all("without"))],
         "notCrashConsistent": [*map(unquote, saved.all("inconsistent"))],
-        "gaps": int(count) if (count := saved.get("gaps")).isdecimal() else 0,
+        "gaps": int(gaps) if gaps.isdecimal() else 0,
         **{
             f"{tag}s": [{tag: p.get(tag), "snapshot": p.id} for p in point.parts if p.get(tag)]
             for tag in ("claim", "image", "path")

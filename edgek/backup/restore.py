@@ -118,13 +118,15 @@ def _plan(
     moves: Mapping[str, str],
     local: NodeVolumes,
 ) -> Plan:
+    """Plan the restore against this node's store and storage classes."""
     saved = {doc["metadata"]["name"]: doc for doc in docs if doc["kind"] == StorageClass.KIND}
 
     def directory(name: str) -> str:
+        """Return this node's directory for the named storage class."""
         doc = context.store.get(ObjectKey(StorageClass.KIND, "", name)) or saved.get(name)
-        found = structure_lenient(doc) if doc else StorageClass(provisioner="")
-        assert isinstance(found, StorageClass)
-        return local.class_directory(found)
+        storage_class = structure_lenient(doc) if doc else StorageClass(provisioner="")
+        assert isinstance(storage_class, StorageClass)
+        return local.class_directory(storage_class)
 
     return planning.make(
         docs,
@@ -141,18 +143,21 @@ def _plan(
 
 
 async def _has_files(local: NodeVolumes, path: str) -> bool:
-    """It is False for a path that this node may not look at."""
+    """Return whether the path has files. A path that this node may not read counts as empty."""
     with suppress(Unavailable):
-        exists = (await local.disks.inspect(reached := local.reach(path))).mode is not None
+        reached = local.reach(path)
+        exists = (await local.disks.inspect(reached)).mode is not None
         return exists and bool(await local.disks.change("has_files", reached))
     return False
 
 
 async def _check_targets(plan: Plan, local: NodeVolumes, node: str) -> None:
-    """Raises Conflict for a missing disk, and notes what the folders will wait for."""
+    """Check the folders that the plan fills, and note the grants or files that hold them up. Raises
+    Conflict for a missing disk."""
     if not plan.targets:
         return
-    mounted, denied = (await local.disks.inspect("/")).tables.host, {t.path for t in plan.targets}
+    mounted = (await local.disks.inspect("/")).tables.host
+    denied = {t.path for t in plan.targets}
     folders.check_disks(plan.targets, partial(mounts.is_mounted, mounted))
     for target in (target for target in plan.targets if target.had is None):
         with suppress(Unavailable):
@@ -171,7 +176,8 @@ async def _check_targets(plan: Plan, local: NodeVolumes, node: str) -> None:
 
 
 def _nodes(context: Context, docs: list[Document], plan: Plan) -> tuple[Write, ...]:
-    """Nodes are not restored, but their labels and taints are."""
+    """Return the writes that bring back the saved nodes' labels and taints, and add notes on them
+    to the plan. The Nodes themselves are not restored."""
     nodes = (structure_lenient(doc) for doc in docs if doc["kind"] == Node.KIND)
     settings = restored.settings_of(node for node in nodes if isinstance(node, Node))
     own = context.cache.snapshot.get(Node, "", context.config.node_name)
@@ -187,29 +193,30 @@ def _nodes(context: Context, docs: list[Document], plan: Plan) -> tuple[Write, .
 
 def _access(context: Context, plan: Plan, namespace: str) -> Document:
     """List who gets access again: the users, and in a running cluster the subjects of bindings."""
-    found = (structure_lenient(write.doc) for write in plan.writes if write.key.kind == User.KIND)
+    saved_users = (
+        structure_lenient(write.doc) for write in plan.writes if write.key.kind == User.KIND
+    )
     users = [
         user.key.name
-        for user in found
+        for user in saved_users
         if isinstance(user, User)
         and (user.spec.expires is None or times.to_epoch(user.spec.expires) > context.now())
     ]
-    bindings = {
-        write.key.name: subjects
-        for write in plan.writes
-        if namespace and write.key.kind == "RoleBinding"
-        if (
-            subjects := [
-                f"{each['kind'].lower()} {each['name']}"
-                for each in write.doc.get("subjects", ())
-                if each["kind"] != "ServiceAccount"
+    bindings = {}
+    for write in plan.writes:
+        if namespace and write.key.kind == "RoleBinding":
+            subjects = [
+                f"{subject['kind'].lower()} {subject['name']}"
+                for subject in write.doc.get("subjects", ())
+                if subject["kind"] != "ServiceAccount"
             ]
-        )
-    }
+            if subjects:
+                bindings[write.key.name] = subjects
     return {"users": users, "bindings": bindings}
 
 
 def require_empty(context: Context) -> None:
+    """Raise Conflict if this host is in a cluster, or has users' objects other than Images."""
     hint = "restore on a freshly installed host, or add --namespace to restore into this cluster"
     if context.config.joined or len(context.store.list("Member").docs) > 1:
         raise Conflict("restore: this host is a member of a cluster", hint=hint)

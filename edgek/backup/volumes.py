@@ -43,35 +43,41 @@ def listing(docs: Sequence[Document], snapshot: Snapshot) -> tuple[list[Document
     A static one has `folder`, its path, and is `unasked` unless its claim asks for its backup."""
     folders = {place.volume: place.claim for place in places.of(snapshot) if place.is_data()}
     claims = {d["metadata"]["uid"]: d for d in docs if d["kind"] == "PersistentVolumeClaim"}
-    found, notes = list[Document](), []
+    included = list[Document]()
+    notes = []
     for volume in (structure_lenient(d) for d in docs if d["kind"] == PersistentVolume.KIND):
         assert isinstance(volume, PersistentVolume)
-        name, claim = volume.metadata.name, claims.get(volume.claim_uid())
+        name = volume.metadata.name
+        claim = claims.get(volume.claim_uid())
         _, namespace, claim_name = volume.claim_key() or ("", "", "")
         item = {"name": name, "namespace": namespace, "claim": claim_name, "node": volume.node()}
         if claim is not None and claim["spec"].get("volumeName") != name:
             notes.append(f"volume {name} is left out, because its claim uses another one")
         elif user := folders.get(name):
             is_asked = user.folder() or BACK_UP in user.metadata.annotations
-            found.append({**item, "folder": volume.data_path(), "unasked": not is_asked})
+            included.append({**item, "folder": volume.data_path(), "unasked": not is_asked})
         elif not volume.is_provisioned() or volume.is_shared():
             kind = "shared" if volume.is_shared() else "static"
             note = f"the files of the {kind} volume {name} are left out"
             key = volume.claim_key()
             if claim and key and places.is_copyable(volume, snapshot.list(Member)):
                 note += f"; to include them: {places.back_up_command(key)}"
-            notes += [note] if claim_name else []
+            if claim_name:
+                notes.append(note)
         elif pv.CREATED in volume.metadata.annotations and (
             claim is not None or not volume.is_deleted_with_claim()
         ):
-            found.append(item)
-    return found, notes
+            included.append(item)
+    return included, notes
 
 
 async def pack(context: Context, volume: PersistentVolume, send: Send) -> None:
-    """The pods are frozen only for the last pass of a local copy, which is then packed."""
+    """Stream a tar archive of a consistent copy of the volume to `send`.
+
+    The pods are frozen only for the last pass of a local copy, which is then packed."""
     local = await node_volumes(context)
-    copies, name = local.copies, f"backup-{volume.metadata.uid}"
+    copies = local.copies
+    name = f"backup-{volume.metadata.uid}"
     if name in _saving:
         raise Conflict("another backup is reading it", hint="wait until that ends")
     _saving.add(name)
@@ -101,16 +107,17 @@ async def staged(
 ) -> dict[str, str]:
     """Return the volumes that a restore from the same backups has begun. A complete one has the
     name of its files."""
-    found = {}
+    begun = {}
     for volume in directories.keys() & backups.keys():
-        at = local, directories[volume], restoring.name_of(volume, backups[volume])
-        if await restoring.is_begun(*at):
-            found[volume] = at[2] if await restoring.is_complete(*at) else ""
-    return found
+        directory = directories[volume]
+        name = restoring.name_of(volume, backups[volume])
+        if await restoring.is_begun(local, directory, name):
+            begun[volume] = name if await restoring.is_complete(local, directory, name) else ""
+    return begun
 
 
 async def activate(local: NodeVolumes, filled: Mapping[str, Document]) -> None:
-    """Make each of the named files the directory of its volume, which is not stored yet."""
+    """Move each staged copy into place as the directory of its volume, which is not stored yet."""
     async with AsyncExitStack() as stack:
         moves = []
         for name, doc in filled.items():  # None is moved unless all are there.
@@ -127,10 +134,10 @@ async def run(
 ) -> None:
     """Run a program as root in Podman's namespaces. Raises Unavailable with its complaint."""
     start = context.pod_io.start_as_root
-    code, _, said = await programs.run(start, argv, source, output, errors_max=600)
+    code, _, stderr = await programs.run(start, argv, source, output, errors_max=600)
     if code:
-        said = said or f"exit code {code}"
-        raise Unavailable(f"copy the volume's files on node {context.config.node_name}: {said}")
+        stderr = stderr or f"exit code {code}"
+        raise Unavailable(f"copy the volume's files on node {context.config.node_name}: {stderr}")
 
 
 async def choose_replica(
@@ -138,7 +145,8 @@ async def choose_replica(
 ) -> tuple[VolumeReplica, str]:
     """Return the replica to pack, and its node. If another member has `decided` that this node's is
     to be read, the volume may still look intact here. Raises NotFound."""
-    snapshot, me = context.cache.snapshot, context.config.node_name
+    snapshot = context.cache.snapshot
+    me = context.config.node_name
     claim = claims.claim_of(volume, snapshot)
     usable = [
         copy
@@ -159,6 +167,7 @@ async def choose_replica(
 
 
 def _is_unreadable(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the volume's node is lost, or its data has a known problem."""
     lost = replicas.is_lost(volume.node(), snapshot)
     return lost or bool(known_copies.problem_of(volume, snapshot))
 
@@ -180,15 +189,19 @@ async def pack_replica(
     head = orjson.dumps({**about, "time": times.epoch_to_wire(copy.taken_at)}) + b"\n"
 
     async def output(chunk: bytes) -> None:
+        """Send a chunk of the archive, with the line of JSON in front of the first."""
         nonlocal head
-        chunk, head = head + chunk, b""
+        chunk = head + chunk
+        head = b""
         await send(chunk)
 
     def is_needed_otherwise(snapshot: Snapshot) -> bool:
+        """Return whether the replica is deleted, or its claim no longer uses this volume."""
         current = replicas.volume_of(replica, snapshot)
         return current is None or current.key != volume.key or snapshot.find(replica.key) is None
 
     async def give_way() -> None:
+        """Abort the backup with Conflict once the replica is promoted or deleted."""
         await _until(context, is_needed_otherwise)
         raise Conflict("its replica was promoted or deleted meanwhile", hint="try again")
 
@@ -204,6 +217,7 @@ async def pack_replica(
 
 
 async def _until(context: Context, holds: Callable[[Snapshot], bool]) -> None:
+    """Wait until the condition holds for the cached objects."""
     kinds = (Node, PersistentVolume, PersistentVolumeClaim, VolumeReplica)
     with context.cache.changes(kinds) as changes:
         while not holds(context.cache.snapshot):
