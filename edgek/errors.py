@@ -198,6 +198,8 @@ class FieldError:
     line: int = 0
     column: int = 0
     reason: str = "FieldValueInvalid"  # Kubernetes' cause reasons
+    # edgek's finer code, where something depends on it: "Immutable" or "TwoObjects"
+    code: str = attrs.field(default="", eq=False, repr=False)
 
     def __str__(self) -> str:
         place = f"{self.file or '<input>'}:{self.line}:{self.column}: " if self.line else ""

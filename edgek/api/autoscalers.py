@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from edgek import released_texts
 from edgek.api.kinds.autoscaler import Autoscaler, pauses
 from edgek.api.kinds.horizontalpodautoscaler import HorizontalPodAutoscaler
 from edgek.api.meta import ObjectKey, get_condition
@@ -17,7 +18,7 @@ SCALING_ACTIVE = "ScalingActive"  # False if a sensor fails, Unknown while a rea
 SCALING_LIMITED = "ScalingLimited"  # True if a bound or a policy overrules the sensors
 # It ends the message of ScalingLimited. The reason stays Kubernetes' own, and an older agent that
 # takes over the loop overwrites the message, which it would not do with another condition.
-OVERLOADED = "the load stays well over its target"
+OVERLOADED = released_texts.OVERLOADED
 
 
 def is_paused(autoscaler: AnyAutoscaler) -> bool:
@@ -26,7 +27,7 @@ def is_paused(autoscaler: AnyAutoscaler) -> bool:
 
 def is_overloaded(autoscaler: AnyAutoscaler) -> bool:
     limited = get_condition(autoscaler.status.conditions, SCALING_LIMITED)
-    return limited is not None and (limited.message or "").endswith(OVERLOADED)
+    return limited is not None and released_texts.is_overloaded(limited.message or "")
 
 
 def autoscalers_of(view: Any, workload: ObjectKey) -> tuple[AnyAutoscaler, ...]:

@@ -11,13 +11,14 @@ from functools import lru_cache
 
 import orjson
 
+from edgek import released_texts
 from edgek.api import digests, records
 from edgek.api.workload import Workload
 from edgek.classes import asdict, fields_dict, frozen
 
 PREFIX = f"{records.PREFIX}offers-"  # followed by a hash of the writing node's name
 SPARED = "edgek.dev/update-only-by-name"  # on a workload; the value is what asks for that
-NO_LOGIN = "a client without a pull Secret"  # in a problem: whom the registry refuses
+NO_LOGIN = released_texts.NO_LOGIN  # in a problem: whom the registry refuses
 TAKEN, UPDATED, UNDONE = "Taken", "Updated", "Undone"
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
+from edgek import released_texts
 from edgek.api.pod import Pod
 from edgek.autoscaling import latency
 from edgek.autoscaling.policy import Policy, Rules, Source
@@ -14,7 +15,6 @@ from edgek.util.humanize import binary_size
 STALE_S = 10.0  # An older reading is not used.
 ENORMOUS = 1e9  # A reading that is this many times its target is a fault, and not load.
 ROUNDING = 1e-9  # In floating point, 0.3 / 0.1 is not exactly 3.
-NO_PODS = "no pod is ready"
 
 
 @frozen
@@ -40,6 +40,7 @@ class Demand:
     pods: int = 0  # the number of pods that the value is summed over
     memory: latency.Memory | None = None  # what the next call needs
     target: float | None = None  # what the value was compared with
+    lacks_pods: bool = False  # There is no reading because no pod is ready.
 
 
 def demand(
@@ -54,7 +55,9 @@ def demand(
     """`current` is the target's replicas, which includes the pods that are still starting."""
     memory, value = last.memory if last else None, sample.value
     if source.of_pods and not ready:
-        return Demand(None if current else 0, NO_PODS, memory=memory)
+        return Demand(
+            None if current else 0, released_texts.NO_PODS, memory=memory, lacks_pods=True
+        )
     pods = len(ready) if sample.pods is None else sample.pods
     requested = _mean_request(source.name, ready) if source.utilization else 0.0
     target = requested * source.utilization / 100 if source.utilization else source.target

@@ -8,11 +8,12 @@ from typing import Any
 
 from attrs import evolve
 
-from edgek.api.autoscalers import ABLE_TO_SCALE, OVERLOADED, SCALING_ACTIVE, SCALING_LIMITED
+from edgek import released_texts
+from edgek.api.autoscalers import ABLE_TO_SCALE, SCALING_ACTIVE, SCALING_LIMITED
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, get_condition, set_condition
 from edgek.autoscaling.decision import Decision
-from edgek.autoscaling.demand import NO_PODS, Demand
+from edgek.autoscaling.demand import Demand
 from edgek.autoscaling.policy import Policy
 from edgek.controllers.runtime.types import Notice
 
@@ -37,7 +38,7 @@ def active(policy: Policy, demands: Sequence[Demand], current: int) -> Condition
     for name, d in named:
         if d.partial or d.replicas is None:
             reason = "PartialReading" if d.partial else "NoReading"
-            message = NO_PODS if d.text == NO_PODS else f"sensor {name}: {d.partial or d.text}"
+            message = d.text if d.lacks_pods else f"sensor {name}: {d.partial or d.text}"
             return _condition(SCALING_ACTIVE, "Unknown", reason, message)
     return _condition(SCALING_ACTIVE, "True", "ValidMetricFound", "every sensor has a reading")
 
@@ -50,7 +51,7 @@ def limited(decision: Decision) -> Condition:
 
 
 def overloaded(policy: Policy) -> Condition:
-    message = f"maxReplicas is {policy.max_replicas}, and {OVERLOADED}"
+    message = f"maxReplicas is {policy.max_replicas}, and {released_texts.OVERLOADED}"
     return _condition(SCALING_LIMITED, "True", "TooManyReplicas", message)
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api import levels
 from edgek.api.advice import command
 from edgek.api.autoscalers import (
@@ -53,9 +53,6 @@ from edgek.store.api import Document
 FIRST_ENDPOINT_S = 30.0
 RECOVERY_S = 15.0  # A sensor has this long to get an answer from a pod that has become ready.
 # The loops of every release name what a sensor reads in these words.
-_SERVICE = re.compile(r"(?:at|:) Service ([a-z0-9-]+) (?:\(|has no ready endpoint|does not exist)")
-_STARVED = re.compile(r"\(ingress (\S+)\): it has had no reading")
-_POD = re.compile(r": port \d+ of pod ([a-z0-9.-]+)")
 
 
 def _settled(autoscaler: AnyAutoscaler, snapshot: Snapshot, now: float) -> Settled:
@@ -113,7 +110,10 @@ def _by_readings(
     if active.reason == "ScalingDisabled":
         return Settled(SETTLED, message, since_s)
     if active.status == "False":
-        each = [_failure(autoscaler, text, snapshot, now) for text in message.split("; sensor ")]
+        each = [
+            _failure(autoscaler, text, snapshot, now)
+            for text in released_texts.sensor_failures(message)
+        ]
         worst = min(each, key=lambda it: (it.state != UNSETTLED, bool(it.causes)))
         causes = dict.fromkeys(key for it in each if worst.causes for key in it.causes)
         return evolve(worst, reason=message, since_s=since_s, causes=tuple(causes))
@@ -124,9 +124,9 @@ def _by_readings(
         return Settled(UNSETTLED, reason, held_s, remedy=remedy)
     if active.status != "True":
         found = _waiting(message, since_s, f"see what is missing: {command('why', autoscaler.key)}")
-        silent = message.partition("no answer from ")[2].split(", ")
+        silent = released_texts.silent_nodes(message)
         away = tuple(ObjectKey(Node.KIND, "", n) for n in silent if n in snapshot.presence.away)
-        no_pods = message == "no pod is ready"
+        no_pods = released_texts.has_no_ready_pod(message)
         return evolve(found, causes=(autoscaler.target_key(),) if no_pods else away)
     if status.observed_generation != autoscaler.metadata.generation:
         return Settled(SETTLING, "waiting for its loop to see the change")
@@ -140,20 +140,20 @@ def _failure(autoscaler: AnyAutoscaler, text: str, snapshot: Snapshot, now: floa
     namespace = autoscaler.key.namespace
     remedy = f"provide what the sensor needs, or correct it: {command('edit', autoscaler.key)}"
     failed = Settled(UNSETTLED, remedy=remedy)
-    if found := _STARVED.search(text):  # Requests arrive, and none is answered.
-        return evolve(failed, causes=(ObjectKey("Ingress", namespace, found[1]),))
-    if found := _POD.search(text):
-        pod = snapshot.get(Pod, namespace, found[1])
+    if name := released_texts.starved_ingress(text):  # Requests arrive, and none is answered.
+        return evolve(failed, causes=(ObjectKey("Ingress", namespace, name),))
+    if name := released_texts.unread_pod(text):
+        pod = snapshot.get(Pod, namespace, name)
         return _patient(failed, RECOVERY_S - all_ready_s((pod,), now)) if pod else failed
-    found = _SERVICE.search(text)
-    if found is None or (service := snapshot.get(Service, namespace, found[1])) is None:
+    service = snapshot.get(Service, namespace, released_texts.unread_service(text))
+    if service is None:
         return failed
     selector = service.spec.selector
     pods = [pod for pod in selected_pods(service, snapshot) if is_active(pod)] if selector else []
     if ready := serving_pods(pods, snapshot.presence):
         return _patient(failed, RECOVERY_S - all_ready_s(ready, now), service.key)
-    if not selector and "has no ready endpoint" not in text:  # Its endpoints are listed by hand.
-        return failed
+    if not selector and not released_texts.lacks_endpoint(text):
+        return failed  # Its endpoints are listed by hand.
     workloads = workloads_in(namespace, snapshot, selector) if selector else ()
     makers = (w.key for w in workloads if w.desired())
     remedy = f"start the server that the sensor reads: {command('why', service.key)}"

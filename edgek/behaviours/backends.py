@@ -12,6 +12,7 @@ from contextlib import suppress
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api import levels
 from edgek.api.apps import EndpointSlice
 from edgek.api.cluster import Member
@@ -36,7 +37,6 @@ from edgek.controllers.networking.endpoints import (
     target_port,
 )
 from edgek.controllers.policies import is_lost
-from edgek.explain.remedies import hinted
 from edgek.explain.settled import (
     PATIENCE_S,
     SETTLED,
@@ -74,9 +74,9 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
                 remedy = f"on {name}, run: apt-get install haproxy"
             reason = f"host {name} does not serve it: {problem.message}"
             if problem.reason == PORT_IN_USE:
-                reason, remedy = hinted(reason)
+                reason, remedy = released_texts.split_hint(reason)
             if problem.reason == ROUTE_REFUSED:  # The message can name other namespaces' objects.
-                if f" {key}," not in str(problem.message).partition(":")[0] + ",":
+                if not released_texts.refuses_route_of(problem.message or "", str(key)):
                     continue
                 reason = f"HAProxy on host {name} refuses one of its routes or its certificate"
             return Settled(UNSETTLED, reason, remedy=remedy, causes=(node.key,), topic="proxy")
@@ -88,15 +88,14 @@ def failing_verdict(snapshot: Snapshot, key: ObjectKey, now: float) -> Settled |
     for node in snapshot.list(Node):
         name, found = node.metadata.name, get_condition(node.status.conditions, BACKENDS_REACHED)
         if found is not None and name not in snapshot.presence.away:
-            for line in (found.message or "").split(" | "):
-                if line.startswith(f"{key}: "):
-                    said, _, at = line.removeprefix(f"{key}: ").partition(" (since ")
-                    fault, _, remedy = said.partition("; ")
-                    since_s = 0.0
-                    with suppress(ValueError):
-                        since_s = seconds_since(from_wire(at.removesuffix(")")), now)
-                    reason = f"its requests fail on host {name}: {fault}"
-                    return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+            failure = released_texts.backend_failure(found.message or "", str(key))
+            if failure:
+                fault, remedy = failure["fault"], failure["remedy"]
+                since_s = 0.0
+                with suppress(ValueError):
+                    since_s = seconds_since(from_wire(failure["since"]), now)
+                reason = f"its requests fail on host {name}: {fault}"
+                return Settled(UNSETTLED, reason, since_s, remedy=remedy)
     return None
 
 

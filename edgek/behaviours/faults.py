@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import re
 
+from edgek import released_texts
 from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerStatus, Pod
@@ -101,7 +102,7 @@ def _fault(
         return 0.0, f"container {slow.name} restarted {slow.restart_count} times, {last_exit(slow)}"
     unready = [c.name for c in statuses if c.state.running and not c.ready]
     messages = (c.state.waiting.message or "" for c in statuses if c.state.waiting)
-    hooks = [m.removeprefix(podstate.IN_HOOK) for m in messages if m.startswith(podstate.IN_HOOK)]
+    hooks = list(filter(None, map(released_texts.hook_start, messages)))
     if not closed and (podstate.is_ready(pod) or not (stuck or unready or hooks)):
         return math.inf, ""
     ready = podstate.ready_condition(pod)

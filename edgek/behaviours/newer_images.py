@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from edgek import released_texts
 from edgek.access.accounts import pull_secret_names
 from edgek.api import digests, offers
 from edgek.api.advice import LOGIN, command, login_for
@@ -48,7 +49,7 @@ def item(
         problem = offer.problem if problems is None else problems.get((key, image), "")
         if problem := problem if workload.desired() else "":
             notes.append(f"{image} could not be checked: {problem}")
-        if offers.NO_LOGIN in problem:
+        if released_texts.needs_login(problem):
             pod = Pod(metadata=workload.metadata, spec=workload.template().spec)
             hint = LOGIN.format(image_names.full(image).partition("/")[0])
             notes.append(login_for(hint, pod.metadata, pull_secret_names(pod, snapshot)))

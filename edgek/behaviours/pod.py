@@ -7,6 +7,7 @@ from itertools import islice
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api.advice import command, namespace_flag
 from edgek.api.container import Container
 from edgek.api.core import Node
@@ -199,7 +200,7 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         reason = f"failed: {why or _last_exits(pod)}"
         return Settled(UNSETTLED, reason, ended_s, remedy=remedies.of_failure(pod, snapshot))
     if taken := get_condition(pod.status.conditions, PORTS_FREE):
-        reason, hint = remedies.hinted(taken.message or "")
+        reason, hint = released_texts.split_hint(taken.message or "")
         since_s = seconds_since(taken.last_transition_time, now)
         return Settled(UNSETTLED, reason, since_s, remedy=hint, topic=reason)
     if (on_lan := get_condition(pod.status.conditions, LAN_ADDRESS)) and on_lan.status == "False":
@@ -344,7 +345,7 @@ def _waiting_reason(container: ContainerStatus) -> str:
     waiting = container.state.waiting or ContainerStateWaiting()
     message = waiting.message or ""
     if waiting.reason in NO_IMAGE:  # The hint is in the remedy.
-        message = message.partition(remedies.HINT)[0]
+        message = released_texts.split_hint(message)[0]
     detail = f": {abridged(message, MESSAGE_CHARS_MAX)}" if message else ""
     return f"container {container.name} is in {waiting.reason or 'waiting'}{detail}"
 
@@ -444,8 +445,8 @@ def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) 
     reason = f"{pod.key} keeps running until node {pod.spec.node_name} has the new images"
     if not error:
         return Settled(SETTLING, reason)
-    error, _, hint = error.partition(remedies.HINT)
-    remedy = hint.removesuffix(")") or "check the registry and imagePullSecrets"
+    error, hint = released_texts.split_hint(error)
+    remedy = hint or "check the registry and imagePullSecrets"
     remedy += f", or correct its name: {command('edit', workload.key)}"
     return Settled(UNSETTLED, f"{reason}: {error[:MESSAGE_CHARS_MAX]}", remedy=remedy)
 

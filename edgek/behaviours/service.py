@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from edgek import released_texts
 from edgek.api import levels
 from edgek.api.advice import command
 from edgek.api.apps import EndpointSlice
@@ -84,11 +85,12 @@ def _unannounced(service: Service, snapshot: Snapshot) -> tuple[str, str] | None
 
     An address of `lb_pool` may work all the same, through a route that somebody has set by hand.
     """
-    starts = tuple(f"{ip} is not announced" for ip in held_addresses(service))
+    addresses = tuple(held_addresses(service))
     for node in snapshot.list(Node):
         network = get_condition(node.status.conditions, "NetworkUnavailable")
-        for said in (network.message or "").split("; ") if network else ():
-            if said.startswith(starts) and ("lb_pool" in said or snapshot.list(IPAddressPool)):
+        message = (network.message or "") if network else ""
+        for said in released_texts.announcement_problems(message, addresses):
+            if released_texts.is_outside_pools(said) or snapshot.list(IPAddressPool):
                 remedy = "put the address into a pool on the hosts' LAN, or correct the pool and"
                 return f"on node {node.key.name}, {said}", f"{remedy} {_let_it_move(service)}"
     return None

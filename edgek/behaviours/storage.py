@@ -19,7 +19,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.scheduler.controller import SCHEDULED
 from edgek.controllers.storage import claim as claim_controller
-from edgek.controllers.storage import known_copies, losses, matching, move, problems
+from edgek.controllers.storage import folder_claims, known_copies, losses, matching, move, problems
 from edgek.controllers.storage import volume as volume_controller
 from edgek.controllers.storage.folders import is_abandoned, stale
 from edgek.controllers.storage.planner import VolumePlanner
@@ -136,7 +136,7 @@ def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snaps
 def _unbound_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     if problem := matching.why_unmatched(claim, snapshot):
         remedy = "create what it lacks, or delete the claim and apply a corrected one"
-        if "may be stale" in problem:  # See `folder_claims.obstacle`, which names the choices.
+        if folder_claims.may_be_stale(claim, snapshot):  # The problem names the choices.
             remedy = "decide which data counts, and take that one of the steps above"
         return Settled(UNSETTLED, problem, remedy=remedy)
     asked = snapshot.get(PersistentVolume, "", claim.spec.volume_name or "")

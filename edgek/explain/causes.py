@@ -137,7 +137,9 @@ class _Graph:
                 # The remedy tells two of a kind apart, such as the certificates of one Ingress.
                 about = re.sub(r"(?<!\S)\d\S*", "", it.remedy) if source == key else ""
                 topic = f"{WARNING} {key} {_opening(it.text)} {about}"
-                cause = Cause(key, source, WARNING, it.text, it.remedy, topic=topic)
+                cause = Cause(
+                    key, source, WARNING, it.text, it.remedy, topic=topic, successor=it.successor
+                )
                 found.setdefault(topic, cause)
                 affected.setdefault(topic, set()).update({self._written[warned]} - {key})
         return (evolve(c, affects=tuple(sorted(affected[topic]))) for topic, c in found.items())

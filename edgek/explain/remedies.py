@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api.advice import command, namespace_flag
 from edgek.api.apps import Deployment
 from edgek.api.container import Probe
@@ -34,41 +34,25 @@ from edgek.scheduling.topology import Topology
 
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.
 LOCAL_IMAGE = "localhost/"  # Podman's prefix for images that are not in a registry
-HINT = " (hint: "  # A node ends its message about an image with advice in these brackets.
 NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
-# How a node says that something a pod refers to is missing. The words are the kubelet's.
-_MISSING = re.compile(r'\b(configmap|secret|serviceaccount|RuntimeClass) "([^"]+)" not found')
-_MISSING_KEY = re.compile(r"couldn't find key (\S+) in (ConfigMap|Secret) \S+/(\S+)")
-_LASTING = re.compile(r"non-existent key|hostPath |edgek-shares/|needs the handler|CDI spec ")
-# A part of the scheduler's message, and what helps. The first that matches counts.
-_UNSCHEDULABLE = (
-    ("is only for", "name another image with `{edit}`, or see why no host takes this one: {why}"),
-    (
-        "has its volume on node",
-        "bring that host back, or follow the claim's line of `edgek status`",
-    ),
-    ("ersistentvolumeclaim", "create its claim, or correct claimName: {edit}"),
-    ("Insufficient cpu", "lower its requests with `{edit}`, stop other pods, or add a host"),
-    ("Insufficient memory", "lower its requests with `{edit}`, stop other pods, or add a host"),
-    ("Insufficient", "attach the device, or stop the pod that has it; see `edgek get devices`"),
-    ("free ports", "publish another port, stop the pod that has it, or add a host"),
-    ("anti-affinity", "add a host, run fewer replicas, or relax the rule: {edit}"),
-    ("topology spread", "add a host, run fewer replicas, or relax the rule: {edit}"),
-    ("unschedulable", "let a node take pods again: edgek uncordon NODE"),
-    ("node affinity/selector", "run `edgek label node NODE KEY=VALUE`, or change it: {edit}"),
-    ("", "see why each node rejects it: {why}"),
-)
-
-
-def hinted(message: str) -> tuple[str, str]:
-    """Split a node's message into the reason and the remedy."""
-    reason, _, hint = message.partition(HINT)
-    return reason, hint.removesuffix(")")
+# What helps, by the code from `released_texts.scheduling_obstacle`.
+_UNSCHEDULABLE = {
+    "Architecture": "name another image with `{edit}`, or see why no host takes this one: {why}",
+    "VolumeNode": "bring that host back, or follow the claim's line of `edgek status`",
+    "Claim": "create its claim, or correct claimName: {edit}",
+    "Requests": "lower its requests with `{edit}`, stop other pods, or add a host",
+    "Device": "attach the device, or stop the pod that has it; see `edgek get devices`",
+    "Port": "publish another port, stop the pod that has it, or add a host",
+    "Spread": "add a host, run fewer replicas, or relax the rule: {edit}",
+    "Cordon": "let a node take pods again: edgek uncordon NODE",
+    "Selector": "run `edgek label node NODE KEY=VALUE`, or change it: {edit}",
+    "Other": "see why each node rejects it: {why}",
+}
 
 
 def port_holder(pod: Pod, message: str, snapshot: Snapshot) -> str:
     """Return what the scheduler's message leaves out: the port, and the pod that has it."""
-    every = snapshot.list(Pod) if "free ports" in message else ()
+    every = snapshot.list(Pod) if released_texts.lacks_free_port(message) else ()
     bound = (p for p in every if p.spec.node_name and not podstate.is_terminal(p))
     # The pods of its own service come last, since they may be the ones that it replaces.
     found = taken(pod, sorted(bound, key=lambda p: _service(p) == _service(pod)))
@@ -96,17 +80,19 @@ def change(pod: Pod, snapshot: Snapshot) -> str:
 
 def of_refusal(message: str, key: ObjectKey) -> str:
     """Return the remedy for a workload whose pods or other parts admission refuses."""
-    if quota := re.search(r"exceeded quota: ([^,]+)", message):
-        edit = command("edit", ObjectKey("ResourceQuota", key.namespace, quota[1]))
+    if quota := released_texts.exceeded_quota(message):
+        edit = command("edit", ObjectKey("ResourceQuota", key.namespace, quota))
         return f"ask for less, or raise the quota: {edit}"
     return f"change it so that the namespace's rules accept it: {command('edit', key)}"
 
 
 def unschedulable(pod: Pod, message: str, snapshot: Snapshot) -> Settled:
     """Return the verdict without its reason."""
-    remedy = next(text for part, text in _UNSCHEDULABLE if part in message)
-    remedy = remedy.format(edit=change(pod, snapshot), why=command("why", pod.key))
-    if not remedy.endswith("uncordon NODE") and "were unschedulable" in message:
+    obstacle = released_texts.scheduling_obstacle(message)
+    remedy = _UNSCHEDULABLE[obstacle].format(
+        edit=change(pod, snapshot), why=command("why", pod.key)
+    )
+    if obstacle != "Cordon" and released_texts.counts_cordoned_nodes(message):
         remedy = f"if a cordoned node suits it, run `edgek uncordon NODE`; otherwise {remedy}"
     causes = tuple(_claims_in_the_way(pod, snapshot)) or tuple(_nodes_in_the_way(pod, snapshot))
     return Settled(UNSETTLED, remedy=remedy, causes=causes)
@@ -141,7 +127,7 @@ def unmountable(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
 
 def waits_for_a_person(message: str) -> bool:
     """Return whether the message of a waiting container names something that is missing."""
-    return bool(_MISSING.search(message) or _LASTING.search(message) or host_limits.of(message))
+    return released_texts.names_something_missing(message) or bool(host_limits.of(message))
 
 
 def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled:
@@ -156,27 +142,30 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
         if image.startswith(LOCAL_IMAGE) or reason == "ErrImageNeverPull":
             remedy = "bring the image with `edgek image push` or `edgek image import`"
         known = tuple(found.key for found in snapshot.indexed(Image, "reference", image))
-        if hint := message.partition(HINT)[2].removesuffix(")"):  # Its node knows more.
+        if hint := released_texts.split_hint(message)[1]:  # Its node knows more.
             remedy = hint
         node, built = snapshot.get(Node, "", pod.spec.node_name or ""), built_for(image, snapshot)
         if node is not None and not suits(architecture(node), built):
             move = f"{by_hand(pod, snapshot)}, or " * claims.keeps_data_on_node(pod, snapshot)
             remedy = f"it is only for {' and '.join(sorted(built))}, so {move}{remedy}"
-        remedy += f", or correct its name: {edit}" * ("rate limit" not in hint)
+        if not released_texts.is_rate_limited(hint):
+            remedy += f", or correct its name: {edit}"
         return Settled(UNSETTLED, remedy=remedy, causes=known, topic=f"image {image}")
     if limit := host_limits.of(message, pod.spec.node_name):
         return Settled(UNSETTLED, remedy=limit)
-    if missing := _MISSING.search(message):
-        where = "" if missing[1] == "RuntimeClass" else f" in the namespace {namespace}"
-        remedy = f"create the {missing[1]} {missing[2]}{where}, or correct the name: {edit}"
+    if missing := released_texts.missing_object(message):
+        where = "" if missing["kind"] == "RuntimeClass" else f" in the namespace {namespace}"
+        remedy = (
+            f"create the {missing['kind']} {missing['name']}{where}, or correct the name: {edit}"
+        )
         return Settled(UNSETTLED, remedy=remedy, topic=missing[0])
-    if missing := _MISSING_KEY.search(message):
-        source = ObjectKey(missing[2], namespace, missing[3])
-        return Settled(UNSETTLED, remedy=f"add the key {missing[1]}: {command('edit', source)}")
+    if missing := released_texts.missing_key(message):
+        source = ObjectKey(missing["kind"], namespace, missing["name"])
+        return Settled(UNSETTLED, remedy=f"add the key {missing['key']}: {command('edit', source)}")
     if reason == "CrashLoopBackOff":
         return Settled(UNSETTLED, remedy=of_exit(pod, container, snapshot))
     host = f"prepare node {pod.spec.node_name} for it"
-    if "CDI spec " in message:
+    if released_texts.lacks_cdi_spec(message):
         host = f"generate the spec on node {pod.spec.node_name} (see `edgek help devices`)"
     return Settled(UNSETTLED, remedy=f"{host}, or change what it asks for: {edit}")
 

@@ -41,6 +41,7 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
                 f"nothing uses its data, and the new claim {target} has taken its place",
                 f"if that should have this data, replace what it holds: `{copy} && {done}`; "
                 f"or leave both as they are: `{done}`",
+                successor=new.key,
             )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api import digests
 from edgek.api.advice import command
 from edgek.api.machinery import times
@@ -59,7 +60,7 @@ def _not_restored(workload: Workload, snapshot: Snapshot) -> tuple[str, str] | N
     for pod in filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot)[0]):
         for waiting in filter(None, (c.state.waiting for c in podstate.container_statuses(pod))):
             why, _, remedy = (waiting.message or "").partition("; ")
-            if why.startswith(update_marks.NOT_RESTORED):
+            if released_texts.is_not_restored(why):
                 return f"pod {pod.key.name} cannot start: {why}", remedy
     return None
 

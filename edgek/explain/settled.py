@@ -42,6 +42,7 @@ class Caution:
     text: str
     remedy: str = ""
     cause: ObjectKey | None = None  # the object whose warning this one passes on
+    successor: ObjectKey | None = None  # the new claim that has taken the warned claim's place
 
 
 @frozen
@@ -74,6 +75,7 @@ class Cause:
     affects: tuple[ObjectKey, ...] = ()  # other objects that a person wrote
     recurring: bool = False  # It is an oscillation.
     topic: str = ""  # what tells it from every other cause
+    successor: ObjectKey | None = None  # as in Caution
 
     @property
     def id(self) -> str:

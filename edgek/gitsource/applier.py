@@ -16,7 +16,6 @@ from edgek.admission.request import field_errors
 from edgek.admission.reserved import RECORDS_NAMESPACE
 from edgek.api.codec import unstructure_part
 from edgek.api.kinds.gitsource import CREATOR, GitSource
-from edgek.api.machinery.rules import IMMUTABLE
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
 from edgek.cache.cache import Cache
@@ -187,7 +186,7 @@ class Applier:
             batch = Batch(self._store, self._config, self._cache, from_file=True)
             doc = await batch.admit(manifest.doc, old, apply=True, validated=manifest.obj)
         except EdgekError as error:
-            is_fixed = any(IMMUTABLE in each.message for each in field_errors(error))
+            is_fixed = any(each.code == "Immutable" for each in field_errors(error))
             return _FIXED if is_fixed else "has a change that an apply cannot undo"
         new = preview.applied(old, doc)
         paths = [path for path, _, _ in fields.changed(old, new)]

@@ -27,7 +27,10 @@ STALLED_S = 60.0
 # trips). A longer time would delay `:latest` pods on a host that boots offline. With a shorter one,
 # a host on a mobile link would never get the new image.
 ANSWER_S = 10.0
-SILENT = "the registry sent nothing"
+
+
+class RegistrySilent(RuntimeFailed):
+    """A pull was given up because the registry sent nothing for too long."""
 
 
 @frozen
@@ -87,7 +90,7 @@ class Pulls:
             image = await self._runtime.pull(reference, self._on_progress(pull, scope), credentials)
             return Pulled(image, trio.current_time() - began)
         silent_s = answer_s if pull.moved_at == began else STALLED_S
-        raise RuntimeFailed(f"pull image {reference}: {SILENT} for {silent_s:g}s")
+        raise RegistrySilent(f"pull image {reference}: the registry sent nothing for {silent_s:g}s")
 
     def _on_progress(self, pull: _Pull, scope: trio.CancelScope) -> Callable[[bool], None]:
         def progress(more: bool) -> None:

@@ -14,7 +14,7 @@ import trio
 
 from edgek.errors import EdgekError, RuntimeFailed
 from edgek.images.advice import LIMITED
-from edgek.images.pulls import ANSWER_S, SILENT, Pulled
+from edgek.images.pulls import ANSWER_S, Pulled, RegistrySilent
 from edgek.runtime import image_names
 from edgek.runtime.credentials import Credentials
 
@@ -32,7 +32,7 @@ class RateLimits:
             try:
                 return await ask(reference)
             except RuntimeFailed as error:
-                may_be = SILENT in error.message or LIMITED.search(error.message)
+                may_be = isinstance(error, RegistrySilent) or LIMITED.search(error.message)
                 # A pod that can fall back on its local image must not wait much longer.
                 within_s = max(ANSWER_S / 2, (trio.current_time() - began) / 3)
                 if not (may_be and (found := await _ask(reference, login, within_s))):

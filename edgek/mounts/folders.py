@@ -11,7 +11,6 @@ id on the disk is the same id in containers. The agent is root there, but withou
 
 from __future__ import annotations
 
-import errno
 import hashlib
 import os
 import stat
@@ -19,6 +18,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from edgek import released_texts
 from edgek.api import share
 from edgek.api.grant import KEEPS, Grant, host_command
 from edgek.api.kinds.persistentvolume import GRANT_AT, PersistentVolume
@@ -182,7 +182,7 @@ def is_personal(path: Path) -> bool:
 def remedy(volume: PersistentVolume, problem: str) -> str:
     """Return the grant that opens a static volume to which its node is denied access, or ""."""
     source = volume.spec.host_path or volume.spec.local
-    if source is None or volume.is_provisioned() or not problem.endswith(os.strerror(errno.EACCES)):
+    if source is None or volume.is_provisioned() or not released_texts.is_access_denied(problem):
         return ""
     is_file = volume.spec.host_path and (volume.spec.host_path.type or "").startswith("File")
     path = to_grant(volume, Path(source.path).parent if is_file else Path(source.path))

@@ -14,9 +14,9 @@ chosen. An IPv6 address is announced only by a node that reports an IPv6 address
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
 
+from edgek import released_texts
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.node import ANNOUNCING
@@ -85,7 +85,7 @@ def format_claims(epochs: Mapping[str, int]) -> str:
 def read_claims(node: Node) -> dict[str, int]:
     condition = get_condition(node.status.conditions, ANNOUNCING)
     text = (condition.message or "") if condition is not None else ""
-    return {a: int(n) for a, n in re.findall(r"(\S{1,45}) \(epoch (\d{1,18})\)", text)}
+    return released_texts.announced_epochs(text)
 
 
 def _newest(address: str, able: frozenset[str], claims: Claims) -> list[str]:

@@ -11,12 +11,13 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api.container import Container
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerStateRunning, ContainerStatus, Pod
 from edgek.api.podspec.state import container_statuses
 from edgek.controllers.policies import CUT_OFF
-from edgek.pods.status import HOST_STARTED, UNKNOWN_EXIT, end_reason
+from edgek.pods.status import UNKNOWN_EXIT, end_reason
 from edgek.runtime.interface import Listed
 from edgek.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase, Sandbox
 from edgek.runtime.podman import payload
@@ -71,7 +72,9 @@ def _remembered(
     end, last, waiting = status.state.terminated, status.last_state.terminated, status.state.waiting
     if end is None and last is not None and last.container_id == status.container_id:
         end = last  # it waits for its next attempt
-    ran = status.state.running is not None or (waiting and waiting.message == HOST_STARTED)
+    ran = status.state.running is not None or (
+        waiting and released_texts.is_after_boot(waiting.message)
+    )
     if end is None and not ran:
         return None
     running = status.state.running or ContainerStateRunning()

@@ -14,13 +14,13 @@ from collections.abc import Callable, Iterator
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api.codec import unstructure_part
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, set_condition
 from edgek.api.pod import ContainerState, ContainerStateWaiting, ContainerStatus, Pod, PodStatus
 from edgek.cache.snapshot import Snapshot
 from edgek.errors import EdgekError
-from edgek.pods.status import HOST_STARTED as MESSAGE
 from edgek.store.api import PutStatus, Store
 
 log = logging.getLogger(__name__)
@@ -74,7 +74,9 @@ def not_running(status: PodStatus, now: float) -> PodStatus:
     """Return the status with no container running, keeping restart counts and ids."""
     conditions = status.conditions
     for type_ in ("ContainersReady", "Ready"):
-        condition = Condition(type=type_, status="False", reason=REASON, message=MESSAGE)
+        condition = Condition(
+            type=type_, status="False", reason=REASON, message=released_texts.HOST_STARTED
+        )
         conditions = set_condition(conditions, condition, times.from_epoch(now))
     every = tuple(_waits(c) for c in status.container_statuses)
     return evolve(status, conditions=conditions, container_statuses=every)
@@ -83,5 +85,5 @@ def not_running(status: PodStatus, now: float) -> PodStatus:
 def _waits(c: ContainerStatus) -> ContainerStatus:
     if c.state.running is None:
         return c
-    waits = ContainerStateWaiting(reason="ContainerCreating", message=MESSAGE)
+    waits = ContainerStateWaiting(reason="ContainerCreating", message=released_texts.HOST_STARTED)
     return evolve(c, state=ContainerState(waiting=waits), ready=False, started=False)

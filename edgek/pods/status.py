@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
+from edgek import released_texts
 from edgek.api.container import Container
 from edgek.api.kinds.pod import HEALTHY
 from edgek.api.machinery import times
@@ -24,7 +25,7 @@ from edgek.api.pod import (
     PodIP,
     PodStatus,
 )
-from edgek.api.podspec.state import COMPLETED, IN_HOOK, LEASED, has_ended
+from edgek.api.podspec.state import COMPLETED, LEASED, has_ended
 from edgek.api.quantity import Resources
 from edgek.classes import field, frozen
 from edgek.runtime.image_names import with_digest
@@ -42,7 +43,6 @@ from edgek.runtime.podman.payload import unenforced
 MESSAGE_CHARS_MAX = 4096  # as Kubernetes bounds a termination message
 UNKNOWN_EXIT = 137  # Kubernetes' exit code for a container whose exit was not observed
 # `adopt` recognises this text in stored statuses, so it must not change.
-HOST_STARTED = "this host was started anew: its containers do not run yet"
 _QOS = ("cpu", "memory")  # the resources that determine the QoS class
 SIGNAL_BASE = 128  # crun and shells report death by signal n as 128 + n
 
@@ -192,7 +192,9 @@ def _container(
 def _state(c: ObservedContainer, name: str, inputs: StatusInputs) -> ContainerState:
     match c.phase:
         case Phase.RUNNING if c.post_start is Hook.DUE:  # as in Kubernetes, it has not started yet
-            told = IN_HOOK + times.epoch_to_wire(c.started_at) if c.started_at else None
+            told = (
+                released_texts.IN_HOOK + times.epoch_to_wire(c.started_at) if c.started_at else None
+            )
             return ContainerState(
                 waiting=ContainerStateWaiting(reason="ContainerCreating", message=told)
             )
@@ -315,9 +317,7 @@ def _conditions(
 def _with_devices(have: tuple[Condition, ...], inputs: StatusInputs) -> tuple[Condition, ...]:
     """Set the condition for closed devices. It keeps what an earlier agent has found."""
     old = get_condition(have, DEVICES_ACCESSIBLE)
-    earlier = (old.message or "").split("; container ") if old is not None else []
-    parts = (part.removeprefix("container ") for part in earlier)
-    found = {part.partition(" ")[0]: f"container {part}" for part in parts}
+    found = released_texts.devices_by_container(old.message or "") if old is not None else {}
     message = "; ".join(filter(None, {**found, **inputs.closed_devices}.values()))
     if not message:
         return tuple(c for c in have if c is not old)

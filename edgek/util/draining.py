@@ -6,11 +6,11 @@ runs it against an agent of any version, and the agent runs it for the dashboard
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple, Protocol
 from urllib.parse import urlencode
 
+from edgek import released_texts
 from edgek.document import Doc
 from edgek.util.humanize import counted
 from edgek.util.selector_text import selector_text
@@ -19,7 +19,6 @@ VOLUME_NODE = "edgek.dev/node"  # annotation of a PersistentVolume: the node tha
 NAMED_MAX = 10  # pods named one by one; beyond, their number
 BUDGET_WAIT_S = 30.0  # Then the eviction is retried even if the budget has not changed.
 STALE_WAIT_S = 1.0  # for a budget whose status allows the eviction that it has just refused
-_BUDGET = re.compile(r"The disruption budget (\S+) needs")
 
 
 class Deadline(Protocol):
@@ -135,10 +134,10 @@ class Drain:
 
         If it cannot allow an eviction during this drain, return the pods that it waits for in vain.
         """
-        found = _BUDGET.search(refused)
-        if found is None:
+        budget = released_texts.refusing_budget(refused)
+        if not budget:
             raise Stopped(refused)
-        path = f"/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets/{found[1]}"
+        path = f"/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets/{budget}"
         pdb = await self._api.ask("GET", path, tolerated=("NotFound",))
         if pdb["kind"] == "Status":
             return []

@@ -15,7 +15,7 @@ import attrs
 
 from edgek.api.files import jsontext
 from edgek.api.files.places import ERRORS_MAX as ERRORS_MAX
-from edgek.api.files.places import TWO_OBJECTS, Place, TextError
+from edgek.api.files.places import Place, TextError
 from edgek.errors import BadRequest, FieldError, Invalid
 
 FILE_BYTES_MAX = 8 << 20  # the default of Config.body_bytes_max
@@ -210,7 +210,7 @@ def tolerate_duplicates(
         return
     found, errors[:] = errors[:], []
     for error in found:
-        if _is_duplicate_key(error) and error.hint != TWO_OBJECTS:
+        if _is_duplicate_key(error) and error.code != "TwoObjects":
             warnings.append(attrs.evolve(error, file=file, hint="the last value is used"))
         else:
             errors.append(error)

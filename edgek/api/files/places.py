@@ -133,7 +133,10 @@ def note_duplicate(
     if len(errors) >= ERRORS_MAX:
         raise TextError(f"more than {ERRORS_MAX} errors", spot)
     message = f"key {key[:60]!r} is written twice, first at {first[0]}:{first[1]}"
-    hint = TWO_OBJECTS if top and key == "kind" else ""
+    code = "TwoObjects" if top and key == "kind" else ""
+    hint = TWO_OBJECTS if code else ""
     errors.append(
-        FieldError("", message, hint, line=spot[0], column=spot[1], reason="FieldValueDuplicate")
+        FieldError(
+            "", message, hint, line=spot[0], column=spot[1], reason="FieldValueDuplicate", code=code
+        )
     )

@@ -6,6 +6,7 @@ import re
 from contextlib import suppress
 from datetime import datetime
 
+from edgek import released_texts
 from edgek.api import schedule as cron
 from edgek.api.advice import command
 from edgek.api.duration import Duration
@@ -22,7 +23,7 @@ RUN = "edgek.dev/run"  # A new value starts a run.
 FOLDERS = "edgek.dev/folders"  # If "true", it saves folders and static volumes like other claims.
 FOLDERS_LEVEL = 4  # the feature level from which agents back up a static volume
 RUNNING, SUCCEEDED, FAILED = "Running", "Succeeded", "Failed"
-NO_FILES = "has no files"  # ends the warning about a listed path
+NO_FILES = released_texts.NO_FILES  # ends the warning about a listed path
 _HOST = r"(\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 # It admits no password, no option and no backend that runs a command.
 REPOSITORY = (

@@ -46,7 +46,12 @@ def _validate(found: Findings, revision: ControllerRevision) -> None:
 
 def _validate_update(found: Findings, old: ControllerRevision, new: ControllerRevision) -> None:
     if old.data != new.data:
-        found.bad("data", IMMUTABLE, "change the template of its DaemonSet or StatefulSet instead")
+        found.bad(
+            "data",
+            IMMUTABLE,
+            "change the template of its DaemonSet or StatefulSet instead",
+            code="Immutable",
+        )
 
 
 KIND = Kind(

@@ -91,7 +91,7 @@ def _is_address(text: str, version: int = 4) -> bool:
 
 def _validate_update(found: Findings, old: EndpointSlice, new: EndpointSlice) -> None:
     if old.address_type != new.address_type:
-        found.bad("addressType", IMMUTABLE)
+        found.bad("addressType", IMMUTABLE, code="Immutable")
 
 
 def _service_name(s: EndpointSlice) -> Iterator[str]:

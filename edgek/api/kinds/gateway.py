@@ -256,7 +256,12 @@ def _validate_class(found: Findings, c: GatewayClass) -> None:
 def _validate_class_update(found: Findings, old: GatewayClass, new: GatewayClass) -> None:
     if old.spec.controller_name != new.spec.controller_name:
         hint = f"run `edgek delete gatewayclass/{old.key.name}`, and apply again"
-        found.bad("spec.controllerName", f"{IMMUTABLE} (it is {old.spec.controller_name})", hint)
+        found.bad(
+            "spec.controllerName",
+            f"{IMMUTABLE} (it is {old.spec.controller_name})",
+            hint,
+            code="Immutable",
+        )
 
 
 def _validate_gateway(found: Findings, gateway: Gateway) -> None:

@@ -38,7 +38,7 @@ def _validate(found: Findings, c: IngressClass) -> None:
 
 def _validate_update(found: Findings, old: IngressClass, new: IngressClass) -> None:
     if old.spec.controller != new.spec.controller:
-        found.bad("spec.controller", f"{IMMUTABLE} (it is {old.spec.controller})")
+        found.bad("spec.controller", f"{IMMUTABLE} (it is {old.spec.controller})", code="Immutable")
 
 
 KIND = Kind(

@@ -308,7 +308,9 @@ def _validate_update(found: Findings, old: Job, new: Job) -> None:
         before = evolve(before, template=_with_placement(before.template, after.template))
     for f in fields.table(JobSpec):
         if f.name in _IMMUTABLE and getattr(before, f.name) != getattr(after, f.name):
-            found.bad(f"spec.{f.wire}", IMMUTABLE, "delete the Job and create it again")
+            found.bad(
+                f"spec.{f.wire}", IMMUTABLE, "delete the Job and create it again", code="Immutable"
+            )
 
 
 def _with_placement(old: PodTemplateSpec, new: PodTemplateSpec) -> PodTemplateSpec:

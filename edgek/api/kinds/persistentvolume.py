@@ -234,7 +234,7 @@ def _validate_update(found: Findings, old: PersistentVolume, new: PersistentVolu
     ):
         if getattr(old.spec, name) != getattr(new.spec, name):
             message = "cannot be changed, because a claim has used the volume"
-            found.forbidden(f"spec.{wire}", message, "create another volume")
+            found.forbidden(f"spec.{wire}", message, "create another volume", code="Immutable")
 
 
 def _warnings(doc: Document) -> Iterator[str]:

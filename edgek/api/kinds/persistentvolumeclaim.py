@@ -121,7 +121,7 @@ def _validate_update(
     changed["storageClassName"] |= bool(new.folder()) and not old.folder()
     for name in (name for name, differs in changed.items() if differs):
         message = f"cannot be changed, because the claim has the volume {was.volume_name}"
-        found.forbidden(f"spec.{name}", message, "create another claim")
+        found.forbidden(f"spec.{name}", message, "create another claim", code="Immutable")
 
 
 KIND = Kind(

@@ -186,6 +186,7 @@ def _validate_update(found: Findings, old: Pod, new: Pod) -> None:
                 f"spec.{f.wire}",
                 "cannot be changed in a pod (you can change images and add tolerations)",
                 "delete the pod, or change the template of its owner",
+                code="Immutable",
             )
 
 

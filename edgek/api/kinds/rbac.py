@@ -102,7 +102,12 @@ def _validate_role(found: Findings, role: Role | ClusterRole) -> None:
         return
     if role.metadata.name in BUILT_IN:
         hint = "to add rules, label a ClusterRole rbac.authorization.k8s.io/aggregate-to-NAME=true"
-        found.forbidden("metadata.name", "this ClusterRole is built in and cannot be changed", hint)
+        found.forbidden(
+            "metadata.name",
+            "this ClusterRole is built in and cannot be changed",
+            hint,
+            code="Immutable",
+        )
     if role.aggregation_rule is not None:
         at = "aggregationRule.clusterRoleSelectors"
         if not role.aggregation_rule.cluster_role_selectors:
@@ -139,7 +144,7 @@ def _validate_binding(found: Findings, binding: Binding) -> None:
 
 def _keep_role(found: Findings, old: Binding, new: Binding) -> None:
     if old.role_ref != new.role_ref:
-        found.bad("roleRef", IMMUTABLE, "delete the binding and create it again")
+        found.bad("roleRef", IMMUTABLE, "delete the binding and create it again", code="Immutable")
 
 
 def _kind(cls: type[Object], *payload: str, **more: Any) -> Kind:

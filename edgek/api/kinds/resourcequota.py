@@ -111,7 +111,12 @@ def check_resources(found: Findings, at: str, amounts: Resources, known: Sequenc
 
 def _validate_update(found: Findings, old: ResourceQuota, new: ResourceQuota) -> None:
     if set(old.spec.scopes) != set(new.spec.scopes):
-        found.bad("spec.scopes", "cannot be changed", "delete the quota and create it again")
+        found.bad(
+            "spec.scopes",
+            "cannot be changed",
+            "delete the quota and create it again",
+            code="Immutable",
+        )
 
 
 KIND = Kind(

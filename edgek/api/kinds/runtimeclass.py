@@ -37,7 +37,9 @@ def _validate(found: Findings, runtime: RuntimeClass) -> None:
 
 def _validate_update(found: Findings, old: RuntimeClass, new: RuntimeClass) -> None:
     if new.handler != old.handler:
-        found.forbidden("handler", "cannot be changed", "delete the class and create it again")
+        found.forbidden(
+            "handler", "cannot be changed", "delete the class and create it again", code="Immutable"
+        )
 
 
 KIND = Kind(

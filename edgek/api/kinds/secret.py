@@ -51,7 +51,7 @@ def _validate(found: Findings, s: Secret) -> None:
 
 def _validate_update(found: Findings, old: Secret, new: Secret) -> None:
     if old.type != new.type:
-        found.bad("type", f"{IMMUTABLE} (it is {old.type})")
+        found.bad("type", f"{IMMUTABLE} (it is {old.type})", code="Immutable")
     check_immutable(found, old, new, ("data",))
 
 

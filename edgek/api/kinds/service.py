@@ -442,14 +442,14 @@ def _validate_update(found: Findings, old: Service, new: Service) -> None:
     had, wanted = old.spec.cluster_ip, new.spec.cluster_ip
     if had and wanted and had != wanted:
         hint = "delete the Service and create it again"
-        found.bad("spec.clusterIP", f"{IMMUTABLE} (it is {had})", hint)
+        found.bad("spec.clusterIP", f"{IMMUTABLE} (it is {had})", hint, code="Immutable")
     elif had == HEADLESS and new.spec.type in ("NodePort", "LoadBalancer"):
         why = f"a headless Service (clusterIP: None) cannot become a {new.spec.type}"
         found.bad("spec.type", why, "delete the Service and create it again")
     first = ip_families(old.spec)[0]
     if new.spec.ip_families and new.spec.ip_families[0] != first:
         hint = "ipFamilyPolicy adds or removes the other one"
-        found.bad("spec.ipFamilies[0]", f"{IMMUTABLE} (it is {first})", hint)
+        found.bad("spec.ipFamilies[0]", f"{IMMUTABLE} (it is {first})", hint, code="Immutable")
 
 
 def _prepare_update(doc: Any, old: Mapping[str, Any]) -> Any:

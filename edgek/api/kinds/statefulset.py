@@ -214,7 +214,7 @@ def _validate_update(found: Findings, old: StatefulSet, new: StatefulSet) -> Non
     hint = "delete the StatefulSet with --cascade=orphan, which keeps its pods, and apply it again"
     for f in fields.table(StatefulSetSpec):
         if f.name in _FIXED and getattr(old.spec, f.name) != getattr(new.spec, f.name):
-            found.forbidden(f"spec.{f.wire}", IMMUTABLE, hint)
+            found.forbidden(f"spec.{f.wire}", IMMUTABLE, hint, code="Immutable")
 
 
 KIND = Kind(

@@ -123,7 +123,7 @@ def _validate_update(found: Findings, old: StorageClass, new: StorageClass) -> N
     ):
         if getattr(old, name) != getattr(new, name):
             hint = "delete the class and create it again; its volumes stay"
-            found.forbidden(wire, "cannot be changed", hint)
+            found.forbidden(wire, "cannot be changed", hint, code="Immutable")
 
 
 def _warnings(doc: Document) -> Iterator[str]:

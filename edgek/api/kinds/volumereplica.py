@@ -102,7 +102,9 @@ def _validate(found: Findings, replica: VolumeReplica) -> None:
 
 def _validate_update(found: Findings, old: VolumeReplica, new: VolumeReplica) -> None:
     if new.spec.claim_name != old.spec.claim_name:
-        found.forbidden("spec.claimName", "cannot be changed", "create another VolumeReplica")
+        found.forbidden(
+            "spec.claimName", "cannot be changed", "create another VolumeReplica", code="Immutable"
+        )
 
 
 KIND = Kind(

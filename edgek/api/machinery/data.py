@@ -66,4 +66,6 @@ def check_immutable(found: Findings, old: Any, new: Any, names: tuple[str, ...])
         found.forbidden("immutable", "cannot be unset once it is true")
     for name in names:
         if dict(getattr(old, name)) != dict(getattr(new, name)):
-            found.forbidden(fields.camel(name), f"{IMMUTABLE}: the object is immutable")
+            found.forbidden(
+                fields.camel(name), f"{IMMUTABLE}: the object is immutable", code="Immutable"
+            )

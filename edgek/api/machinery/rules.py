@@ -46,16 +46,22 @@ class Findings:
         self.errors: list[FieldError] = []
 
     def bad(
-        self, path: str, message: str, hint: str = "", reason: str = "FieldValueInvalid"
+        self,
+        path: str,
+        message: str,
+        hint: str = "",
+        reason: str = "FieldValueInvalid",
+        *,
+        code: str = "",
     ) -> None:
         if len(self.errors) < ERRORS_MAX:
-            self.errors.append(FieldError(path, message, hint, reason=reason))
+            self.errors.append(FieldError(path, message, hint, reason=reason, code=code))
 
     def missing(self, path: str, message: str = "required field is missing") -> None:
         self.bad(path, message, reason="FieldValueRequired")
 
-    def forbidden(self, path: str, message: str, hint: str = "") -> None:
-        self.bad(path, message, hint, reason="FieldValueForbidden")
+    def forbidden(self, path: str, message: str, hint: str = "", *, code: str = "") -> None:
+        self.bad(path, message, hint, reason="FieldValueForbidden", code=code)
 
     def check(self, path: str, problem: str | None, value: object = "") -> None:
         """Adds `problem` (of a `*_problem` function) if there is one."""

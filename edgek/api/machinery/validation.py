@@ -47,7 +47,11 @@ def validate_update(old: Object, new: Object) -> list[FieldError]:
     Omitting a binding or an allocation is not a change, because the store keeps those."""
     found = Findings()
     if old.key != new.key:
-        found.bad("metadata.name", f"expected {old.key}, got {new.key}: a name cannot be changed")
+        found.bad(
+            "metadata.name",
+            f"expected {old.key}, got {new.key}: a name cannot be changed",
+            code="Immutable",
+        )
     added = set(new.metadata.finalizers) - set(old.metadata.finalizers)
     if added and old.metadata.deletion_timestamp is not None:
         names = ", ".join(sorted(added))

@@ -34,7 +34,9 @@ def validate(found: Findings, obj: Any) -> None:
 
 def validate_update(found: Findings, old: Any, new: Any) -> None:
     if old.spec.selector != new.spec.selector:
-        found.bad("spec.selector", IMMUTABLE, "delete the object and create it again")
+        found.bad(
+            "spec.selector", IMMUTABLE, "delete the object and create it again", code="Immutable"
+        )
 
 
 def keeps_selector(old: Mapping[str, Any], new: Mapping[str, Any]) -> bool:

@@ -15,7 +15,6 @@ LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
 AWAITS = "WaitingForDependency"  # waiting reason: another container must come first
 COMPLETED = "PodCompleted"  # the reason why a pod whose containers have succeeded is not ready
-IN_HOOK = "its postStart hook has been running since "  # waiting message, followed by the time
 _STARTING = (None, "ContainerCreating", "PodInitializing", AWAITS)  # reasons that are no error
 
 

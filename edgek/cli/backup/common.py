@@ -10,6 +10,7 @@ from typing import IO
 
 import click
 
+from edgek import released_texts
 from edgek.cli.backup import age, archive
 from edgek.cli.cluster.common import BASE
 from edgek.cli.failure import Failure
@@ -87,9 +88,9 @@ def lacks(found: archive.Backup, namespace: str | None) -> list[str]:
     if namespace:
         inside = [doc for doc in found.objects if doc["metadata"].get("namespace") == namespace]
         images = {name for image in _images(inside) for name in image_names.meanings(image)}
-        own: tuple[str, ...] = (f"the volume {namespace}/", f"claim {namespace}/")
-        own += tuple(f"image {name}{end}" for name in images for end in (": ", " on node "))
-        missing = [problem for problem in missing if problem.startswith(own)]
+        missing = [
+            problem for problem in missing if released_texts.is_gap_of(problem, namespace, images)
+        ]
     return [f"the backup lacks {problem}" for problem in missing]
 
 

@@ -16,6 +16,7 @@ from contextlib import suppress
 
 import click
 
+from edgek import released_texts
 from edgek.cli.client import destination
 from edgek.cli.failure import Failure
 
@@ -357,8 +358,8 @@ def failure_of(answer: Answer) -> Failure:
         message, reason = str(status["message"]), str(status.get("reason", ""))
     except (ValueError, KeyError, TypeError):
         return Failure(f"the agent answered {answer.status}: {body[:200]}")
-    text, _, hint = message.partition(" (hint: ")
-    return Failure(text, hint.removesuffix(")"), reason=reason)
+    text, hint = released_texts.split_hint(message)
+    return Failure(text, hint, reason=reason)
 
 
 def _program() -> str:

@@ -19,6 +19,7 @@ from urllib.parse import urlencode
 
 import click
 
+from edgek import released_texts
 from edgek.cli import options
 from edgek.cli.client import complete, kinds, pods
 from edgek.cli.client.containers import or_first
@@ -196,8 +197,8 @@ def exit_code(status: dict) -> int:  # type: ignore[type-arg]
     for cause in (status.get("details") or {}).get("causes") or ():
         if cause.get("reason") == "ExitCode":
             return int(cause["message"])
-    text, _, hint = str(status.get("message", "exec failed")).partition(" (hint: ")
-    raise Failure(text, hint.removesuffix(")"))
+    text, hint = released_texts.split_hint(str(status.get("message", "exec failed")))
+    raise Failure(text, hint)
 
 
 @contextmanager

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import click
 
+from edgek import released_texts
 from edgek.cli import options
 from edgek.cli.client import complete, kinds, pods
 from edgek.cli.client.http import Client
@@ -228,8 +229,8 @@ async def pump(stream: Any, far: Any) -> None:
             if channel == DATA and data:
                 await stream.send_all(data)
             elif channel != DATA and data:
-                problem, _, hint = data.decode("utf-8", "replace").partition(" (hint: ")
-                raise Failure(problem, hint.removesuffix(")"))
+                problem, hint = released_texts.split_hint(data.decode("utf-8", "replace"))
+                raise Failure(problem, hint)
         nursery.cancel_scope.cancel()
 
 

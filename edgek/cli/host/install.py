@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import re
 import signal
 import subprocess
 import sys
@@ -13,7 +12,7 @@ from pathlib import Path
 
 import click
 
-from edgek import __version__
+from edgek import __version__, released_texts
 from edgek.cli import options
 from edgek.cli.failure import Failure
 from edgek.install import host, manager, packages, sample, storage_driver
@@ -168,7 +167,7 @@ def _join(token: str) -> None:
             return
     # A lone host runs without these ports, but a member's agent would not start.
     for finding in json.loads(run(_EDGEK, "doctor", "-o", "json", check=False).stdout)["findings"]:
-        if finding["check"] == "ports" and re.search("(gossip|peer)_port", finding["message"]):
+        if finding["check"] == "ports" and released_texts.is_about_cluster_port(finding["message"]):
             raise Failure("edgek is installed, but this host cannot join.", finding["message"])
     _step("Joining the cluster")
     _edgek("join", "-", stdin=token.encode())

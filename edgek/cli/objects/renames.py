@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from edgek import released_texts
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.cli.output.causes import cause_lines
@@ -16,5 +17,12 @@ def lines(client: Client, claims: Sequence[Doc]) -> list[str]:
         causes = client.get("/apis/edgek.dev/v1/status").get("causes", ())
     except Failure:  # The objects are stored, so the command has succeeded.
         return []
-    marks = [f"the new claim {claim['namespace']}/{claim['name']} " for claim in claims]
-    return cause_lines([it for it in causes if any(mark in it["reason"] for mark in marks)])
+    return cause_lines([it for it in causes if any(_is_successor(new, it) for new in claims)])
+
+
+def _is_successor(claim: Doc, cause: Doc) -> bool:
+    """Return whether the cause warns that this claim has taken the place of another."""
+    namespace, name = claim["namespace"], claim["name"]
+    if successor := cause.get("successor"):
+        return (successor["namespace"], successor["name"]) == (namespace, name)
+    return released_texts.names_successor(cause["reason"], namespace, name)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+from edgek import released_texts
 from edgek.api.core import ConfigMap, Namespace, Node, Secret, Service
 from edgek.api.kinds.gateway import (
     CONTROLLER,
@@ -41,7 +42,6 @@ from edgek.routes import gateway_backends, gateway_rules, gateways
 from edgek.routes.model import Problem
 
 ANCESTORS_MAX = 16  # as Gateway API
-_SIGNED = "edgek serves"  # A Gateway's status has no field that says who wrote it.
 Conditions = tuple[Condition, ...]
 
 
@@ -71,14 +71,14 @@ def _class_status(class_: GatewayClass, snapshot: Snapshot, now: float) -> Gatew
     old = class_.status.conditions
     if not class_.is_ours():
         return GatewayClassStatus() if _is_signed(old) else class_.status
-    note = "" if class_.spec.controller_name == CONTROLLER else f"{_SIGNED} it"
+    note = "" if class_.spec.controller_name == CONTROLLER else f"{released_texts.SERVED} it"
     accepted = Condition(type="Accepted", status="True", reason="Accepted", message=note)
     return GatewayClassStatus(conditions=_conditions(class_, old, now, Accepted=accepted))
 
 
 def _is_signed(conditions: Conditions) -> bool:
     accepted = get_condition(conditions, "Accepted")
-    return accepted is not None and (accepted.message or "").startswith(_SIGNED)
+    return accepted is not None and released_texts.is_served_by_edgek(accepted.message or "")
 
 
 def _gateway_status(gateway: Gateway, snapshot: Snapshot, now: float) -> GatewayStatus:
@@ -103,7 +103,7 @@ def _gateway_status(gateway: Gateway, snapshot: Snapshot, now: float) -> Gateway
         type="Accepted",
         status=str(bool(served)),
         reason="Accepted" if len(served) == len(listeners) else "ListenersNotValid",
-        message=f"{_SIGNED} {len(served)} of {len(listeners)} listeners",
+        message=f"{released_texts.SERVED} {len(served)} of {len(listeners)} listeners",
     )
     hosts = tuple(GatewayStatusAddress(value=ip) for ip in addresses(snapshot))
     lacking = (

@@ -42,6 +42,16 @@ def volume(claim: PersistentVolumeClaim) -> PersistentVolume:
     )
 
 
+def may_be_stale(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
+    """Return whether a new claim's obstacle is that its folder's newest data is elsewhere."""
+    if not is_new(claim):
+        return False
+    new = volume(claim)
+    if snapshot.get(Node, "", new.node()) is None:
+        return False
+    return any(not _overlaps(last, new) for *_, last in _histories(new, snapshot))
+
+
 def obstacle(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     """Explain why a new claim must not start on its folder, or return ""."""
     new = volume(claim)

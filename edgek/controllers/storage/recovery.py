@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeSpec
@@ -43,7 +44,6 @@ from edgek.store.api import Write
 
 EMPTY = "empty"  # stands for a copy, to start without any data
 STOP_S = 30.0  # for pods to stop, beyond their grace period
-_HOLD = "it is being recovered, at most until "
 
 
 def short_name(copy: KnownCopy) -> str:
@@ -187,7 +187,7 @@ def check(claim: PersistentVolumeClaim, snapshot: Snapshot) -> None:
         if pv.MOVE in marks:
             hint = f"first run `edgek volume move --cancel {name}`"
             raise Conflict(f"the claim {name} is being moved", hint=hint)
-        if not marks.get(pv.HOLD, _HOLD).startswith(_HOLD):
+        if pv.HOLD in marks and not released_texts.recovery_deadline(marks[pv.HOLD]):
             hint = "try again when that has ended"
             raise Conflict(f"the claim {name} is on hold: {marks[pv.HOLD]}", hint=hint)
 
@@ -268,7 +268,7 @@ def stop_s(claim: PersistentVolumeClaim, snapshot: Snapshot) -> float:
 def hold(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float) -> tuple[Write, ...]:
     check(claim, snapshot)
     until = times.epoch_to_wire(now + stop_s(claim, snapshot) + STOP_S)
-    return switch.hold(_reachable(claim, snapshot), _HOLD + until, snapshot)
+    return switch.hold(_reachable(claim, snapshot), released_texts.RECOVERY_HOLD + until, snapshot)
 
 
 def release(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[Write, ...]:
@@ -289,7 +289,7 @@ def limit_hold(result: Result, volume: PersistentVolume, snapshot: Snapshot, now
 def _held_until(volume: PersistentVolume) -> float | None:
     reason = volume.metadata.annotations.get(pv.HOLD, "")
     try:
-        return times.to_epoch(times.from_wire(reason.partition(_HOLD)[2]))
+        return times.to_epoch(times.from_wire(released_texts.recovery_deadline(reason)))
     except ValueError:
         return None
 

@@ -25,6 +25,7 @@ from typing import Any
 import orjson
 import trio
 
+from edgek import released_texts
 from edgek.api.kinds.backupschedule import REPOSITORY, BackupSchedule
 from edgek.backup import images, offsite, repository, restore, volumes
 from edgek.backup.contents import contents
@@ -56,7 +57,7 @@ _CHUNK_BYTES = 64 << 10
 async def serve(context: Context, route: Route, request: Request) -> Answer:
     handler = _HANDLERS.get((request.method, route.rest[0]))
     if handler is None:
-        raise NotFound("find path: no such path")
+        raise NotFound(released_texts.NO_SUCH_PATH)
     cluster_of(context)  # Without a cluster, it refuses every route.
     return await handler(context, request)
 
@@ -202,7 +203,7 @@ async def _objects(context: Context, request: Request) -> Answer:
 
 async def _lines(request: Request) -> AsyncIterator[bytes]:
     if request.upload is None:
-        raise NotFound("find path: no such path")
+        raise NotFound(released_texts.NO_SUCH_PATH)
     rest, size = b"", 0
     while data := await request.upload():
         if (size := size + len(data)) > OBJECTS_BYTES_MAX:

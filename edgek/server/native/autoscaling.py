@@ -15,6 +15,7 @@ from typing import Any
 import orjson
 import trio
 
+from edgek import released_texts
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.meta import ObjectKey
 from edgek.errors import EdgekError, Forbidden, NotFound
@@ -45,7 +46,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
                 raise Forbidden("read measurement: only members of the cluster may ask for it")
             return Reply.json(await (await context.autoscaling()).measure(topic))
         case _:
-            raise NotFound("find path: no such path")
+            raise NotFound(released_texts.NO_SUCH_PATH)
 
 
 async def _watch(context: Context, request: Request, wanted: ObjectKey, send: Send) -> None:

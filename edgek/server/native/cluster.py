@@ -24,6 +24,7 @@ from typing import Any
 
 import trio
 
+from edgek import released_texts
 from edgek.api.meta import ObjectKey
 from edgek.errors import BadRequest, NotFound, Unavailable
 from edgek.server.context import Cluster, Context, admission
@@ -84,7 +85,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             lease_s = read_number(body, "leaseSeconds", 0) or None
             return Reply.json(await cluster.set_voters(_names(body, "voters"), lease_s))
     raise (
-        NotFound("find path: no such path")
+        NotFound(released_texts.NO_SUCH_PATH)
         if method == "GET"
         else MethodNotAllowed(f"serve request: {method} is not allowed here")
     )

@@ -14,6 +14,7 @@ import orjson
 import trio
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.admission import gate
 from edgek.admission.batch import Batch
 from edgek.admission.request import NamespaceNotFound, field_errors
@@ -62,7 +63,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         case "conflicts", ():
             return await conflicts.serve(context, request)
         case _:
-            raise NotFound("find path: no such path")
+            raise NotFound(released_texts.NO_SUCH_PATH)
 
 
 # --- apply ---------------------------------------------------------------------------------

@@ -190,7 +190,7 @@ def _entry(key: ObjectKey, verdict: Settled, now: float) -> dict[str, Any]:
 
 
 def _cause(cause: Cause) -> dict[str, Any]:
-    return {
+    entry = {
         "id": cause.id,
         **cause.key._asdict(),
         "source": cause.source._asdict(),
@@ -201,6 +201,9 @@ def _cause(cause: Cause) -> dict[str, Any]:
         "affects": [key._asdict() for key in cause.affects],
         "recurring": cause.recurring,
     }
+    if cause.successor is not None:
+        entry["successor"] = cause.successor._asdict()
+    return entry
 
 
 def _finding(finding: Finding, now: float) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from typing import Any
 import orjson
 import trio
 
+from edgek import released_texts
 from edgek.api.core import Secret
 from edgek.api.ingress import Ingress
 from edgek.api.kinds.gateway import Gateway
@@ -47,7 +48,7 @@ _CYCLES = {
 
 def named(route: Route) -> tuple[Kind, ObjectKey]:
     if len(route.rest) != 3:
-        raise NotFound("find path: no such path")
+        raise NotFound(released_texts.NO_SUCH_PATH)
     word, namespace, name = route.rest
     kind = find_kind(word)
     where = namespace if kind.namespaced and namespace != "-" else ""

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
+from edgek import released_texts
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
@@ -35,7 +36,7 @@ VERDICTS = "edgek-settledness"  # This component's Events are about a loop, but 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:
     if len(route.rest) > 1:
-        raise NotFound("find path: no such path")
+        raise NotFound(released_texts.NO_SUCH_PATH)
     namespace = route.rest[0] if route.rest else ""
     await insight.caught_up(context)
     query = Query((("fieldSelector", "type=Normal,involvedObject.kind!=Pod"),))

@@ -6,6 +6,7 @@ from uuid import uuid4
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api.kinds.notifier import KIND, Notifier
 from edgek.errors import NotFound
 from edgek.notifications import messages, record, sending
@@ -19,7 +20,7 @@ from edgek.server.routes import Route
 async def serve(context: Context, route: Route, _request: Request) -> Reply:
     """Sends it and a heartbeat from this node, once. Raises UnusableSecret or NotDelivered."""
     if len(route.rest) != 2:
-        raise NotFound("find path: no such path")
+        raise NotFound(released_texts.NO_SUCH_PATH)
     await insight.caught_up(context)
     snapshot, node = context.cache.snapshot, context.config.node_name
     notifier = snapshot.get(Notifier, *route.rest)

@@ -18,6 +18,7 @@ import h11
 import orjson
 import trio
 
+from edgek import released_texts
 from edgek.access.principal import PRINCIPAL_HEADER
 from edgek.api.pod import Pod
 from edgek.errors import (
@@ -275,8 +276,8 @@ def _refusal(node: str, status: int, body: bytes) -> EdgekError:
         text = str(orjson.loads(body)["message"])
     except (ValueError, KeyError, TypeError):
         return PeerUnavailable(f"ask node {node}: it answered {status}")
-    message, _, hint = text.partition(" (hint: ")
-    return kind(message, hint=hint.removesuffix(")"))
+    message, hint = released_texts.split_hint(text)
+    return kind(message, hint=hint)
 
 
 def _gone(node: str) -> PeerUnavailable:

@@ -29,6 +29,7 @@ from functools import partial
 
 import orjson
 
+from edgek import released_texts
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
@@ -80,7 +81,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             return await sessions.import_(context, request)
         case "GET", (verb,) if verb in VERBS:
             return await sessions.access(context, request, verb)
-    raise NotFound("find path: no such path")
+    raise NotFound(released_texts.NO_SUCH_PATH)
 
 
 def _others(context: Context, request: Request) -> Others:

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.access.accounts import pull_secret_names
 from edgek.api import digests, offers
 from edgek.api.apps import Deployment
@@ -25,7 +26,10 @@ WATCHTOWER = "com.centurylinklabs.watchtower"
 @pytest.fixture
 async def edgek(tmp_path):
     async def check(workloads):
-        return {(each.key, "reg.lan/private"): f"refuses {offers.NO_LOGIN}" for each in workloads}
+        return {
+            (each.key, "reg.lan/private"): f"refuses {released_texts.NO_LOGIN}"
+            for each in workloads
+        }
 
     async with serving(tags=lambda: SimpleNamespace(check=check)) as world:
         yield Edgek(world, tmp_path)

@@ -3,6 +3,7 @@
 import pytest
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api.codec import unstructure
 from edgek.api.machinery import times
 from edgek.api.machinery.validation import validate
@@ -12,7 +13,6 @@ from edgek.api.pod import (
     ContainerStateWaiting,
     ContainerStatus,
 )
-from edgek.api.podspec.state import IN_HOOK
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.updates import OFF, PASSED, PREFIX, PROBATION, RETRY, ROLLED_BACK, Update, merged
 from edgek.cli.failure import Failure
@@ -163,7 +163,9 @@ def test_a_post_start_hook_that_hangs_misses_the_deadline():
     wait_for(bench, bench.start(2), "ContainerCreating")
     bench.advance(3600)
     pod = bench.first_pod(2)
-    wait_for(bench, pod, "ContainerCreating", IN_HOOK + times.epoch_to_wire(bench.now))
+    wait_for(
+        bench, pod, "ContainerCreating", released_texts.IN_HOOK + times.epoch_to_wire(bench.now)
+    )
     bench.advance(DEADLINE_S - 2)
     assert bench.update.state == PROBATION
     bench.advance(3)

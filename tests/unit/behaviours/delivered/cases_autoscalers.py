@@ -5,13 +5,14 @@ from functools import partial
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api import levels
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.cluster import Member
 from edgek.api.kinds.autoscaler import PAUSED
 from edgek.autoscaling import status
 from edgek.autoscaling.decision import Decision
-from edgek.autoscaling.demand import NO_PODS, Demand
+from edgek.autoscaling.demand import Demand
 from edgek.autoscaling.policy import policy_of
 from edgek.controllers.runtime.writes import put_status
 from tests.unit.behaviours.delivered.case import WARNING, Case, applied
@@ -140,9 +141,9 @@ def of_both(kind, target, sensors):
             broken=steps(
                 begins(workload("web", replicas=0)), stops_pods,
                 begins(workload("web", nodeSelector={"no": "node"})),
-                reports(Demand(None, NO_PODS)), waits(601),
+                reports(Demand(None, released_texts.NO_PODS, lacks_pods=True)), waits(601),
             ),
-            words=NO_PODS, causes=("Deployment",),
+            words=released_texts.NO_PODS, causes=("Deployment",),
         ),
         case(
             field="The pause", when="It is paused, even if a sensor fails.", state="Settled",

@@ -1,0 +1,281 @@
+"""Reads the facts that released versions of edgek store or answer only as text.
+
+This is the place for matching the wording of a message from another member or agent. Each text is
+a wire format: older members write it and read it, so it must not be reworded. A new fact gets a
+field, a reason code or an error type, and nothing here. The functions are pure.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+# The writers build their messages from these parts.
+NO_SUCH_PATH = "find path: no such path"
+ROLLED_BACK = "an update was rolled back with its data"
+FOLDER_MISSING = "is missing, although pods have used it"
+RECOVERY_HOLD = "it is being recovered, at most until "
+NOT_RESTORED = "its data is another revision's, and "
+NO_FILES = "has no files"
+NO_LOGIN = "a client without a pull Secret"
+IN_HOOK = "its postStart hook has been running since "
+HOST_STARTED = "this host was started anew: its containers do not run yet"
+OVERLOADED = "the load stays well over its target"
+NO_PODS = "no pod is ready"
+SERVED = "edgek serves"
+
+
+def _capture(pattern: str, text: str) -> str:
+    """Return the first group of the pattern's first match, or ""."""
+    match = re.search(pattern, text)
+    return match[1] if match else ""
+
+
+# --- answers of an agent -----------------------------------------------------------------------
+
+
+def split_hint(message: str) -> tuple[str, str]:
+    """Split the text of an error into its message and its hint, which may be empty."""
+    text, _, hint = message.partition(" (hint: ")
+    return text, hint.removesuffix(")")
+
+
+def is_unknown_route(message: str) -> bool:
+    """Return whether an agent answered that it lacks the route, as one that is too old does."""
+    return "no such path" in message
+
+
+def names_successor(reason: str, namespace: str, name: str) -> bool:
+    """Return whether a cause without the key `successor` says that this claim replaced another."""
+    return f"the new claim {namespace}/{name} " in reason
+
+
+def refusing_budget(message: str) -> str:
+    """Return the name of the disruption budget that refused an eviction, or ""."""
+    return _capture(r"The disruption budget (\S+) needs", message)
+
+
+def is_about_cluster_port(message: str) -> bool:
+    """Return whether a finding of the doctor's check `ports` is about a port that members need."""
+    return "gossip_port" in message or "peer_port" in message
+
+
+def exceeded_quota(message: str) -> str:
+    """Return the name of the quota for which admission refused an object, or ""."""
+    return _capture(r"exceeded quota: ([^,]+)", message)
+
+
+# --- volumes and backups -----------------------------------------------------------------------
+
+
+def is_rollback(cause: str) -> bool:
+    """Return whether the cause of a claim's loss is the rollback of an update."""
+    return cause == ROLLED_BACK
+
+
+def is_access_denied(problem: str) -> bool:
+    """Return whether a node reports that it may not open a volume's path."""
+    return problem.endswith("Permission denied")
+
+
+def is_folder_missing(problem: str) -> bool:
+    """Return whether a node reports that a folder which pods have used is gone."""
+    return FOLDER_MISSING in problem
+
+
+def recovery_deadline(hold: str) -> str:
+    """Return the timestamp at which a recovery's hold on a volume ends, or "" for another hold."""
+    return hold.removeprefix(RECOVERY_HOLD) if hold.startswith(RECOVERY_HOLD) else ""
+
+
+def is_repository_missing(message: str) -> bool:
+    """Return whether a host answered that there is no repository at a schedule's address."""
+    return "holds no restic repository" in message
+
+
+def is_about_empty_path(warning: str) -> bool:
+    """Return whether a BackupSchedule's warning says that a listed path is empty."""
+    return warning.endswith(NO_FILES)
+
+
+def is_about_volume(warning: str, name: str) -> bool:
+    """Return whether one of a backup's `volumeWarnings` is about this volume."""
+    return f"volume {name} " in warning
+
+
+def is_gap_of(problem: str, namespace: str, images: Iterable[str]) -> bool:
+    """Return whether what a backup lacks is a volume of the namespace or one of the images."""
+    starts = [f"the volume {namespace}/", f"claim {namespace}/"]
+    for name in images:
+        starts += [f"image {name}: ", f"image {name} on node "]
+    return problem.startswith(tuple(starts))
+
+
+# --- pods and images ---------------------------------------------------------------------------
+
+
+def is_not_restored(message: str) -> bool:
+    """Return whether a container waits because a rollback could not restore its data."""
+    return message.startswith(NOT_RESTORED)
+
+
+def hook_start(message: str) -> str:
+    """Return the timestamp since which a waiting container's postStart hook runs, or ""."""
+    return message.removeprefix(IN_HOOK) if message.startswith(IN_HOOK) else ""
+
+
+def is_after_boot(message: str | None) -> bool:
+    """Return whether a waiting container was running until its host restarted."""
+    return message == HOST_STARTED
+
+
+def devices_by_container(message: str) -> dict[str, str]:
+    """Split the message of a pod's condition DevicesAccessible into each container's part."""
+    parts = (part.removeprefix("container ") for part in message.split("; container "))
+    return {part.partition(" ")[0]: f"container {part}" for part in parts}
+
+
+def needs_login(problem: str) -> bool:
+    """Return whether the check of a tag failed because it had no pull Secret."""
+    return NO_LOGIN in problem
+
+
+def is_rate_limited(hint: str) -> bool:
+    """Return whether a node's hint about a failed pull blames the registry's rate limit."""
+    return "rate limit" in hint
+
+
+def lacks_cdi_spec(message: str) -> bool:
+    """Return whether a container waits for a CDI spec on its node."""
+    return "CDI spec " in message
+
+
+def missing_object(message: str) -> re.Match[str] | None:
+    """Find the `kind` and `name` of the object that a container waits for."""
+    kinds = "configmap|secret|serviceaccount|RuntimeClass"
+    return re.search(rf'\b(?P<kind>{kinds}) "(?P<name>[^"]+)" not found', message)
+
+
+def missing_key(message: str) -> re.Match[str] | None:
+    """Find the `key` that a container waits for, and the `kind` and `name` of its object."""
+    pattern = r"couldn't find key (?P<key>\S+) in (?P<kind>ConfigMap|Secret) \S+/(?P<name>\S+)"
+    return re.search(pattern, message)
+
+
+def names_something_missing(message: str) -> bool:
+    """Return whether a container waits for something that only a person can provide."""
+    lasting = "non-existent key|hostPath |edgek-shares/|needs the handler|CDI spec "
+    return bool(missing_object(message) or re.search(lasting, message))
+
+
+def scheduling_obstacle(message: str) -> str:
+    """Return a code for the most telling of the scheduler's reasons to reject nodes."""
+    codes = {
+        "is only for": "Architecture",
+        "has its volume on node": "VolumeNode",
+        "ersistentvolumeclaim": "Claim",
+        "Insufficient cpu": "Requests",
+        "Insufficient memory": "Requests",
+        "Insufficient": "Device",
+        "free ports": "Port",
+        "anti-affinity": "Spread",
+        "topology spread": "Spread",
+        "unschedulable": "Cordon",
+        "node affinity/selector": "Selector",
+    }
+    return next((code for words, code in codes.items() if words in message), "Other")
+
+
+def lacks_free_port(message: str) -> bool:
+    """Return whether the scheduler rejected a node because a host port is in use."""
+    return "free ports" in message
+
+
+def counts_cordoned_nodes(message: str) -> bool:
+    """Return whether the scheduler rejected a node because it is cordoned."""
+    return "were unschedulable" in message
+
+
+# --- conditions of an autoscaler ---------------------------------------------------------------
+
+
+def is_overloaded(message: str) -> bool:
+    """Return whether ScalingLimited says that the maximum has long been too low."""
+    return message.endswith(OVERLOADED)
+
+
+def has_no_ready_pod(message: str) -> bool:
+    """Return whether ScalingActive says that there is no pod to measure."""
+    return message == NO_PODS
+
+
+def silent_nodes(message: str) -> list[str]:
+    """Return the nodes whose readings are missing according to ScalingActive."""
+    names = message.partition("no answer from ")[2]
+    return names.split(", ") if names else []
+
+
+def sensor_failures(message: str) -> list[str]:
+    """Split the message of ScalingActive into the failures of the single sensors."""
+    return message.split("; sensor ")
+
+
+def starved_ingress(failure: str) -> str:
+    """Return the Ingress at which a sensor sees requests but no answers, or ""."""
+    return _capture(r"\(ingress (\S+)\): it has had no reading", failure)
+
+
+def unread_pod(failure: str) -> str:
+    """Return the pod that a sensor failed to read, or ""."""
+    return _capture(r": port \d+ of pod ([a-z0-9.-]+)", failure)
+
+
+def unread_service(failure: str) -> str:
+    """Return the Service that a sensor failed to read, or ""."""
+    pattern = r"(?:at|:) Service ([a-z0-9-]+) (?:\(|has no ready endpoint|does not exist)"
+    return _capture(pattern, failure)
+
+
+def lacks_endpoint(failure: str) -> bool:
+    """Return whether a sensor failed because nothing is ready behind its Service."""
+    return "has no ready endpoint" in failure
+
+
+# --- the network -------------------------------------------------------------------------------
+
+
+def is_served_by_edgek(message: str) -> bool:
+    """Return whether edgek wrote the condition Accepted of a Gateway or GatewayClass."""
+    return message.startswith(SERVED)
+
+
+def announced_epochs(message: str) -> dict[str, int]:
+    """Return the epoch of each address that a node's condition says it announces."""
+    claims = re.findall(r"(\S{1,45}) \(epoch (\d{1,18})\)", message)
+    return {address: int(epoch) for address, epoch in claims}
+
+
+def announcement_problems(message: str, addresses: Iterable[str]) -> list[str]:
+    """Return the parts of a node's NetworkUnavailable that are about announcing the addresses."""
+    starts = tuple(f"{address} is not announced" for address in addresses)
+    return [problem for problem in message.split("; ") if problem.startswith(starts)]
+
+
+def is_outside_pools(problem: str) -> bool:
+    """Return whether a node does not announce an address because no pool of its has it."""
+    return "lb_pool" in problem
+
+
+def refuses_route_of(message: str, key: str) -> bool:
+    """Return whether a node lists this object among those whose routes HAProxy refuses."""
+    return f" {key}," in message.partition(":")[0] + ","
+
+
+def backend_failure(message: str, key: str) -> dict[str, str]:
+    """Return `fault`, `remedy` and `since` if a node says that the object's requests fail."""
+    for line in message.split(" | "):
+        if line.startswith(f"{key}: "):
+            text, _, since = line.removeprefix(f"{key}: ").partition(" (since ")
+            fault, _, remedy = text.partition("; ")
+            return {"fault": fault, "remedy": remedy, "since": since.removesuffix(")")}
+    return {}
