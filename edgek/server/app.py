@@ -211,6 +211,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.backup.serve import serve
         case "ui":
             from edgek.server.dashboard.files import serve
+        case "projects":
+            from edgek.server.dashboard.projects import serve
         case "login":
             from edgek.server.dashboard.login import serve
         case "watches":

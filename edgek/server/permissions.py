@@ -169,6 +169,7 @@ RULES: dict[str, Rule] = {
     "status": _for_each_object,
     "ui": _for_each_object,
     "login": _for_each_object,
+    "projects": _for_each_object,
     "watches": _for_each_object,
     "conflicts": _conflicts,
     "why": _explain,

@@ -20,6 +20,7 @@
     /apis/metrics.k8s.io/v1beta1/{nodes,pods}           current resource usage
     /apis/authorization.k8s.io/v1/...                   access reviews
     /apis/edgek.dev/v1/dashboard/{link,login,watch}     the live page's sessions and watches
+    /apis/edgek.dev/v1/dashboard/projects               the projects, for the live page
     /ui/...                                             the live page's files
     /metrics[/cadvisor]                                 Prometheus metrics
 
@@ -153,6 +154,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
         case ("dashboard", "link" | "login" | "watch" as part):
             _allow(method, ("GET",) if part == "watch" else ("POST",))
             return Route("watches" if part == "watch" else "login", rest=rest)
+        case ("dashboard", "projects"):
+            _allow(method, ("GET",))
+            return Route("projects")
         case ("images",) if path == IMAGES:
             _allow(method, ("GET", "HEAD", "POST", "DELETE"))
         case ("rebalance",) | ("notify" | "drain", *_) | ("updates", "check" | "take"):

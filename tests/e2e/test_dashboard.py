@@ -106,7 +106,7 @@ VIEWS = {
     "workloads": "localhost/edgek-hello:1",
     "object/deployments/default/hello": "ScalingReplicaSet",
     "object/deployments/default/writer?tab=yaml": "kind: Deployment",
-    "projects": "Projects",
+    "projects": "writer",
     "loops": "1 to 1 allowed",
     "services": "on node",
     "volumes": "Browse files",
@@ -660,6 +660,10 @@ def test_a_compose_project_is_shown_stopped_and_started(page: Page, three: Trio)
     expect(row("sick")).to_contain_text("Stopped")
     assert three[0].edgek("start", "-n", "blog", "--all") == "deployment.apps/sick started\n"
     three[0].edgek("delete", "namespace", "blog")
+    follow(page, "Projects")
+    follow(page, "default")  # Plain manifests make a project too.
+    expect(row("hello")).to_contain_text("2 of 2 ready")
+    expect(row("hello").get_by_role("button")).to_have_text(["Restart", "Stop"])
 
 
 def test_scale_by_keyboard_alone(page: Page, three: Trio) -> None:

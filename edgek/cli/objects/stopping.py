@@ -1,13 +1,11 @@
 """`edgek stop` and `edgek start`: scale workloads to zero, and back to what they had.
 
-The earlier number is an annotation, which is written in the same request and which the agent
-does not act on. The dashboard's `views/project-actions.js` sends the same requests.
+`projects/stopping.py` plans the requests. This module chooses the workloads, sends and waits.
 """
 
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -21,11 +19,8 @@ from edgek.cli.client.targets import Target
 from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
-from edgek.document import Doc
-
-STOPPED = "edgek.dev/replicas-before-stop"
-DEPENDS_ON = "edgek.dev/depends-on"  # as in `api/podspec/options.py`, which is slow to import
-_KINDS = "deployments,statefulsets,jobs"
+from edgek.document import Doc, Document
+from edgek.projects import stopping
 
 
 def _choice(command: Any) -> Any:
@@ -60,19 +55,11 @@ def stop(timeout_s: float, **opts: Any) -> None:
     They stay stopped through reboots, and keep their data. `edgek start` undoes it.
     """
     client, deadline = Client(), Deadline(timeout_s)
-    found = [(target, doc) for target, doc in _asked(client, **opts) if not _has_ended(doc)]
-    for target, doc in found:
-        if not _is_stopped(doc):
-            spec = {"suspend": True} if target.kind.name == "Job" else {"replicas": 0}
-            _patch(client, target, spec, str(doc["spec"].get("replicas", 1)))
-    for target, _ in found:
-        where = target.namespace
-        while left := [pod for pod in pods.of(client, where, target) if not _has_ended(pod)]:
-            name = left[0]["metadata"]["name"]
-            if not until(client, kinds.find("pods"), where, name, _has_ended, deadline):
-                failure = timed_out(f"pod/{name} to end")
-                failure.hint = f"find out why: edgek why pod/{name} -n {where}"
-                raise failure
+    workloads = [doc for doc in _asked(client, **opts) if not stopping.has_ended(doc)]
+    for step in stopping.plan_stop(workloads):
+        _send(client, step)
+    for target in map(_target, workloads):
+        _wait_for_pods(client, target, deadline)
         output.write(f"{target} stopped\n")
 
 
@@ -90,36 +77,41 @@ def start(**opts: Any) -> None:
     """
     client = Client()
     by_name = not (opts["everything"] or opts["selector"] or opts["files"])
-    found = _asked(client, **opts)
-    named = {doc["metadata"]["uid"] for _, doc in found if by_name}
-    for target, doc in _with_dependencies(client, found, set()):
-        if _is_stopped(doc) and (_before(doc) or doc["metadata"]["uid"] in named):
-            is_job = target.kind.name == "Job"
-            spec = {"suspend": False} if is_job else {"replicas": _before(doc) or 1}
-            _patch(client, target, spec, None)
+
+    def peers_of(workload: Document) -> Iterator[Doc]:
+        return _workloads(client, (), (), _target(workload).namespace, everything=True)
+
+    def pods_of(workload: Document) -> list[Doc]:
+        target = _target(workload)
+        return pods.of(client, target.namespace, target)
+
+    for step in stopping.plan_start(_asked(client, **opts), peers_of, pods_of, by_name=by_name):
+        target = _target(step.workload)
+        if step.has_requests():
+            _send(client, step)
             output.write(f"{target} started\n")
-        elif _is_stopped(doc):
+        else:
             hint = f"to start it, run: edgek start {target.at(target.namespace)}"
             output.write(f"{target} was turned off in another way; {hint}\n")
-        elif target.kind.name == "Deployment" and _replace_exited(client, target):
-            output.write(f"{target} started\n")
 
 
 def start_with(docs: Sequence[Doc], previews: Sequence[Doc], projects: Sequence[str]) -> None:
     """Let an apply start a Compose project's stopped services, as `docker compose up` does."""
     stopped = {
-        (it["namespace"], it["name"]): _before(old)
+        (it["namespace"], it["name"]): stopping.replicas_before_stop(it["before"])
         for it in previews
         if it["kind"] == "Deployment" and it["namespace"] in projects
-        if (old := it["before"]) and _is_stopped(old)
+        if it["before"] and stopping.is_stopped(it["before"])
     }
     for doc in (doc for doc in docs if doc["kind"] == "Deployment"):
         if before := stopped.get((doc["metadata"]["namespace"], doc["metadata"]["name"])):
             doc["spec"].setdefault("replicas", before)
 
 
-def _asked(client: Client, **opts: Any) -> list[tuple[Target, Doc]]:
-    if not (found := list(_workloads(client, **opts))):
+def _asked(client: Client, **opts: Any) -> list[Doc]:
+    """Return the workloads that the command line chooses. Raises Failure if there are none."""
+    found = list(_workloads(client, **opts))
+    if not found:
         raise Failure(
             f"no workloads found in {opts['namespace']}", "list them: edgek get deploy -A"
         )
@@ -133,73 +125,44 @@ def _workloads(
     namespace: str,
     selector: str = "",
     everything: bool = False,
-) -> Iterator[tuple[Target, Doc]]:
-    """Without a kind, --all and -l mean every kind that can be stopped."""
+) -> Iterator[Doc]:
+    """Yield the chosen workloads. Without a kind, --all and -l choose from the whole project."""
     if not (args or files or selector or everything):
         raise Failure("specify which workloads", "give KIND/NAME, -f FILE, -l LABELS or --all")
-    given = args or (() if files else [_KINDS])
+    given = args or (() if files else [",".join(stopping.KINDS)])
     for it, where in chosen(
         client, given, files, namespace, selector=selector, everything=everything
     ):
         if it.kind.scale or it.kind.name == "Job":
             doc = client.get(it.kind.path(where, it.name))
-            if args or not doc["metadata"].get("ownerReferences"):
-                yield Target(it.kind, it.name, where), doc
+            if args or not stopping.has_owner(doc):
+                yield doc
         elif not files:  # Files may also describe objects of other kinds.
             raise Failure(f"{it} has no replicas", "name a Deployment, a StatefulSet or a Job")
 
 
-def _with_dependencies(
-    client: Client, found: Sequence[tuple[Target, Doc]], seen: set[str]
-) -> Iterator[tuple[Target, Doc]]:
-    """Each workload once, after those that have a container for which it waits."""
-    for target, doc in found:
-        if doc["metadata"]["uid"] not in seen:
-            seen.add(doc["metadata"]["uid"])
-            notes = doc["spec"]["template"].get("metadata", {}).get("annotations", {})
-            awaited = set(re.findall(r":(.*?)=", notes.get(DEPENDS_ON, "")))
-            peers = _workloads(client, (), (), target.namespace, everything=True) if awaited else ()
-            needed = [
-                it
-                for it in peers
-                if awaited & {c["name"] for c in pods.pod_spec(it[1])[1]["containers"]}
-            ]
-            yield from _with_dependencies(client, needed, seen)
-            yield target, doc
+def _target(workload: Document) -> Target:
+    meta = workload["metadata"]
+    return Target(kinds.find(workload["kind"]), meta["name"], meta["namespace"])
 
 
-def _replace_exited(client: Client, target: Target) -> bool:
-    """Delete the pods of a Compose service that has exited and is not restarted."""
-    names = [
-        pod["metadata"]["name"]
-        for pod in pods.of(client, target.namespace, target)
-        if (statuses := (pod.get("status") or {}).get("containerStatuses"))
-        and all("terminated" in c.get("state", ()) for c in statuses)
-        and not _has_ended(pod)
-    ]
-    for name in names:
+def _send(client: Client, step: stopping.Step) -> None:
+    """Send the requests of one step."""
+    target = _target(step.workload)
+    if step.patch:
+        path = target.kind.path(target.namespace, target.name)
+        body = json.dumps(step.patch).encode()
+        client.request("PATCH", path, body, kind="application/merge-patch+json")
+    for name in step.pods_to_delete:
         client.request("DELETE", kinds.find("pods").path(target.namespace, name))
-    return bool(names)
 
 
-def _is_stopped(doc: Doc) -> bool:
-    return bool(doc["spec"].get("suspend") or doc["spec"].get("replicas") == 0)
-
-
-def _before(doc: Doc) -> int:
-    """The number of replicas that `stop` has noted, or 0."""
-    text = (doc["metadata"].get("annotations") or {}).get(STOPPED, "")
-    return int(text) if re.fullmatch("[0-9]{1,9}", text) else 0
-
-
-def _has_ended(doc: Doc | None) -> bool:
-    """Whether a pod or a Job is over."""
-    status = (doc or {}).get("status") or {}
-    ends = (c["type"] for c in status.get("conditions") or () if c["status"] == "True")
-    return not doc or bool({status.get("phase"), *ends} & {"Succeeded", "Complete", "Failed"})
-
-
-def _patch(client: Client, target: Target, spec: Doc, before: str | None) -> None:
-    body = json.dumps({"metadata": {"annotations": {STOPPED: before}}, "spec": spec}).encode()
-    path = target.kind.path(target.namespace, target.name)
-    client.request("PATCH", path, body, kind="application/merge-patch+json")
+def _wait_for_pods(client: Client, target: Target, deadline: Deadline) -> None:
+    """Wait until all the workload's pods have ended. Raises Failure at the deadline."""
+    where = target.namespace
+    while left := [pod for pod in pods.of(client, where, target) if not stopping.has_ended(pod)]:
+        name = left[0]["metadata"]["name"]
+        if not until(client, kinds.find("pods"), where, name, stopping.has_ended, deadline):
+            failure = timed_out(f"pod/{name} to end")
+            failure.hint = f"find out why: edgek why pod/{name} -n {where}"
+            raise failure

@@ -136,7 +136,7 @@ function stateOf(sources, previous) {
   return cut || (sources.length > 1 ? `Following ${count(running, "container")}.` : "Following.");
 }
 
-/** `object` is a pod or a workload, and `tree` has what it owns. A Compose project gives its `workloads` and their `pods` instead. */
+/** `object` is a pod or a workload, and `tree` has what it owns. A project gives its `workloads` and their `pods` instead. */
 export function Logs({ object, tree, gone, project }) {
   const { kind, metadata: { namespace, name } } = object, isPod = kind === "Pod";
   const templates = isPod ? [object] : (project?.workloads ?? [object]).map(podTemplate);

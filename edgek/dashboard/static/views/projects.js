@@ -1,50 +1,59 @@
-// Compose projects: a card for each, and for one its services, addresses and logs.
-import { useConnection, useList } from "../api.js";
+// Projects: a card for each, and for one its services, addresses and logs.
+import { useConnection, useList, useLive } from "../api.js";
 import { Badge, Empty, ErrorNote, Loading, ObjectLink, Section, Table, html } from "../lib.js";
 import { collection } from "../namespaces.js";
-import { condition, isFinished, podState, progress, restarts } from "../pods.js";
+import { isFinished, podState, podTemplate, progress, restarts } from "../pods.js";
 import { Prose, Remedy, useVerdicts } from "../verdicts.js";
 import { Logs } from "./object-logs.js";
-import { ProjectActions, hasEnded, isStopped, servicesOf } from "./project-actions.js";
+import { ProjectActions, serviceOf, servicesOf } from "./project-actions.js";
 import { Updates } from "./updates.js";
 
-const PROJECT = "edgek.dev/compose-project", SERVICE = "edgek.dev/compose-service";
-const WORST_FIRST = ["Unsettled", "Settling", "Not listed", "Stopping", "Settled", "Stopped", "Completed", ""];
-const serviceOf = ({ metadata }) => metadata.labels?.[SERVICE];
-const podsOf = (workload, { pods }) => pods.filter((pod) => serviceOf(pod) === serviceOf(workload));
+const WORKLOADS = { "/apis/apps/v1": ["deployments", "statefulsets", "daemonsets", "replicasets"],
+  "/apis/batch/v1": ["jobs", "cronjobs"], "/api/v1": ["replicationcontrollers"] };
+const WORST_FIRST = ["Unsettled", "Settling", "Not listed", "Settled", ""];
+const podsOf = (workload, { pods, memberOf }) => pods.filter(({ metadata }) => memberOf(workload).pods.includes(metadata.name));
 const bracketed = (host) => (host.includes(":") ? `[${host}]` : host);
 
-/** { projects, error }. A project is { name, workloads, pods, routes }. */
-function useProjects(namespace) {
-  const list = (base, plural, label) => useList(`${collection(base, plural, namespace)}?labelSelector=${label}`);
-  const lists = [list("/apis/apps/v1", "deployments", PROJECT), list("/apis/batch/v1", "jobs", PROJECT),
-    list("/api/v1", "pods", SERVICE), list("/apis/networking.k8s.io/v1", "ingresses", PROJECT)];
-  if (!lists[0].items || lists.some((each) => !each.items && !each.forbidden)) return { error: lists.find((each) => each.error)?.error };
-  const [deployments, jobs, pods, routes] = lists.map(({ items = [] }) => items);
-  const workloads = [...deployments, ...jobs].filter(({ metadata }) => !metadata.deletionTimestamp);
-  return { projects: [...new Set(workloads.map(({ metadata }) => metadata.namespace))].sort().map((name) => {
-    const own = (objects) => objects.filter(({ metadata }) => metadata.namespace === name);
-    return { name, workloads: own(workloads), pods: own(pods), routes: own(routes) };
-  }) };
-}
-
-/** The server's verdict on a workload. One that has settled without a pod is told from one that runs. */
-function stateOf(workload, project, verdictOf) {
-  const verdict = verdictOf(workload.kind, workload.metadata), pods = podsOf(workload, project);
-  if (isStopped(workload) && verdict.state !== "Unsettled") {
-    return pods.every(isFinished) ? { state: "Stopped" } : { state: "Stopping", tone: "warn" };
+/**
+ * { projects, error }. The agent says what a project consists of, and is asked again when an object changes.
+ * Each of its entries gets the live `workloads`, `pods` and `routes`, and `memberOf` for a workload's entry.
+ */
+function useProjects(namespace = "") {
+  const list = (base, plural) => useList(collection(base, plural, namespace));
+  const lists = [list("/api/v1", "pods"), list("/apis/networking.k8s.io/v1", "ingresses"),
+    ...Object.entries(WORKLOADS).flatMap(([base, plurals]) => plurals.map((plural) => list(base, plural)))];
+  const { data, error } = useLive(`/apis/edgek.dev/v1/dashboard/projects?namespace=${encodeURIComponent(namespace)}`, lists);
+  const [pods, routes, ...workloads] = lists.map(({ items }) => items);
+  if (!data || !workloads.some(Boolean) || lists.some((each) => !each.items && !each.forbidden)) {
+    return { error: error ?? lists.find((each) => each.error)?.error };
   }
-  const ended = hasEnded(workload) || (pods.length > 0 && pods.every((pod) => condition(pod, "Ready")?.reason === "PodCompleted"));
-  return ended && verdict.state === "Settled" ? { state: "Completed" } : verdict;
+  const byUid = new Map(workloads.flatMap((items = []) => items).map((each) => [each.metadata.uid, each]));
+  const projects = data.items.map((entry) => {
+    const own = (objects = []) => objects.filter(({ metadata }) => metadata.namespace === entry.name);
+    const members = new Map(entry.members.map((member) => [member.uid, member]));
+    return { ...entry, workloads: entry.members.flatMap(({ uid }) => byUid.get(uid) ?? []), pods: own(pods), routes: own(routes),
+      memberOf: ({ metadata }) => members.get(metadata.uid) };
+  });
+  return { projects: projects.filter((project) => project.workloads.length > 0) };
 }
 
-/** The worst state among a project's workloads and routes. */
+/** What a badge shows for a state and a verdict. What runs or has a fault shows its verdict. */
+function badgeOf(state, verdict) {
+  if (state === "Running" || verdict.state === "Unsettled") return verdict;
+  if (state === "Ended") return verdict.state === "Settled" ? { state: "Completed" } : verdict;
+  return { state, tone: state === "Stopping" ? "warn" : undefined };
+}
+
+const stateOf = (workload, { memberOf }, verdictOf) => badgeOf(memberOf(workload).state, verdictOf(workload.kind, workload.metadata));
+
+/** The project's state, or the worst verdict among its workloads and routes. */
 function ProjectState({ project }) {
   const verdictOf = useVerdicts();
-  const states = [...project.workloads.map((each) => stateOf(each, project, verdictOf)),
+  const verdicts = [...project.workloads.map(({ kind, metadata }) => verdictOf(kind, metadata)),
     ...project.routes.map(({ metadata }) => verdictOf("Ingress", metadata)).filter(({ state }) => state === "Unsettled")];
-  const { state, tone } = states.toSorted((a, b) => WORST_FIRST.indexOf(a.state) - WORST_FIRST.indexOf(b.state))[0];
-  const stopped = states.filter((each) => each.state === "Stopped").length;
+  const [worst] = verdicts.toSorted((a, b) => WORST_FIRST.indexOf(a.state) - WORST_FIRST.indexOf(b.state));
+  const { state, tone } = badgeOf(project.state, worst);
+  const stopped = project.members.filter((each) => each.state === "Stopped").length;
   return html`${state && html`<${Badge} tone=${tone}>${state}<//>`}${state !== "Stopped" && stopped > 0 && html`<${Badge}>${stopped} stopped<//>`}`;
 }
 
@@ -102,13 +111,13 @@ function Project({ project }) {
     ["Pods", (w) => (["Stopped", "Completed"].includes(states.get(w).state) ? "" : progress(w))],
     ["Host", (w) => [...new Set(pods(w).map(({ spec }) => spec.nodeName))].join(", ")],
     ["Restarts", (w) => pods(w).reduce((sum, pod) => sum + restarts(pod), 0)],
-    ["Image", (w) => w.spec.template.spec.containers.map(({ image }) => image).join(", ")],
+    ["Image", (w) => podTemplate(w).spec.containers.map(({ image }) => image).join(", ")],
     ["Addresses", (w) => html`<${Addresses} pods=${pods(w)} routes=${project.routes.filter((r) => servicesOf(w).includes(serviceOf(r)))} />`],
     ["", (w) => html`<${ProjectActions} project=${project} one=${w} />`],
   ];
   const faults = [...project.workloads, ...project.routes].map((object) => [object, verdictOf(object.kind, object.metadata)])
     .filter(([, { state }]) => state === "Unsettled");
-  return html`<p class="muted object-kind">Compose project</p>
+  return html`<p class="muted object-kind">${project.compose ? "Compose project" : "Project"}</p>
     <div class="row object-head"><h1>${project.name}</h1><${ProjectState} project=${project} /><${ProjectActions} project=${project} /></div>
     ${faults.map(([object, { reason, remedy }]) => html`<div class="notice bad fault">
       <p><${ObjectLink} object=${object} />: <${Prose} text=${reason} /></p><${Remedy} text=${remedy} /></div>`)}
@@ -123,5 +132,5 @@ export default function Projects({ params: [name] }) {
   return html`<h1>${name || "Projects"}</h1>${!projects ? (error ? html`<${ErrorNote} error=${error} />` : html`<${Loading} />`)
     : projects.length ? html`<div class="grid">${projects.map((project) => html`<${Card} key=${project.name} project=${project} />`)}</div>
       <div style=${{ marginTop: "var(--gap)" }}><${Updates} workloads=${projects.flatMap(({ workloads }) => workloads)} /></div>`
-    : html`<${Empty}>${name ? "There is no such project." : "There are no Compose projects."} To run one: <code>edgek apply -f compose.yaml</code><//>`}`;
+    : html`<${Empty}>${name ? "There is no such project." : "There are no projects."} To run one: <code>edgek apply -f compose.yaml</code><//>`}`;
 }

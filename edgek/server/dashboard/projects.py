@@ -1,0 +1,78 @@
+"""Lists the projects for the page: GET /apis/edgek.dev/v1/dashboard/projects[?namespace=].
+
+A project and each of its workloads have a state, and the steps that would stop and start them. The
+page sends the requests of those steps itself. The answer has only what the client may list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from edgek.api.codec import unstructure
+from edgek.api.meta import ObjectKey
+from edgek.document import Doc, Document
+from edgek.projects import state, stopping
+from edgek.projects.project import AnyWorkload, Project, compose_name, every_project
+from edgek.server.context import Context
+from edgek.server.http.messages import Reply, Request
+from edgek.server.native.insight import caught_up
+from edgek.server.routes import Route
+
+
+async def serve(context: Context, _route: Route, request: Request) -> Reply:
+    await caught_up(context)
+    snapshot = context.cache.snapshot
+    name = request.query.get("namespace")
+    items = []
+    for project in [Project(name, snapshot)] if name else every_project(snapshot):
+        visible = [w for w in project.workloads() if context.may("list", w.key._replace(name=""))]
+        if visible:
+            shows_pods = context.may("list", ObjectKey("Pod", project.name, ""))
+            items.append(_project_item(project, visible, shows_pods=shows_pods))
+    return Reply.json({"items": items})
+
+
+def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_pods: bool) -> Doc:
+    """Return the answer's entry for a project of which the client sees these workloads."""
+    docs = [unstructure(workload) for workload in workloads]
+    stoppable = list(filter(stopping.stops_with_project, docs))
+    pods = {w.metadata.uid: project.pods(w) if shows_pods else [] for w in workloads}
+
+    def pod_documents(workload: Document) -> Iterator[Document]:
+        return map(unstructure, pods[workload["metadata"]["uid"]])
+
+    def plans(chosen: Sequence[Document], *, by_name: bool) -> Doc:
+        """Return the steps that stop the chosen workloads, and those that start them."""
+        start = stopping.plan_start(chosen, lambda _: stoppable, pod_documents, by_name=by_name)
+        return {"stop": _step_items(stopping.plan_stop(chosen)), "start": _step_items(start)}
+
+    members: list[Doc] = [
+        {
+            "uid": workload.metadata.uid,
+            "name": workload.key.name,
+            "state": state.of_workload(workload, pods[workload.metadata.uid]),
+            "pods": [pod.key.name for pod in pods[workload.metadata.uid]],
+            **plans([doc] if stopping.stops_with_project(doc) else [], by_name=True),
+        }
+        for workload, doc in zip(workloads, docs, strict=True)
+    ]
+    return {
+        "name": project.name,
+        "compose": any(map(compose_name, workloads)),
+        "state": state.of_project(member["state"] for member in members),
+        "members": members,
+        **plans(stoppable, by_name=False),
+    }
+
+
+def _step_items(steps: Iterable[stopping.Step]) -> list[Doc]:
+    """Return the answer's entries for the steps that have requests."""
+    return [
+        {
+            "uid": step.workload["metadata"]["uid"],
+            "patch": step.patch,
+            "podsToDelete": step.pods_to_delete,
+        }
+        for step in steps
+        if step.has_requests()
+    ]
