@@ -41,19 +41,19 @@ def by_policy(snapshot: Snapshot, project: str | None = None) -> dict[ObjectKey,
 
 
 def record(workload: Workload, changes: Mapping[str, Offer], node: str) -> tuple[Write, ...]:
-    """Return the write of these entries, if one of them differs."""
+    """Return the write that records these offers on the workload, or none if nothing changes."""
     old = offers.known(workload)
     new = {image: entry for image, entry in {**old, **changes}.items() if entry != Offer()}
     if new == old:
         return ()
-    own = offers.PREFIX + short_hash(node, length=10)
-    return edit(workload, with_annotations(workload, {own: offers.text(workload, new)}))
+    annotation = offers.PREFIX + short_hash(node, length=10)
+    return edit(workload, with_annotations(workload, {annotation: offers.text(workload, new)}))
 
 
 def listed(entries: Iterable[tuple[str, Offer]]) -> str:
-    """For example, "postgres:17 (17.2), web (1.4 to 1.5)"."""
+    """Name images with their offered versions, as in "postgres:17 (17.2), web (1.4 to 1.5)"."""
     names = set()
-    for image, it in entries:
-        before = f"{it.was} to " if it.was not in ("", it.version) else ""
-        names.add(f"{image} ({before}{it.version or it.digest[:19]})")
+    for image, offer in entries:
+        before = f"{offer.was} to " if offer.was not in ("", offer.version) else ""
+        names.add(f"{image} ({before}{offer.version or offer.digest[:19]})")
     return ", ".join(sorted(names))

@@ -32,6 +32,8 @@ LEVEL = 4
 
 @frozen
 class Taking:
+    """The commit that starts an update, or the reasons against it."""
+
     writes: tuple[Write, ...] = ()  # They fail if one of the workloads has changed meanwhile.
     notices: tuple[Notice, ...] = ()  # one for each workload that is updated
     refusal: str = ""  # why nothing is taken
@@ -46,46 +48,70 @@ def take(
     *,
     named: bool = False,
 ) -> Taking:
-    """Take the offers that are due. Annotations that the caller has added to a workload that is
-    updated are written too. `named` says that a person has named each of the workloads."""
+    """Return the commit that updates the workloads to the offered images that are due.
+
+    Annotations that the caller has added to a workload that is updated are written too. `named`
+    says that a person has named each of the workloads.
+    """
     if older := levels.lacking(LEVEL, snapshot.list(Member)):
         return Taking(refusal=f"upgrade edgek on {', '.join(older)} first")
-    writes, notices, skipped = list[Write](), list[Notice](), dict[ObjectKey, str]()
+    writes: list[Write] = []
+    notices: list[Notice] = []
+    skipped: dict[ObjectKey, str] = {}
     for workload in workloads:
-        due = {i: it for i, it in offers.of(workload, failed=named).items() if is_due(it)}
+        offered = offers.of(workload, failed=named)
+        due = {image: offer for image, offer in offered.items() if is_due(offer)}
         if not due:
             continue
-        for other in Project(workload.key.namespace, snapshot).affected_by_update(workload):
-            if state := under_way(other, snapshot):
-                why = command("why", other.key)
-                return Taking(refusal=f"another update is under way ({state}); see `{why}`")
-        if reason := (not named and spared(workload)) or hindrance(workload, snapshot):
+        if refusal := _why_wait(workload, snapshot):
+            return Taking(refusal=refusal)
+        if reason := _why_skip(workload, snapshot, named=named):
             skipped[workload.key] = reason
             continue
         new = digests.taken(workload, {image: offer.digest for image, offer in due.items()}, node)
         writes += edit(snapshot.find(workload.key) or workload, new, expected=True)
-        what = ", ".join(f"{image} to {o.version or o.digest[:19]}" for image, o in due.items())
-        notices.append(Notice(workload, "Normal", "Updating", f"Updating {what}"))
+        changes = (
+            f"{image} to {offer.version or offer.digest[:19]}" for image, offer in due.items()
+        )
+        notices.append(Notice(workload, "Normal", "Updating", f"Updating {', '.join(changes)}"))
     refusal = "" if writes else "; ".join(f"{key}: {why}" for key, why in skipped.items())
     return Taking(tuple(writes), tuple(notices), refusal, skipped)
 
 
+def _why_wait(workload: Workload, snapshot: Snapshot) -> str:
+    """Return which unfinished update in its project the workload must wait for, or ""."""
+    for other in Project(workload.key.namespace, snapshot).affected_by_update(workload):
+        if state := under_way(other, snapshot):
+            return f"another update is under way ({state}); see `{command('why', other.key)}`"
+    return ""
+
+
+def _why_skip(workload: Workload, snapshot: Snapshot, *, named: bool) -> str:
+    """Return why an update leaves this workload out, or ""."""
+    if not named and spared(workload):
+        return spared(workload)
+    return hindrance(workload, snapshot)
+
+
 def under_way(workload: Workload, snapshot: Snapshot) -> str:
-    """Return the state of an update that could still be undone, or ""."""
+    """Describe the state of the workload's update if that could still be undone, or return ""."""
     update = update_of(workload)
     if not (workload.desired() and probation.rule_of(workload, snapshot)):
         return ""
     if update is None or not probation.is_current(update, workload):
         return "it begins" if digests.is_taken(workload) else ""
-    if (group := groups.state_of(workload, snapshot)) and group.phase == REVERTING:
+    group = groups.state_of(workload, snapshot)
+    if group and group.phase == REVERTING:
         return "it is being rolled back"
     return "it is on probation" if update.is_open and update.good else ""
 
 
 def spared(workload: Workload) -> str:
-    """Return why the workload is updated only when it is named, with that command, or ""."""
-    why = workload.metadata.annotations.get(offers.SPARED, "")
-    return why and f"it has {why}; to update it anyway, run `{command('update', workload.key)}`"
+    """Return why the workload is updated only when a person names it, with that command, or ""."""
+    reason = workload.metadata.annotations.get(offers.SPARED)
+    if not reason:
+        return ""
+    return f"it has {reason}; to update it anyway, run `{command('update', workload.key)}`"
 
 
 def hindrance(workload: Workload, snapshot: Snapshot) -> str:
@@ -94,13 +120,14 @@ def hindrance(workload: Workload, snapshot: Snapshot) -> str:
         return f"it is stopped; run `{command('start', workload.key)}` first"
     if isinstance(workload, Deployment) and workload.spec.paused:
         return f"it is paused; run `{command('rollout resume', workload.key)}` first"
-    if job := _migration(workload, snapshot):
+    if job := _unrepeatable_migration(workload, snapshot):
         return (
             f"the Job {job}, which it waits for, has the same image and would not run again; "
             "that needs a policy with `together: true`, and a Job without finalizers"
         )
-    new, update = digests.taken(workload, {}, ""), update_of(workload)
-    if (rule := probation.rule_of(new, snapshot)) is None:
+    new = digests.taken(workload, {}, "")
+    rule = probation.rule_of(new, snapshot)
+    if rule is None:
         return "its update strategy is OnDelete, so nothing could undo the update"
     if not probation.has_claims(workload) or rule.data == KEEP or group_policy(workload, snapshot):
         return ""  # A group checks its data itself, and waits if it could not restore it.
@@ -108,15 +135,16 @@ def hindrance(workload: Workload, snapshot: Snapshot) -> str:
     if not snapshots.restoring(new, snapshot):
         return f"restoring its data needs the strategy Recreate and `data: Restore`; {waive}"
     pods = (pod for some in probation.pods_of(workload, snapshot) for pod in some)
+    update = update_of(workload)
     if not (update and update.good) and not any(map(podstate.is_ready, pods)):
         return f"it is not ready, so there is no good version to go back to; {waive}"
     return ""
 
 
-def _migration(workload: Workload, snapshot: Snapshot) -> str:
-    """Return the name of a migration that no group would run again, or ""."""
+def _unrepeatable_migration(workload: Workload, snapshot: Snapshot) -> str:
+    """Return the name of the workload's migration Job if no update would run it again, or ""."""
     for job in snapshot.list(Job, workload.key.namespace):
-        is_fixed = job.metadata.finalizers or not group_policy(workload, snapshot)
-        if is_fixed and migrations.shared(job, workload.template()):
+        can_rerun = not job.metadata.finalizers and group_policy(workload, snapshot) is not None
+        if not can_rerun and migrations.shared(job, workload.template()):
             return job.key.name
     return ""
