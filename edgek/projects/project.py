@@ -16,6 +16,7 @@ from edgek.classes import frozen
 from edgek.controllers.policies import policy_for
 
 if TYPE_CHECKING:
+    from edgek.api.project_record import ProjectRecord
     from edgek.controllers.storage.places import Place
 
 T = TypeVar("T", bound=Object)
@@ -47,6 +48,15 @@ class Project:
         from edgek.controllers.storage import places
 
         return [place for place in places.of(self.snapshot) if place.namespace == self.name]
+
+    def own_files(self) -> ProjectRecord | None:
+        """Return the record of the Compose and env files of the last apply, if there is one.
+
+        The record holds secrets, so only an administrator may be shown any part of it.
+        """
+        from edgek.api import project_record
+
+        return project_record.read(self.snapshot.find(project_record.key_of(self.name)))
 
     def affected_by_update(self, workload: Workload) -> list[Workload]:
         """Return the workload, the others of its Compose file, and the others of its group.
