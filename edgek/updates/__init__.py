@@ -1,1 +1,48 @@
-"""Updates of workloads: new images, probation and rollback."""
+"""Decides how workloads are updated and rolled back. The package is pure.
+
+An update's state is a record in the workload's annotations (`api/updates.py:Update`), so it
+outlasts a crash. This is one failed update of a Compose project, whose workloads are a group.
+Paths with a folder are under `edgek/`.
+
+1. A tag moves in its registry. `rounds.py:Rounds.due` says when to look, and
+   `images/tags/checks.py:Checker` records the new digest as an offer.
+2. `start_update.py:take` writes that digest on the workload, for `edgek update` or for
+   `rounds.py:Rounds.act`. Now `api/updates.py:wanted` returns a new template. A tag that a person
+   edits joins here, if `controllers/policies.py:rollback_of` finds a rollback rule.
+3. Waiting: `controller.py:with_updates` calls `group_leader.py:member_step`, which records that
+   the member wants another template. Its pods run on.
+4. Fetching: on the group's leader, `group_leader.py:Leader.prepare` records the attempt from
+   `groups.py:planned`, and has the images fetched. `groups.py:waits` says what holds up a phase.
+5. Stopping: on each node with data, `storage/updates/groups.py:Groups._do` stops the pods and takes
+   a snapshot of their claims. `group_pods.py:why_held` keeps the pods stopped.
+6. Switching: `group_leader.py:Leader._switch` replaces the pods, and the Jobs from
+   `migrations.py:outdated`.
+7. Probation: the new pods run. `group_leader.py:Leader.judge` would end the attempt as Passed when
+   `probation.py:passes_in_s` is zero for every judged member. But a pod keeps crashing, and its
+   node says so in `behaviours/faults.py:report`.
+8. Reverting: `group_leader.py:Leader._revert` deletes the new pods, and
+   `storage/updates/groups.py:Groups._do` restores the snapshots.
+9. RolledBack: `group_leader.py:Leader._end` lets the pods start. The spec stays as it is, but
+   `api/updates.py:as_run` gives the controller the good template, and `saved_config.py:for_pod`
+   gives the pods any configuration that was saved with it.
+
+A group without claims skips Stopping and Switching. For a workload outside a group,
+`probation.py:step` decides in place of the leader, `steps.py:next_step` plans the snapshots and
+restores, and `storage/updates/task.py:Updates` carries them out.
+
+followed_tags.py  which workloads follow their tags, and the record of their offers
+rounds.py         when tags are checked, and which unattended update is next
+start_update.py   takes the offered digests, or says why not
+pins.py           records the digests that pods have run
+controller.py     puts this package in front of a workload's controller
+restarts.py       makes a new template when a ConfigMap or Secret changes
+saved_config.py   copies of a template's ConfigMaps and Secrets, for a rollback
+probation.py      when a template passes; the states of a workload outside a group
+port_check.py     judges a service without a health check by its published ports
+steps.py          the snapshots and restores of a workload outside a group
+groups.py         a group's members, claims and attempt, and what the attempt waits for
+group_leader.py   takes a group from phase to phase
+group_pods.py     whether a member's pod may run, and when a failure is the member's own
+group_undo.py     reopens a passed update for `edgek rollout undo --with-data`
+migrations.py     the Jobs that run again with a member's new image
+"""

@@ -1,5 +1,6 @@
 """The manual's links, topics, manifests and settings are right."""
 
+import pkgutil
 import re
 import tomllib
 from pathlib import Path
@@ -7,6 +8,7 @@ from pathlib import Path
 import attrs
 import pytest
 
+from edgek import updates
 from edgek.api import manifest
 from edgek.api.registry import KINDS
 from edgek.cli.help import ALIASES, GROUPS, TOPICS
@@ -110,3 +112,28 @@ def test_the_table_of_features_names_only_what_exists():
         assert set(verbs) <= VERBS.keys()
         for path in (*logic, *(f"server/{route}" for route in routes)):
             assert (ROOT / "edgek" / path).exists(), path
+
+
+def assert_defined(path, name):
+    """The file must define the name itself. Importing it from elsewhere is not enough."""
+    module = "edgek." + path.removesuffix(".py").replace("/", ".")
+    assert pkgutil.resolve_name(f"{module}:{name}").__module__ == module, f"{path}:{name}"
+
+
+def test_the_architecture_names_only_files_and_functions_that_exist():
+    page = (ROOT / "edgek" / "docs" / "architecture.md").read_text()
+    for path in re.findall(r"`(\w+/[\w/]+\.py)`", page):
+        assert any((ROOT / top / path).exists() for top in ("", "edgek", "edgek/server")), path
+    functions = re.findall(r"`(\S+\.py):(\S+?)`", page)
+    assert functions
+    for path, name in functions:
+        assert_defined(path, name)
+
+
+def test_the_docstring_of_updates_lists_its_files_and_names_functions_that_exist():
+    files = {path.name for path in (ROOT / "edgek" / "updates").glob("*.py")} - {"__init__.py"}
+    assert set(re.findall(r"^(\w+\.py) ", updates.__doc__, re.M)) == files
+    functions = re.findall(r"`(\S+\.py):(\S+?)`", updates.__doc__)
+    assert functions
+    for path, name in functions:
+        assert_defined(path if "/" in path else f"updates/{path}", name)

@@ -14,7 +14,7 @@ and the other gets a new one.
 
 Each writer's log replicates separately, so a node may see a pod before its policy. One annotation
 therefore marks the pod as fenced until its workload sees no such policy, and another holds the
-slot. `policy.py` decides which pods need a lease.
+slot. `controllers/policies.py` decides which pods need a lease.
 """
 
 from __future__ import annotations
