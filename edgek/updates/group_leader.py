@@ -241,8 +241,7 @@ class Leader:
                     yield Fault(part, text.partition(" ")[2])
 
     def _begin(self, plan: Attempt | None) -> Result:
-        """Begin the planned attempt in Fetching, and release the members that are not part of
-        it."""
+        """Begin the planned attempt in Fetching, and release the members that it leaves out."""
         gone = [p for p in self.attempt.parts if not plan or p.uid not in plan.group.members]
         parts = (groups.part_of(part.workload, self.snapshot) for part in gone)
         writes = tuple(write for part in parts for write in _leave(part, self.now, self.me))
@@ -293,8 +292,8 @@ class Leader:
         return evolve(self._enter(phase), notices=tuple(notices))
 
     def _enter(self, phase: str) -> Result:
-        """Record the phase on every member. With claims, Switching and Reverting delete the
-        pods."""
+        """Record the phase on every member. In a group with claims, entering Switching or Reverting
+        also deletes the pods."""
         self.group = group = evolve(self.group, phase=phase, leader=self.me)
         writes = list[Write]()
         number = self.attempt.number

@@ -121,7 +121,7 @@ class Rounds:
                     if not (it.state or it.problem) and it.seen <= until
                 }
         members = [workload for workload, _ in followers if due.get(workload.key)]
-        ripe = {offer for each in due.values() for offer in each.values()}
+        ripe = {offer for by_image in due.values() for offer in by_image.values()}
         taken = start_update.take(members, snapshot, self._node, ripe.__contains__)
         writes = list(taken.writes)
         for workload in members:

@@ -194,8 +194,7 @@ class Groups:
             context.emit(step.subject, "Normal", "DataRestored", message)
 
     async def _report(self, key: GroupKey, step: Step, error: EdgekError | OSError) -> None:
-        """Log a failed step, and note a failed snapshot or restore on the volumes for the
-        leader."""
+        """Log a failed step. A failed snapshot or restore is also noted on the volumes."""
         group = step.group
         verb = {STOPPING: "take", REVERTING: "restore"}.get(step.group.phase)
         claims = ", ".join(step.volumes)
