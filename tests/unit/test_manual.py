@@ -1,6 +1,6 @@
 """The manual's links, topics, manifests and settings are right."""
 
-import pkgutil
+import ast
 import re
 import tomllib
 from pathlib import Path
@@ -116,8 +116,11 @@ def test_the_table_of_features_names_only_what_exists():
 
 def assert_defined(path, name):
     """The file must define the name itself. Importing it from elsewhere is not enough."""
-    module = "edgek." + path.removesuffix(".py").replace("/", ".")
-    assert pkgutil.resolve_name(f"{module}:{name}").__module__ == module, f"{path}:{name}"
+    scope = ast.parse((ROOT / "edgek" / path).read_text())
+    for part in name.split("."):
+        defined = {node.name: node for node in scope.body if hasattr(node, "name")}
+        assert part in defined, f"{path} does not define {name}"
+        scope = defined[part]
 
 
 def test_the_architecture_names_only_files_and_functions_that_exist():
