@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import config_references, saved_config
+from edgek.api import config_references, project_record, saved_config
 from edgek.api.codec import unstructure
 from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
@@ -38,6 +38,8 @@ def users(namespace: str, snapshot: Snapshot) -> dict[str, ObjectKey]:
 
 def reason(namespace: str, name: str, snapshot: Snapshot) -> str:
     """Return why this Secret is a credential, or "". A copy for a rollback counts as its source."""
+    if project_record.is_record(ObjectKey(Secret.KIND, namespace, name)):
+        return "it is the record of a project's files"
     found = users(namespace, snapshot) if namespace and name else {}
     if found and name.startswith(saved_config.NAME_PREFIX):
         copy = snapshot.get(Secret, namespace, name)

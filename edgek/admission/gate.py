@@ -13,6 +13,7 @@ import trio
 
 from edgek.admission import chain
 from edgek.admission.request import Request, Tally
+from edgek.api import project_record
 from edgek.api.codec import unstructure
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.cache.cache import Cache
@@ -31,6 +32,7 @@ async def commit(store: Store, cache: Cache | None, writes: Sequence[Write]) -> 
         if isinstance(write, Create | Apply | Replace)
         and write.key.namespace in namespaces
         and write.key.kind != "Event"
+        and not project_record.is_record(write.key)
     }
     if cache is None or not charged:
         return await store.commit(writes)

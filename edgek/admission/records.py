@@ -5,7 +5,7 @@ from __future__ import annotations
 from attrs import evolve
 
 from edgek.admission.request import Denied, Request
-from edgek.api import saved_config
+from edgek.api import project_record, saved_config
 from edgek.api.records import records_in
 from edgek.errors import FieldError
 
@@ -23,10 +23,17 @@ def keep(request: Request) -> Request:
         )
         hint = "change the ConfigMap or Secret that the workload names, or use another name"
         raise Denied(f"write {request.key}: {message}", FieldError("metadata.name", message, hint))
+    if project_record.is_record(request.key) and not _has_its_values(request):
+        message = "only the agent writes the record of a project's files"
+        hint = "apply the project, or use another name"
+        raise Denied(f"write {request.key}: {message}", FieldError("metadata.name", message, hint))
     meta = request.doc["metadata"]
     stated = meta.get("annotations") or {}
     old = None if request.apply else request.old
     kept = records_in(old["metadata"].get("annotations")) if old is not None else {}
+    if request.old is not None and project_record.is_record(request.key):
+        # The agent applied the mark, so another apply without it would remove it.
+        kept = records_in(request.old["metadata"].get("annotations"))
     dropped = records_in(stated)
     if dropped == kept:
         return request

@@ -20,6 +20,7 @@ class Inputs:
     report: Report
     on_definition: Callable[[str], None] | None = None  # It is told each file of `definition`.
     paths: list[str] = Factory(list)
+    texts: dict[str, bytes] = Factory(dict)  # the Compose files and env files, as they were read
 
     def read(self, file: str, at: Value | None, *, required: bool = True) -> bytes:
         at = at or Value(None, FileSpot((1, 1), file))
@@ -38,6 +39,8 @@ class Inputs:
     def text(self, file: str, at: Value | None = None, *, required: bool = True) -> str:
         errors: list[FieldError] = []
         data = self.read(file, at, required=required)
+        if file in self.paths:
+            self.texts[file] = data
         text = documents.decode(data, documents.FILE_BYTES_MAX, errors)
         self.report.errors += [evolve(error, file=file) for error in errors]
         return text or ""

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from edgek.api.files import yamltext
 from edgek.api.files.places import FileSpot, Place, Spot, TextError
 from edgek.api.machinery.fields import did_you_mean
-from edgek.classes import evolve, frozen
+from edgek.classes import Factory, evolve, frozen
 from edgek.compose import keys
 from edgek.compose.inputs import Inputs
 from edgek.compose.parsing import Parser, drop_unused
@@ -64,6 +64,12 @@ def load(
     report.check()
     once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
     doc, place, warnings = root.plain(), root.place(), tuple(once.values())
+    options = {
+        "filename": tuple(chosen.files),
+        "env-file": tuple(env_files),
+        "profile": tuple(sorted(filter(None, profiles))),
+        "without": tuple(sorted(without)),
+    }
     return Project(
         name,
         loader.folder,
@@ -75,6 +81,10 @@ def load(
         built,
         given.used,
         tuple(inputs.paths),
+        texts=inputs.texts,
+        dockerfiles=loader.dockerfiles(built),
+        options=options,
+        environment={variable: variables[variable] for variable in given.used},
     )
 
 
@@ -121,7 +131,9 @@ def _merged(
     name = name or default_name or posixpath.basename(posixpath.abspath(folder))
     name = known["COMPOSE_PROJECT_NAME"] = re.sub("[^a-z0-9_-]", "", name.lower()).lstrip("_-")
     for parser, doc, place in parsed:
-        for whole in parser.long(keys.PROJECT, parser.value(doc, place, place.spot)):
+        substituted = parser.value(doc, place, place.spot)
+        loader.note_builds(substituted)
+        for whole in parser.long(keys.PROJECT, substituted):
             for key, each in whole.data.items() if isinstance(whole.data, dict) else ():
                 merge(root.data, key, each)
     report.check()
@@ -136,6 +148,28 @@ class _Loader:
     folder: str
     known: ChainMap[str, str]
     report: Report
+    builds: dict[str, dict[str, Any]] = Factory(dict)  # the merged `build` of each service
+
+    def note_builds(self, document: Value) -> None:
+        """Remember each service's `build` in one document, since parsing discards its content."""
+        for name, service in document.entries("services").items():
+            build = {key: value.data for key, value in service.entries("build").items()}
+            if isinstance(service.get("build"), str):
+                build = {"context": service.get("build")}
+            if build and service.data["build"].replaces:
+                self.builds.pop(name, None)
+            self.builds.setdefault(name, {}).update(build)
+
+    def dockerfiles(self, services: Collection[str]) -> tuple[str, ...]:
+        """Return the paths of the Dockerfiles that these services are built from."""
+        paths = set()
+        for build in (self.builds[name] for name in services):
+            context = build.get("context", ".")
+            file = build.get("dockerfile", "Dockerfile")
+            is_path = isinstance(context, str) and isinstance(file, str)
+            if is_path and "dockerfile_inline" not in build:
+                paths.add(self.path(posixpath.join(context, file)))
+        return tuple(sorted(paths))
 
     def path(self, relative: str) -> str:
         return posixpath.normpath(posixpath.join(self.folder, relative))

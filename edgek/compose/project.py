@@ -39,6 +39,10 @@ class Project:
     built: frozenset[str] = frozenset()  # the services that have `build`
     variables: frozenset[str] = frozenset()  # those of the command's environment that it uses
     inputs: tuple[str, ...] = ()  # the files that were read for it
+    texts: dict[str, bytes] = field(factory=dict, repr=False)  # its Compose files and env files
+    dockerfiles: tuple[str, ...] = ()  # those that `build` names, which need not exist
+    options: dict[str, tuple[str, ...]] = field(factory=dict)  # by the flags of `edgek apply`
+    environment: dict[str, str] = field(factory=dict, repr=False)  # the values of `variables`
 
     def error(self, path: str, message: str, hint: str = "") -> FieldError:
         spot = self.place.find(path)

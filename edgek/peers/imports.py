@@ -19,6 +19,7 @@ from typing import Any
 
 from edgek.admission.batch import Batch
 from edgek.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
+from edgek.api import project_record
 from edgek.api.kinds.persistentvolume import NODE
 from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE
 from edgek.api.machinery.decode import admit
@@ -65,6 +66,8 @@ def _is_user_object(kind: Kind, doc: Document) -> bool:
         return False
     if kind.name == "Namespace":
         return meta["name"] not in ENSURED
+    if project_record.is_record(ObjectKey(kind.name, meta.get("namespace", ""), meta["name"])):
+        return False  # The project's next apply makes it again.
     record = kind.name == "ConfigMap" and meta.get("namespace") == RECORDS_NAMESPACE
     return not (record and meta["name"].startswith(RECORDS_PREFIX))
 

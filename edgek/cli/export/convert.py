@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from edgek.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
+from edgek.api import project_record
 from edgek.api.kinds import gateway, ingressclass, persistentvolume, storageclass
 from edgek.cli.export import autoscalers
 from edgek.cli.export.manifests import annotations_of, containers, labels_of, manifest_of, pod_of
@@ -122,7 +123,8 @@ def _is_made(doc: Doc, selecting: Collection[str], sets: Sequence[Doc]) -> bool:
             is_record = name.startswith(f"{RECORDS_NAMESPACE}/{RECORDS_PREFIX}")
             return is_record or meta["name"] == "kube-root-ca.crt"
         case "Secret":
-            return doc.get("type") == "kubernetes.io/service-account-token"
+            is_record = project_record.MARK in meta.get("annotations", ())
+            return is_record or doc.get("type") == "kubernetes.io/service-account-token"
         case "Service":
             return name == "default/kubernetes"
         case "Endpoints":

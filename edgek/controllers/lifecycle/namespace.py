@@ -15,6 +15,7 @@ from collections.abc import Iterator
 import attrs
 
 from edgek.admission.reserved import ENSURED
+from edgek.api import project_record
 from edgek.api.core import Event, Namespace, NamespaceStatus
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, ObjectKey, ObjectMeta, set_condition
@@ -81,7 +82,10 @@ def _terminate(namespace: Namespace, snapshot: Snapshot, now: float) -> Result:
         left = tuple(f for f in namespace.metadata.finalizers if f != FINALIZER)
         meta = attrs.evolve(namespace.metadata, finalizers=left)
         held = put_status(namespace, NamespaceStatus(phase="Terminating")) if left else ()
-        return Result((*held, *edit(namespace, attrs.evolve(namespace, metadata=meta))))
+        writes = [*held, *edit(namespace, attrs.evolve(namespace, metadata=meta))]
+        if record := snapshot.find(project_record.key_of(meta.name)):
+            writes.append(delete(record))  # It has the passwords of the namespace's project.
+        return Result(tuple(writes))
     wait_s = _stays_s(namespace, now)
     due = [obj for obj in inside if obj.metadata.deletion_timestamp is None and wait_s <= 0]
     if any(isinstance(obj, Pod) for obj in inside):

@@ -5,11 +5,14 @@ Only a rewind spares them: a restore from a snapshot, a backup or an archive, or
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 
+from edgek.api import project_record
 from edgek.api.kinds.persistentvolume import ONLY
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, PersistentVolumeClaim
+from edgek.cache.snapshot import Snapshot
 from edgek.classes import frozen
 from edgek.compose.host import SOURCE
 
@@ -27,12 +30,23 @@ class Scope:
     spared: Sequence[str] = ()  # those of them that stay as they are
 
 
-def pattern(claim: PersistentVolumeClaim) -> str:
+def pattern(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     """Return a regular expression for the names of the project's own files at the top of the
-    claim's directory, or "" if that directory is not the root of a project."""
+    claim's directory, or "" if that directory is not the root of a project.
+
+    The names come from the project's record, if an administrator made that."""
     marks = claim.metadata.annotations
     is_root = marks.get(SOURCE) == marks.get(ONLY, ".")
-    return USUAL_NAMES if is_root else ""
+    if not is_root:
+        return ""
+    record = project_record.read(snapshot.find(project_record.key_of(claim.key.namespace)))
+    if record is None or not record.by_administrator:
+        return USUAL_NAMES
+    recorded = "|".join(map(re.escape, (".git", *record.root_names)))
+    if record.folder == marks.get(FOLDER):
+        return recorded
+    # The project was read elsewhere, as from git, so the record may lack this folder's `.env`.
+    return f"{recorded}|{USUAL_NAMES}"
 
 
 def rewound(parts: Sequence[str], own: Sequence[str], written: set[PurePosixPath]) -> Scope:

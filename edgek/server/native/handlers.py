@@ -18,7 +18,7 @@ from edgek import released_texts
 from edgek.admission import gate
 from edgek.admission.batch import Batch
 from edgek.admission.request import NamespaceNotFound, field_errors
-from edgek.api import codec
+from edgek.api import codec, project_record
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.files.documents import ERRORS_MAX
 from edgek.api.machinery.decode import tidy
@@ -90,19 +90,41 @@ async def _apply(context: Context, request: Request) -> Reply:
         if planned is None:
             raise
         return Reply.json({**of_error(error), "lacks": await lacks_of_valid(context, planned)}, 422)
-    headers = warning_headers(batch.warnings)
     if dry:
         previews = [_previewed(context, item) for item in items]
         extra = {} if planned is None else await plan(context, previews)
-        return Reply.json({"items": previews, **extra}, 200, headers)
+        return Reply.json({"items": previews, **extra}, 200, warning_headers(batch.warnings))
     ordered = sorted(range(len(items)), key=lambda n: items[n].key.kind != "Namespace")
     writes: list[Write] = [Apply(items[n].key, items[n].doc) for n in ordered]
+    warnings = list(batch.warnings)
+    if "projectFiles" in body:
+        await insight.caught_up(context)
+        writes += _record_writes(context, request, body["projectFiles"], items, warnings)
     written = await gate.commit(context.store, context.cache, writes) if writes else []
     await all_addressed(context, [item.key for item in items if item.key.kind == "Service"])
     outcomes: list[dict[str, Any]] = [{}] * len(items)
-    for n, done in zip(ordered, written, strict=True):
+    for n, done in zip(ordered, written[: len(ordered)], strict=True):
         outcomes[n] = _outcome(items[n], done)
-    return Reply.json({"items": outcomes}, 200, headers)
+    return Reply.json({"items": outcomes}, 200, warning_headers(tuple(warnings)))
+
+
+def _record_writes(
+    context: Context, request: Request, stated: Any, items: list[_Item], warnings: list[str]
+) -> list[Write]:
+    """Return the writes that record the own files of the applied projects. Raises BadRequest."""
+    from edgek.admission.project_records import Recorder
+
+    if not isinstance(stated, list):
+        raise BadRequest("read projectFiles: expected a list")
+    try:
+        records = [project_record.decode(data) for data in stated]
+    except ValueError as error:
+        raise BadRequest(f"read projectFiles: {error}") from None
+    # An overlay may have moved a project's objects to another namespace.
+    namespaces = {item.key.namespace for item in items} - {""}
+    snapshot, author = context.cache.snapshot, request.user.name
+    recorder = Recorder(snapshot, context.config, author, warnings.append, context.rights)
+    return recorder.writes(record for record in records if record.project in namespaces)
 
 
 def _authorize_all(context: Context, documents: list[Any], *, reveals: bool) -> None:

@@ -82,7 +82,7 @@ class FolderRestore:
         if claim is None or volume.is_folder() or not folders.left_by(volume, snapshot):
             return new
         present = await self._volumes.data_of(volume)
-        pattern = project_files.pattern(claim)
+        pattern = project_files.pattern(claim, snapshot)
         scope = project_files.rewound(
             folders.rewound_parts(volume, claim, snapshot),
             await self._find(pattern, present) if pattern else [],
@@ -275,7 +275,7 @@ class FolderRestore:
         snapshot = self._context.snapshot
         claim = claims.claim_named_by(volume, snapshot)
         # If the claim was deleted meanwhile, any folder may be the root of a project.
-        pattern = project_files.pattern(claim) if claim else project_files.USUAL_NAMES
+        pattern = project_files.pattern(claim, snapshot) if claim else project_files.USUAL_NAMES
         if not pattern:
             return Scope(parts)
         with _advising_grant(volume, path):

@@ -1,0 +1,120 @@
+"""Who may write and read the record of a project's files, and what a rewind makes of it."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+from attrs import evolve
+
+from edgek.api import levels, project_record
+from edgek.api.codec import structure_lenient
+from edgek.api.meta import ObjectKey
+from edgek.controllers.lifecycle import namespace
+from edgek.controllers.storage import project_files
+from edgek.peers import imports
+from edgek.server.native.insight import caught_up
+from edgek.store.api import Apply, Delete
+from tests.shell.server.test_roles import NATIVE, SIZE, binding, cluster, doc, path, pod
+
+SAMPLE = json.loads((Path(__file__).parents[3] / "fixtures/project-files/v1.json").read_text())
+RECORD = project_record.read(structure_lenient(SAMPLE))
+KEY = project_record.key_of("shop")
+MARKS = {"edgek.dev/folder": "/srv/shop", "edgek.dev/compose-source": "."}
+CLAIM = doc("PersistentVolumeClaim", "folder", meta={"annotations": MARKS}, spec=SIZE)
+
+
+async def apply(it, user, **changes):
+    stated = project_record.encode(evolve(RECORD, **changes))
+    body = {"items": [doc("ConfigMap")], "projectFiles": [stated]}
+    answer = await it.ask(user, "POST", f"{NATIVE}/apply", body)
+    await caught_up(it.context())
+    return answer.status
+
+
+def stored(it):
+    return project_record.read(it.world.cache.snapshot.find(KEY))
+
+
+def spared(it):
+    pattern = project_files.pattern(structure_lenient(CLAIM), it.world.cache.snapshot)
+    names = (".git", "app.env", "a+b.yml", "rows.db")
+    return {name for name in names if re.fullmatch(pattern, name)}
+
+
+def test_the_first_format_is_read_and_written():
+    assert RECORD.files[".env"] == b"TAG=1\r\n"
+    assert (RECORD.author, RECORD.variables) == ("ada", {"SITE": "north"})
+    assert project_record.document(RECORD) == SAMPLE
+    assert project_record.read(structure_lenient(SAMPLE | {"data": {"record": "e30="}})) is None
+
+
+async def test_a_rewind_follows_only_an_administrators_record():
+    async with cluster() as it:
+        assert spared(it) == {".git", "app.env"}
+        await apply(it, "ed", root_names=("rows.db",))
+        assert (stored(it).author, stored(it).by_administrator) == ("ed", False)
+        assert spared(it) == {".git", "app.env"}
+        await apply(it, "", root_names=("a+b.yml",), folder="")
+        assert spared(it) == {".git", "app.env", "a+b.yml"}
+        await apply(it, "", root_names=("a+b.yml",))
+        assert spared(it) == {".git", "a+b.yml"}
+        await it.world.store.commit([Apply(structure_lenient(CLAIM).key, CLAIM)])
+        assert await apply(it, "ed", root_names=("rows.db",)) == 200
+        assert spared(it) == {".git", "a+b.yml"}
+
+
+async def test_the_same_files_are_written_again_only_for_the_first_administrator():
+    async with cluster() as it:
+        await apply(it, "ed")
+        await apply(it, "")
+        assert stored(it).by_administrator
+        before = it.world.store.revision()
+        await apply(it, "")
+        await apply(it, "ed")
+        await apply(it, "ed", project="bank")
+        assert it.world.store.revision() == before
+
+
+async def test_an_editor_of_kube_system_neither_reads_nor_writes_a_record():
+    async with cluster() as it:
+        await it.put(binding("ed", "edit", "kube-system"))
+        assert (await it.create("ed", SAMPLE)).status == 403
+        assert (await it.create("", SAMPLE)).status == 403
+        await apply(it, "ed")
+        for method in ("GET", "DELETE"):
+            assert await it.code("ed", method, path(SAMPLE)) == 403
+        assert await it.code("ed", "PUT", path(SAMPLE), SAMPLE) == 403
+        assert (await it.ask("ed", "GET", path(SAMPLE, named=False))).json()["items"] == []
+        volumes = [{"name": "v", "secret": {"secretName": KEY.name}}]
+        await it.refuses("ed", pod("p", "kube-system", volumes=volumes), "record of a project")
+
+
+@pytest.mark.parametrize("name", ["../x", "/etc/x", ""])
+async def test_a_path_outside_the_folder_refuses_the_whole_apply(name):
+    async with cluster() as it:
+        before = it.world.store.revision()
+        assert await apply(it, "", files={name: b""}) == 400
+        assert it.world.store.revision() == before
+
+
+async def test_nothing_is_recorded_beside_an_older_member():
+    async with cluster() as it:
+        for level in (4, 5):
+            member = doc("Member", "b", meta={"annotations": {levels.ANNOTATION: str(level)}})
+            await it.world.store.commit([Apply(ObjectKey("Member", "", "b"), member)])
+            assert await apply(it, "") == 200
+            assert (stored(it) is not None) == (level == 5)
+
+
+async def test_a_record_is_not_imported_and_ends_with_its_namespace():
+    async with cluster() as it:
+        store, key = it.world.store, ObjectKey("Namespace", "", "empty")
+        await it.put(doc("Namespace", "empty", meta={"finalizers": ["kubernetes"]}))
+        secret = project_record.document(evolve(RECORD, project="empty"))
+        record_key = project_record.key_of("empty")
+        await store.commit([Apply(record_key, secret), Delete(key)])
+        assert store.get(record_key) not in imports.user_objects(store)
+        await caught_up(it.context())
+        await store.commit(namespace.reconcile(it.world.cache.snapshot, key, 0).writes)
+        assert store.get(record_key) is None
