@@ -23,6 +23,7 @@ class Inputs:
     texts: dict[str, bytes] = Factory(dict)  # the Compose files and env files, as they were read
 
     def read(self, file: str, at: Value | None, *, required: bool = True) -> bytes:
+        """Return a file's bytes and list the file, or report at `at` why it cannot be read."""
         at = at or Value(None, FileSpot((1, 1), file))
         try:
             data = self.tree.read(file) if required or self.tree.names(file) is None else None
@@ -37,6 +38,7 @@ class Inputs:
         return data or b""
 
     def text(self, file: str, at: Value | None = None, *, required: bool = True) -> str:
+        """Read and decode a Compose file or an env file, and keep its bytes for the record."""
         errors: list[FieldError] = []
         data = self.read(file, at, required=required)
         if file in self.paths:

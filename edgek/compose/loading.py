@@ -34,6 +34,24 @@ class Outline(NamedTuple):
     awaits: Sequence[str] = ()  # the services that must have ended before it starts
 
 
+class _Merged(NamedTuple):
+    loader: _Loader
+    root: Value
+    name: str  # of the project
+
+
+class _Document(NamedTuple):
+    parser: Parser
+    data: Any
+    place: Place
+
+
+class _Reference(NamedTuple):
+    section: str
+    name: str
+    at: Value
+
+
 def load(
     files: Sequence[str],
     tree: Tree,
@@ -52,18 +70,19 @@ def load(
 
     If a `folder` was named, COMPOSE_FILE replaces `files`. Without `selects`, no variable chooses
     files. `on_definition` is as in `Inputs`."""
-    given, inputs = _Variables(variables), Inputs(tree, Report(), on_definition)
+    given = _Variables(variables)
+    inputs = Inputs(tree, Report(), on_definition)
     choose = select if selects else select_as_before
     chosen = choose(Request(files, env_files, folder), inputs, given)
     loader, root, name = _merged(chosen, inputs, name, default_name)
-    report, services = loader.report, root.entries("services")
+    report = loader.report
+    services = root.entries("services")
     built = frozenset(key for key, at in services.items() if at.get("build") is keys.BUILD)
     profiles = profiles or re.split("[, ]+", loader.known.get("COMPOSE_PROFILES", ""))
     loader.complete(root, {*profiles}, {*without})
     _check_text(root, report)
     report.check()
     once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
-    doc, place, warnings = root.plain(), root.place(), tuple(once.values())
     options = {
         "filename": tuple(chosen.files),
         "env-file": tuple(env_files),
@@ -71,16 +90,16 @@ def load(
         "without": tuple(sorted(without)),
     }
     return Project(
-        name,
-        loader.folder,
-        chosen.files[0],
-        doc,
-        place,
-        warnings,
-        report.passwords,
-        built,
-        given.used,
-        tuple(inputs.paths),
+        name=name,
+        folder=loader.folder,
+        file=chosen.files[0],
+        doc=root.plain(),
+        place=root.place(),
+        warnings=tuple(once.values()),
+        passwords=report.passwords,
+        built=built,
+        variables=given.used,
+        inputs=tuple(inputs.paths),
         texts=inputs.texts,
         dockerfiles=loader.dockerfiles(built),
         options=options,
@@ -112,14 +131,15 @@ class _Variables(dict[str, str]):
     used = frozenset[str]()
 
     def __getitem__(self, name: str) -> str:
+        """Return a variable's value, and note that the project uses the variable."""
         self.used |= {name} & self.keys()
         return super().__getitem__(name)
 
 
-def _merged(
-    chosen: Selection, inputs: Inputs, name: str, default_name: str
-) -> tuple[_Loader, Value, str]:
-    files, known, report = chosen.files, chosen.known, inputs.report
+def _merged(chosen: Selection, inputs: Inputs, name: str, default_name: str) -> _Merged:
+    """Parse and merge the chosen Compose files, and name the project. Raises Invalid."""
+    files, known = chosen.files, chosen.known
+    report = inputs.report
     folder = posixpath.dirname(files[0])
     loader = _Loader(inputs, folder, known, report)
     root = Value({}, FileSpot((1, 1), files[0]))
@@ -129,7 +149,8 @@ def _merged(
     name = name or known.get("COMPOSE_PROJECT_NAME", "")
     name = name or substitute(str(written[-1]) if written else "", known, root, Report())
     name = name or default_name or posixpath.basename(posixpath.abspath(folder))
-    name = known["COMPOSE_PROJECT_NAME"] = re.sub("[^a-z0-9_-]", "", name.lower()).lstrip("_-")
+    name = re.sub("[^a-z0-9_-]", "", name.lower()).lstrip("_-")
+    known["COMPOSE_PROJECT_NAME"] = name
     for parser, doc, place in parsed:
         substituted = parser.value(doc, place, place.spot)
         loader.note_builds(substituted)
@@ -139,7 +160,7 @@ def _merged(
     report.check()
     if not name:
         report.refuse(root, "the project's name has no letter from a to z", "write `name: shop`")
-    return loader, root, name
+    return _Merged(loader, root, name)
 
 
 @frozen
@@ -172,21 +193,54 @@ class _Loader:
         return tuple(sorted(paths))
 
     def path(self, relative: str) -> str:
+        """Return the path of a file that is named relative to the project's folder."""
         return posixpath.normpath(posixpath.join(self.folder, relative))
 
-    def documents(self, file: str, at: Value | None) -> list[tuple[Parser, Any, Place]]:
+    def documents(self, file: str, at: Value | None) -> list[_Document]:
+        """Read the YAML documents of one Compose file. Errors go to the report."""
         errors: list[FieldError] = []
         tags: dict[Spot, str] = {}
         try:
             found = list(yamltext.read(self.inputs.definition(file, at), errors, tags=tags))
         except TextError as error:
-            found, errors = [], [*errors, error.error]
+            found = []
+            errors.append(error.error)
         self.report.errors += [evolve(error, file=file) for error in errors]
-        return [(Parser(file, tags, self.known, self.report), *each) for each in found]
+        return [_Document(Parser(file, tags, self.known, self.report), *each) for each in found]
 
     def complete(self, root: Value, profiles: set[str], without: set[str]) -> None:
         """Keeps the active services and what they use, and fills in what they leave out."""
-        defined, services = root.entries("services"), {}
+        defined = root.entries("services")
+        services = self._active_services(root, profiles, without)
+        sections = {section: root.entries(section) for section in _SECTIONS}
+        sections["networks"].setdefault("default", root.made({}))
+        root.data |= {key: root.made({}) for key in (*_SECTIONS, "services")}
+        root.data["services"].data = services
+        drop_unused(root, self.report)
+        self.report.check()
+        if not services:
+            hint = "choose a profile with COMPOSE_PROFILES" if defined else "add `services`"
+            if defined.keys() & without:
+                hint = "all are left out, so skip this project"
+            self.report.refuse(root, "the project has no active service", hint)
+        for name, service in services.items():
+            self._complete_service(name, service)
+            self._complete_dependencies(service, services, defined, without)
+            for section, key, at in _references(service):
+                found = sections[section].get(key)
+                if found is None or not isinstance(found.data, dict):
+                    hint = did_you_mean(key, sections[section]) or f"add it to the top `{section}`"
+                    self.report.refuse(at, f"the {section[:-1]} {key[:80]!r} is not defined", hint)
+                elif key not in root.entries(section):
+                    root.data[section].data[key] = self._complete_resource(section, found)
+        self._refuse_circles(services)
+
+    def _active_services(
+        self, root: Value, profiles: set[str], without: set[str]
+    ) -> dict[str, Value]:
+        """Return the services that are to run, and add the disabled ones to `without`."""
+        defined = root.entries("services")
+        services = {}
         for name in sorted(without - defined.keys()):
             hint = did_you_mean(name, defined)
             self.report.warn(root, f"there is no service {name[:80]!r} to leave out", hint)
@@ -197,34 +251,20 @@ class _Loader:
             if not wanted or "*" in profiles or wanted & profiles:
                 services[name] = service
                 if service.get("image") in (None, "") and service.get("build") is keys.BUILD:
-                    image = f"{self.known['COMPOSE_PROJECT_NAME']}-{name}".lower()  # as in Docker
-                    service.data |= service.made({"image": image, "pull_policy": "never"}).data
-                    hint = (
-                        f"nothing is built; run `docker compose build && edgek image push {image}`"
-                    )
-                    service.data["build"].data = keys.Unused(hint)
+                    self._use_built_image(name, service)
             elif DISABLED in wanted:
                 without.add(name)
-        sections = {section: root.entries(section) for section in _SECTIONS}
-        sections["networks"].setdefault("default", root.made({}))
-        root.data |= {key: root.made({}) for key in (*_SECTIONS, "services")}
-        root.data["services"].data = services
-        drop_unused(root, self.report)
-        self.report.check()
-        if not services:
-            hint = "choose a profile with COMPOSE_PROFILES" if defined else "add `services`"
-            hint = "all are left out, so skip this project" if defined.keys() & without else hint
-            self.report.refuse(root, "the project has no active service", hint)
-        for name, service in services.items():
-            self._service(name, service)
-            self._dependencies(service, services, defined, without)
-            for section, key, at in _references(service):
-                found = sections[section].get(key)
-                if found is None or not isinstance(found.data, dict):
-                    hint = did_you_mean(key, sections[section]) or f"add it to the top `{section}`"
-                    self.report.refuse(at, f"the {section[:-1]} {key[:80]!r} is not defined", hint)
-                elif key not in root.entries(section):
-                    root.data[section].data[key] = self._resource(section, found)
+        return services
+
+    def _use_built_image(self, name: str, service: Value) -> None:
+        """Give a service without `image` the name of the image that Docker builds for it."""
+        image = f"{self.known['COMPOSE_PROJECT_NAME']}-{name}".lower()
+        service.data |= service.made({"image": image, "pull_policy": "never"}).data
+        hint = f"nothing is built; run `docker compose build && edgek image push {image}`"
+        service.data["build"].data = keys.Unused(hint)
+
+    def _refuse_circles(self, services: dict[str, Value]) -> None:
+        """Report an error if services depend on each other in a circle."""
         try:
             TopologicalSorter({n: s.entries("depends_on") for n, s in services.items()}).prepare()
         except CycleError as error:
@@ -232,7 +272,8 @@ class _Loader:
             at = services[circle[0]].entries("depends_on")[circle[1]]
             self.report.refuse(at, f"a circle: {' -> '.join(circle)}", "remove one dependency")
 
-    def _service(self, name: str, service: Value) -> None:
+    def _complete_service(self, name: str, service: Value) -> None:
+        """Check one service, fill in its defaults, and drop repeated entries of its lists."""
         if not re.fullmatch(r"[\w.-]+", name, re.ASCII):
             self.report.refuse(service, "expected a name of letters, digits, '.', '_' and '-'")
         if not service.get("image"):
@@ -241,7 +282,7 @@ class _Loader:
             self.report.refuse(service.data["networks"], "excludes network_mode", "remove one")
         elif not service.get("network_mode") and not service.get("networks"):
             service.data["networks"] = service.made({"default": {}})
-        self._environment(service)
+        self._complete_environment(service)
         for mount in service.items("volumes"):
             if mount.get("type") == "bind":
                 mount.data["source"] = mount.made(self._host_path(mount.get("source", ""), mount))
@@ -254,12 +295,14 @@ class _Loader:
                 same = {v.get("target") if key in _TARGETS else _identity(v): v for v in each.data}
                 each.data = list(same.values())
 
-    def _environment(self, service: Value) -> None:
+    def _complete_environment(self, service: Value) -> None:
+        """Merge a service's env files and inherited variables into its `environment`."""
         given = service.entries("environment")
         for name, each in given.items():
             each.data = self.known.get(name) if each.data is None else each.data
         own = {name: each.data for name, each in given.items() if each.data is not None}
-        known, read = ChainMap(*self.known.maps, own, {}), dict[str, Value]()
+        known = ChainMap(*self.known.maps, own, {})
+        read: dict[str, Value] = {}
         for each in service.items("env_file"):
             file = self.path(self._host_path(each.get("path", ""), each))
             text = self.inputs.text(file, each, required=each.get("required", True))
@@ -272,6 +315,7 @@ class _Loader:
             at.data = {name: v for name, v in (read | given).items() if name and v.data is not None}
 
     def _host_path(self, path: str, at: Value) -> str:
+        """Normalize a path on the host: expand `~`, and begin a relative one with a dot."""
         if path.startswith("~"):
             if not self.known.get("HOME") or path.partition("/")[0] != "~":
                 self.report.refuse(at, "the home folder is not known here", "write the whole path")
@@ -281,15 +325,19 @@ class _Loader:
         path = re.sub("^//", "/", posixpath.normpath(path.replace("\0", "")))
         return path if path.partition("/")[0] in ("", ".", "..") else f"./{path}"
 
-    def _dependencies(
+    def _complete_dependencies(
         self, service: Value, active: dict[str, Value], defined: dict[str, Value], without: set[str]
     ) -> None:
+        """Add the implied entries to `depends_on`, and drop or refuse inactive services."""
         needed = service.entries("depends_on")
         implied = [(v.data, v) for v in service.items("links")]
         for at in (service.data[key] for key in ("network_mode", "pid") if key in service.data):
-            implied += [(at.data[8:], at)] if at.data.startswith("service:") else []
-            if at.data.startswith("service:") and at.data[8:] in without & defined.keys():
-                message = f"it cannot run without the service {at.data[8:88]!r}, which is left out"
+            if not at.data.startswith("service:"):
+                continue
+            other = at.data.removeprefix("service:")
+            implied.append((other, at))
+            if other in without & defined.keys():
+                message = f"it cannot run without the service {other[:80]!r}, which is left out"
                 self.report.refuse(at, message, "leave out both, or neither")
         for text, at in implied:
             started = at.made({"condition": "service_started", "required": True})
@@ -305,48 +353,62 @@ class _Loader:
         if needed:
             service.data.setdefault("depends_on", service.made({})).data = needed
 
-    def _resource(self, section: str, found: Value) -> Value:
-        drop_unused(found, self.report)
-        if isinstance(name := found.get("external"), str):
-            found.data |= found.data["external"].made({"external": True, "name": name}).data
-        if section in ("volumes", "networks") or found.get("external"):
-            return found
-        data, given = b"", [key for key in ("file", "environment", "content") if key in found.data]
-        at = found.data[given[0]] if given else found
+    def _complete_resource(self, section: str, resource: Value) -> Value:
+        """Complete a volume, network, secret or config. The last two get their `data`."""
+        drop_unused(resource, self.report)
+        name = resource.get("external")
+        if isinstance(name, str):
+            resource.data |= resource.data["external"].made({"external": True, "name": name}).data
+        if section in ("volumes", "networks") or resource.get("external"):
+            return resource
+        data = b""
+        given = [key for key in ("file", "environment", "content") if key in resource.data]
+        at = resource.data[given[0]] if given else resource
         if len(given) != 1:
             self.report.refuse(at, "expected exactly one of file, environment and content")
         elif given == ["file"]:
-            data = self.inputs.read(file := self.path(self._host_path(at.data, at)), at)
+            file = self.path(self._host_path(at.data, at))
+            data = self.inputs.read(file, at)
             if data and self.inputs.tree.executable(file):
-                found.data["executable"] = at.made(True)
-        elif (text := at.data if given == ["content"] else self.known.get(at.data)) is None:
+                resource.data["executable"] = at.made(True)
+        elif given == ["environment"] and at.data not in self.known:
             self.report.refuse(at, f"the variable {at.data[:80]} is not set", "set it in .env")
         else:
+            text = at.data if given == ["content"] else self.known[at.data]
             data = text.encode(errors="surrogateescape")
-        found.data["data"] = at.made(data)
-        return found
+        resource.data["data"] = at.made(data)
+        return resource
 
 
 def _check_text(value: Value, report: Report) -> None:
-    """Python gives the stray bytes of a process's environment as surrogates."""
+    """Refuse every string in a value that is not UTF-8 text.
+
+    Python gives the stray bytes of a process's environment as surrogates."""
     data = value.data
     if isinstance(data, str) and re.search("[\ud800-\udfff]", data):
         report.refuse(value, "a variable is not UTF-8 text", "set it again, or use a secret")
-    for each in data.values() if isinstance(data, dict) else data if isinstance(data, list) else ():
-        _check_text(each, report)
+    if isinstance(data, dict | list):
+        children = data.values() if isinstance(data, dict) else data
+        for child in children:
+            _check_text(child, report)
 
 
 def _identity(value: Value) -> Any:
-    """Of two entries of a list that have the same identity, the later one counts."""
+    """Return what identifies an entry of a list, such as a port.
+
+    Of two entries of a list that have the same identity, the later one counts."""
     if not isinstance(value.data, dict):
         return value.data
     return value.get("host_ip") or "0.0.0.0", *map(value.get, ("published", "target", "protocol"))
 
 
-def _references(service: Value) -> list[tuple[str, str, Value]]:
-    found = [("networks", name, at) for name, at in service.entries("networks").items()]
+def _references(service: Value) -> list[_Reference]:
+    """Return the networks, named volumes, secrets and configs that a service uses."""
+    references = [
+        _Reference("networks", name, at) for name, at in service.entries("networks").items()
+    ]
     for section in ("volumes", "secrets", "configs"):
-        for each in service.items(section):
-            if section != "volumes" or (each.get("type") == "volume" and each.get("source")):
-                found.append((section, each.get("source"), each))
-    return found
+        for entry in service.items(section):
+            if section != "volumes" or (entry.get("type") == "volume" and entry.get("source")):
+                references.append(_Reference(section, entry.get("source"), entry))
+    return references

@@ -14,17 +14,20 @@ class Tree(Protocol):
     """Files by the paths that errors show. A path that may not be read raises OSError."""
 
     def read(self, path: str) -> bytes | None:
-        """Returns None if there is no such file."""
+        """Return a file's bytes, or None if there is no such file."""
 
     def names(self, path: str) -> list[str] | None:
         """Returns the entries of a folder, or None if it is not one."""
 
-    def executable(self, path: str) -> bool: ...
+    def executable(self, path: str) -> bool:
+        """Return whether the file's owner may execute it."""
 
 
 @frozen
 class Project:
-    """`doc` has the active services in Compose's long forms, with the keys and types of `keys.py`.
+    """A Compose project whose files are read and merged.
+
+    `doc` has the active services in Compose's long forms, with the keys and types of `keys.py`.
 
     Variables are substituted. A service's `env_file` lists the names in its `environment` that came
     from files, and a secret or config that is not external has its bytes in `data`."""
@@ -45,8 +48,10 @@ class Project:
     environment: dict[str, str] = field(factory=dict, repr=False)  # the values of `variables`
 
     def error(self, path: str, message: str, hint: str = "") -> FieldError:
+        """Return an error about a key of `doc`, with the key's file, line and column."""
         spot = self.place.find(path)
         return FieldError(path, message, hint, getattr(spot, "file", self.file), *spot)
 
     def path(self, relative: str) -> str:
+        """Return the path of a file that is named relative to the project's folder."""
         return posixpath.normpath(posixpath.join(self.folder, relative))

@@ -80,6 +80,7 @@ def files_for(request: Request, tree: Tree, variables: Mapping[str, str]) -> lis
 
 def _known(variables: dict[str, str]) -> ChainMap[str, str]:
     # Without a shell's PWD, the common ${PWD}/data would mount the host's /data.
+    """Return the layers of variables: edgek's own, the environment's, and the env files'."""
     return ChainMap({}, variables, {"PWD": "."})
 
 
@@ -91,19 +92,23 @@ class _Selector:
     entries: dict[str, Value] = Factory(dict)  # of the env files
 
     def path(self, relative: str) -> str:
+        """Return the path of a file that is named relative to the project's folder."""
         folder = self.request.folder or posixpath.dirname(self.request.files[0])
         return posixpath.normpath(posixpath.join(folder, relative))
 
     def place(self, name: str) -> Value:
+        """Return where a variable is set: a line of an env file, or the environment."""
         if name in self.entries and name not in self.known.maps[1]:
             return Value(None, self.entries[name].spot, name)
         return Value(None, FileSpot((1, 1), "<environment>"), name)
 
     def read(self, file: str, *, required: bool) -> None:
+        """Read one env file, and add its variables to the known ones."""
         text = self.inputs.definition(file, required=required)
         self.entries.update(read_env(text, file, self.known, self.inputs.report))
 
     def _named_env_files(self) -> Sequence[str]:
+        """Return the env files that --env-file or else COMPOSE_ENV_FILES names."""
         given = self.known.maps[1]
         if self.request.env_files or _ENV_FILES not in given:
             return self.request.env_files
@@ -111,6 +116,7 @@ class _Selector:
         return [posixpath.normpath(posixpath.join(self.request.folder, name)) for name in names]
 
     def _uses_dotenv(self) -> bool:
+        """Return whether `.env` is read. Raises Invalid for a bad COMPOSE_DISABLE_ENV_FILE."""
         if self._named_env_files():
             return False
         value = self.known.get(_DISABLE, "false")
@@ -120,6 +126,7 @@ class _Selector:
         return value in _FALSE
 
     def read_env_files(self) -> None:
+        """Read the named env files or else `.env`, and warn of settings without effect."""
         report = self.inputs.report
         for file in self._named_env_files():
             self.read(file, required=True)
@@ -135,7 +142,9 @@ class _Selector:
             report.warn(self.place(_ORPHANS), "has no effect", "use --prune")
 
     def choose(self) -> Selection:
-        report, at = self.inputs.report, self.place(FILE)
+        """Choose the Compose files, by COMPOSE_FILE if a folder was named. Raises Invalid."""
+        report = self.inputs.report
+        at = self.place(FILE)
         if FILE not in self.known:
             if not self.request.files:
                 report.refuse(at, f"is not set, and {self.path('.')} has no compose.yaml")
@@ -145,24 +154,28 @@ class _Selector:
         names = self.known[FILE].split(separator)
         files = [self.path(name) for name in names]
         if not self.request.folder:
-            if _absolute(files) != _absolute(self.request.files):
+            if _absolute_paths(files) != _absolute_paths(self.request.files):
                 report.warn(at, "is not used, because a file is named", _name_the_folder(names))
             return Selection(self.request.files, self.known)
         if not all(names):
             report.refuse(at, f"expected names of files with {separator!r} between them")
             report.check()
         beside = posixpath.join(posixpath.dirname(files[0]), ".env")
-        if _absolute([beside]) != _absolute([self.path(".env")]) and self._uses_dotenv():
+        if (
+            _absolute_paths([beside]) != _absolute_paths([self.path(".env")])
+            and self._uses_dotenv()
+        ):
             self.known.maps.append({})  # The variables that are already known win.
             self.read(beside, required=False)
         return Selection(files, self.known, at)
 
 
-def _absolute(files: Sequence[str]) -> list[str]:
+def _absolute_paths(files: Sequence[str]) -> list[str]:
     return [posixpath.abspath(file) for file in files]
 
 
 def _name_the_folder(names: Sequence[str]) -> str:
+    """Return the hint for a COMPOSE_FILE that is ignored because a file was named."""
     hint = "name the project's folder instead"
     if files_in([posixpath.normpath(name) for name in names]):
         return hint

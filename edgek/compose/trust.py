@@ -24,16 +24,20 @@ LINKS_MAX = 40  # in one path, as in Linux
 
 
 def is_within(path: str, tops: Iterable[str]) -> bool:
+    """Return whether a path is one of `tops` or lies below one."""
     return any(map(Path(path).is_relative_to, tops))
 
 
 def resolve_trusted(path: str, writable: Collection[str]) -> str:
     """Make a path absolute, and follow only the links that lie outside the `writable` folders."""
-    done, rest, links = "/", list(Path(path).absolute().parts), 0
+    done = "/"
+    rest = list(Path(path).absolute().parts)
+    links = 0
     while rest:
         step = os.path.normpath(os.path.join(done, rest.pop(0)))
         if links < LINKS_MAX and os.path.islink(step) and not is_within(done, writable):
-            rest, links = [*Path(os.readlink(step)).parts, *rest], links + 1
+            rest = [*Path(os.readlink(step)).parts, *rest]
+            links += 1
         else:
             done = step
     return done
@@ -52,9 +56,11 @@ class Guard:
     was_asked: bool = False
 
     def resolve(self, path: str) -> str:
+        """Make a path absolute, and follow only the links that no pod can have made."""
         return resolve_trusted(path, self.writable)
 
     def note_definition(self, file: str) -> None:
+        """Remember a file that defines the project, such as a Compose file or `.env`."""
         self.definitions.add(self.resolve(file))
 
     def exposed_by(self, writable: Iterable[str]) -> list[str]:
@@ -63,9 +69,11 @@ class Guard:
         return sorted({top for top in writable if any(is_within(path, [top]) for path in own)})
 
     def is_exposed(self) -> bool:
+        """Return whether a pod can write the folder or a file that defines the project."""
         return bool(self.exposed_by(self.writable))
 
     def require(self, wanted: Collection[Need], *, always: bool = False) -> None:
+        """Note the needs. Ask for the new ones if the project is exposed, or with `always`."""
         self.needed.update(wanted)
         new = sorted({*wanted} - self.agreed)
         if new and (always or self.is_exposed()):
@@ -74,13 +82,15 @@ class Guard:
             self.agreed.update(new)
 
     def allow_mounts(self, mounts: Iterable[Mount]) -> None:
+        """Count these mounts, and read-only mounts of the same paths, as agreed."""
         for mount in mounts:
             path = mount.path if _is_device(mount.path) else self.resolve(mount.path)
             self.agreed |= {Mount(path, mount.is_writable).need(), Mount(path, False).need()}
 
     def check_read(self, path: str) -> str:
         """Ask for a file that is not the project's own. Return its path without links."""
-        real, escapes = os.path.realpath(path), self._escapes(path)
+        real = os.path.realpath(path)
+        escapes = self._escapes(path)
         if escapes or not is_within(real, [self.folder]):
             self.require([Need(needs.READ, real)], always=escapes)
         return real
@@ -111,6 +121,7 @@ class Guard:
 
 
 def _is_device(path: str) -> bool:
+    """Return whether a path is in /dev, and stays there when its links are followed."""
     return path.startswith("/dev/") and is_within(os.path.realpath(path), ["/dev"])
 
 
@@ -120,6 +131,7 @@ def _real(path: str) -> str:
 
 
 def _binds(project: Project) -> Iterable[Mount]:
+    """Yield the bind mounts of all the project's services."""
     for service in project.doc["services"].values():
         for mount in service.get("volumes", ()):
             if mount["type"] == "bind":

@@ -30,9 +30,13 @@ _ESCAPES = dict(zip('abfnrtv"\\$', [*'\a\b\f\n\r\t\v"\\', "$$"], strict=True))
 def substitute(
     text: str, known: Mapping[str, str], at: Value, report: Report, depth: int = 0
 ) -> str:
-    out, done = [], 0
+    """Return the text with `$NAME` and `${NAME...}` replaced. Problems are reported at `at`."""
+    out = []
+    done = 0
     while use := _USE.search(text, done):
-        dollar, name, operator = use[1], use[2] or use[3], use[4] or ""
+        dollar = use[1]
+        name = use[2] or use[3]
+        operator = use[4] or ""
         end = _closing(text, use.end()) if operator else use.end()
         if not (dollar or name) or end < 0 or depth > DEPTH_MAX:
             hint = "write ${NAME} or ${NAME:-default}, and $$ for a dollar sign"
@@ -40,7 +44,8 @@ def substitute(
             return text
         value = dollar or known.get(name)
         is_set = bool(value) if ":" in operator else value is not None
-        if operator and is_set == ("+" in operator):
+        uses_argument = is_set if "+" in operator else not is_set
+        if operator and uses_argument:
             value = substitute(text[use.end() : end - 1], known, at, report, depth + 1)
             if "?" in operator:
                 hint = value[:200] or "set it in .env"
@@ -57,9 +62,14 @@ def substitute(
 
 def _closing(text: str, start: int) -> int:
     """Returns the end of the matching brace, or else of the last one, or else -1."""
-    depth, end = 1, -1
+    depth = 1
+    end = -1
     for brace in _BRACE.finditer(text, start):
-        depth, end = (depth + 1, end) if brace[0] == "{" else (depth - 1, brace.end())
+        if brace[0] == "{":
+            depth += 1
+        else:
+            depth -= 1
+            end = brace.end()
         if not depth:
             break
     return end
@@ -68,10 +78,16 @@ def _closing(text: str, start: int) -> int:
 def read_env(
     text: str, file: str, known: ChainMap[str, str], report: Report, *, raw: bool = False
 ) -> dict[str, Value]:
-    """Returns the entries, and also puts each into the last map of `known` for those after it."""
-    text, found, line, done = re.sub("\r\n?", "\n", text), {}, 1, 0
+    """Parse an env file and return its entries.
+
+    Each entry also goes into the last map of `known`, so that later entries can refer to it."""
+    text = re.sub("\r\n?", "\n", text)
+    entries = {}
+    line = 1
+    done = 0
     for entry in (_RAW_ENTRY if raw else _ENTRY).finditer(text):
-        line, done = line + text.count("\n", done, entry.start()), entry.start()
+        line += text.count("\n", done, entry.start())
+        done = entry.start()
         at = Value(None, FileSpot((line, 1), file))
         report.spend(at, 0)
         match entry.lastgroup:
@@ -91,5 +107,6 @@ def read_env(
             case "bare":
                 at.data = substitute(entry["bare"].partition(" #")[0].rstrip(), known, at, report)
         if at.data is not None:
-            found[entry["name"]], known.maps[-1][entry["name"]] = at, at.data
-    return found
+            entries[entry["name"]] = at
+            known.maps[-1][entry["name"]] = at.data
+    return entries

@@ -16,23 +16,28 @@ from edgek.document import Doc
 def doubts(
     project: Project, docs: Sequence[Doc], own: Sequence[Container], every: Sequence[Container]
 ) -> list[str]:
-    """`own` are the project's containers, and `every` are all of Docker's."""
-    named = {mount.path for each in every for mount in _binds(each) if mount.is_writable}
+    """Return a warning if files that containers can write ask for more than Docker gives now.
+
+    `own` are the project's containers, and `every` are all of Docker's."""
+    named = {mount.path for container in every for mount in _binds(container) if mount.is_writable}
     # A container that writes `/` is root already.
     real = set(map(os.path.realpath, named)) - {"/"}
     writable = {resolve_trusted(path, real) for path in named} - {"/"}
     new: list[Need] = []
     guard = Guard(resolve_trusted(project.folder, writable), writable, new.extend)
     guard.note_definition(project.path(".env"))
-    for each in own:
-        files = [*each.paths("project.config_files"), *each.paths("project.environment_file")]
+    for container in own:
+        files = [
+            *container.paths("project.config_files"),
+            *container.paths("project.environment_file"),
+        ]
         for file in files:
             guard.note_definition(file)
-        files += (mount.path for mount in _binds(each))  # Docker mounts secrets and configs.
+        files += (mount.path for mount in _binds(container))  # Docker mounts secrets and configs.
         guard.agreed |= {Need(needs.READ, guard.resolve(file)) for file in files}
-        config = each.doc["HostConfig"]
+        config = container.doc["HostConfig"]
         guard.agreed |= needs.settings([_as_pod(config)])
-        guard.allow_mounts(_binds(each))
+        guard.allow_mounts(_binds(container))
         guard.allow_mounts(Mount(d["PathOnHost"], True) for d in config.get("Devices") or ())
     for file in project.inputs:
         guard.check_read(file)
@@ -42,6 +47,7 @@ def doubts(
 
 
 def _binds(container: Container) -> Iterator[Mount]:
+    """Yield the bind mounts of one of Docker's containers."""
     return (Mount(m["Source"], m.get("RW", True)) for m in container.mounts("bind").values())
 
 
@@ -49,12 +55,12 @@ def _as_pod(config: Doc) -> Doc:
     """Translate the accesses in a HostConfig of Docker's into a pod spec."""
     ports = [
         {
-            "hostIP": at.get("HostIp"),
-            "hostPort": at["HostPort"],
+            "hostIP": binding.get("HostIp"),
+            "hostPort": binding["HostPort"],
             "protocol": port.partition("/")[2].upper(),
         }
-        for port, every in (config["PortBindings"] or {}).items()
-        for at in every or ()
+        for port, bindings in (config["PortBindings"] or {}).items()
+        for binding in bindings or ()
     ]
     context = {
         "privileged": config.get("Privileged"),
