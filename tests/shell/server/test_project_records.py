@@ -9,6 +9,7 @@ from attrs import evolve
 
 from edgek.api import levels, project_record
 from edgek.api.codec import structure_lenient
+from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS
 from edgek.api.meta import ObjectKey
 from edgek.controllers.lifecycle import namespace
 from edgek.controllers.storage import project_files
@@ -21,7 +22,12 @@ SAMPLE = json.loads((Path(__file__).parents[3] / "fixtures/project-files/v1.json
 RECORD = project_record.read(structure_lenient(SAMPLE))
 KEY = project_record.key_of("shop")
 MARKS = {"edgek.dev/folder": "/srv/shop", "edgek.dev/compose-source": "."}
-CLAIM = doc("PersistentVolumeClaim", "folder", meta={"annotations": MARKS}, spec=SIZE)
+CLAIM = doc(
+    "PersistentVolumeClaim",
+    "folder",
+    meta={"annotations": MARKS},
+    spec=SIZE | {"storageClassName": FOLDER_CLASS},
+)
 
 
 async def apply(it, user, **changes):
