@@ -21,6 +21,7 @@ import re
 import tarfile
 import zlib
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from typing import IO, Any
 
 from edgek.errors import BadRequest
@@ -66,10 +67,14 @@ class _Source(io.RawIOBase):
 
 
 def rewrite(
-    receive: Callable[[], bytes], name: str, named: Callable[[Sequence[str]], None]
+    receive: Callable[[], bytes],
+    name: str,
+    named: Callable[[Sequence[str]], None],
+    layered: Callable[[Sequence[str]], None] = lambda _: None,
 ) -> Iterator[bytes]:
     """The archive as a plain tar. `name`, unless empty, replaces the names in it. `named` is called
-    with the full names before the last bytes are given out. Raises BadRequest."""
+    with the full names before the last bytes are given out, and before that `layered` with the
+    digests of each image's layers. Raises BadRequest."""
     contents: dict[str, bytes] = {}
     notes: dict[str, bytes] = {}
     try:
@@ -90,6 +95,9 @@ def rewrite(
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
         message = f"import image: the archive's {max(contents)} does not describe images"
         raise BadRequest(message, hint=_MAKE_ONE) from error
+    for note in notes.values():
+        with suppress(ValueError, LookupError, TypeError, RecursionError):  # It is no config.
+            layered(list(json.loads(note)["rootfs"]["diff_ids"]))
     named(names)
     data, last = json.dumps(table).encode(), tarfile.TarInfo(file)
     last.size = len(data)

@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import trio
 
@@ -37,6 +37,7 @@ from edgek.scheduling.images import runs
 if TYPE_CHECKING:
     from edgek.images.spares import Copy
 
+T = TypeVar("T")
 EmitEvent = Callable[[str, str, str], None]  # type, reason, message of an Event
 _PRIVATE = (
     "this host's copy was pulled with credentials that this pod does not have: name the same "
@@ -82,6 +83,16 @@ class Shared(Protocol):
     def offer(self, reference: str, known: Sequence[Credentials]) -> Copy | None: ...
     async def take(self, offer: Copy, event: EmitEvent) -> Image | None: ...
     def allows(self, id: str, reference: str, known: Sequence[Credentials]) -> bool: ...
+    def holders(self, id: str) -> list[str]: ...
+
+
+class Guard(Protocol):
+    """Keeps new images off damaged layers, as `repair.Repair` does."""
+
+    async def before_import(
+        self, names: Sequence[str], layers: Sequence[Sequence[str]]
+    ) -> None: ...
+    async def fetch_whole(self, name: str, fetch: Callable[[], Awaitable[T]]) -> T: ...
 
 
 @define(eq=False)
@@ -106,9 +117,11 @@ class Images:
         self.sharing: Callable[[], Shared | None] = lambda: None  # None on a lone host
         self.failed: set[str] = set()  # the references that `ensure` last failed for
         self.foreign: set[str] = set()  # the ids of images that this host has but cannot run
+        self.damaged: set[str] = set()  # the ids of the damaged images in the store
         self._ensuring: dict[trio.CancelScope, str] = {}  # calls of `ensure`, and for which image
         self.pulled: Callable[[], None] = lambda: None  # called after each pull
         self.rate_limits: RateLimits | None = None  # It asks registries, so only for a real Podman.
+        self.guard: Guard | None = None  # only for a real Podman
         self._runtime = runtime
         self._pulls = Pulls(runtime, pulls_max)
         # for local images, so they never queue behind downloads
@@ -145,6 +158,10 @@ class Images:
                     raise
                 finally:
                     del self._ensuring[scope]
+
+    async def fetch_whole(self, name: str, fetch: Callable[[], Awaitable[T]]) -> T:
+        """Run the pull or copy of this name. Raises RuntimeFailed if it needs a damaged layer."""
+        return await (self.guard.fetch_whole(name, fetch) if self.guard else fetch())
 
     def look_again(self, reference: str) -> None:
         """Restart the calls of `ensure` for this image, because it may have been imported."""
@@ -251,7 +268,9 @@ class Images:
         ask = partial(pulls.pull, answer_s=answer_s, credentials=credentials)
         if self.rate_limits:
             ask = partial(self.rate_limits.pull, ask, credentials)
-        pulled: Pulled = await self._once("pull", reference, ask, credentials)
+        pulled: Pulled = await self._once(
+            "pull", reference, lambda name: self.fetch_whole(name, partial(ask, name)), credentials
+        )
         await self.access.pulled(reference, before, pulled.image.id, credentials)
         return pulled
 

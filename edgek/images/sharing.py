@@ -167,7 +167,7 @@ class Sharing:
         return not set(known).isdisjoint(credentials_for(reference, granted))
 
     async def _for_pod(self, copy: Copy, event: EmitEvent) -> model.Image:
-        sources, began = " or ".join(self._holders(copy.id)), trio.current_time()
+        sources, began = " or ".join(self.holders(copy.id)), trio.current_time()
         what = f'image "{copy.reference}" from {sources or "this host"}'
 
         async def report() -> None:
@@ -193,8 +193,8 @@ class Sharing:
                 nursery.cancel_scope.cancel()
         raise failure
 
-    def _holders(self, id: str) -> list[str]:
-        """Hosts begin at different holders, so that the load is spread."""
+    def holders(self, id: str) -> list[str]:
+        """Return other hosts that have the image, in an order that spreads the load."""
         others = sorted(Holdings(self.snapshot).by_id[id].keys() - {self.me})
         return sorted(others, key=lambda node: node < self.me)[:SOURCES_MAX]
 
@@ -207,7 +207,7 @@ class Sharing:
             async with lock:
                 await self._images.access.settle()
                 if await self._runtime.image(id) is None:
-                    await self._fetch(copy, name)
+                    await self._images.fetch_whole(name, lambda: self._fetch(copy, name))
                 elif imported is None:
                     await self._runtime.tag(id, name)
                 if imported is not None and name not in self.catalog.unpublished():
@@ -223,7 +223,7 @@ class Sharing:
         return image
 
     async def _fetch(self, copy: Copy, name: str) -> None:
-        nodes, held = self._holders(copy.id), Holdings(self.snapshot).by_id[copy.id].values()
+        nodes, held = self.holders(copy.id), Holdings(self.snapshot).by_id[copy.id].values()
         if not nodes:
             raise Unavailable("no reachable host has the image")
         if copy.imported is None and any(each.private for each in held):
@@ -366,7 +366,9 @@ class Sharing:
             return
         if no_space_for is None:
             no_space_for = (self._health.image_store or NodeImages()).no_space_for
-        held = sorted(map(self._held, self._collector.images), key=lambda held: held.id)
+        # No host may give up its copy because this one has a damaged one.
+        whole = (image for image in self._collector.images if image.id not in self._images.damaged)
+        held = sorted(map(self._held, whole), key=lambda held: held.id)
         platforms = tuple(self._platforms.values())
         store = NodeImages(images=tuple(held), no_space_for=no_space_for, platforms=platforms)
         self._health.report_image_store(store)

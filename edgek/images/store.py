@@ -46,7 +46,6 @@ class ImageStore:
         self._node = node
         self._sharing = sharing
         self._images = images
-        self.before_import: Callable[[Sequence[str]], Awaitable[None]] | None = None
 
     async def volumes(self, reference: str, *, pull: bool) -> Sequence[str] | None:
         """The VOLUMEs of an image, or None if this host cannot get it."""
@@ -94,6 +93,7 @@ class ImageStore:
         name = name and archive.checked(name)
         names: list[str] = []
         new: set[str] = set()
+        layers: list[Sequence[str]] = []
         into, chunks = trio.open_memory_channel[bytes](4)
 
         async def pump() -> None:
@@ -105,8 +105,8 @@ class ImageStore:
             return await anext(chunks, b"")
 
         async def record(found: Sequence[str]) -> None:
-            if self.before_import is not None:
-                await self.before_import(found)
+            if self._images and self._images.guard:
+                await self._images.guard.before_import(found, layers)
             names.extend(found)
             new.update(set(found) - set(self._imported.names))
             await self._imported.change(add=found)
@@ -114,7 +114,10 @@ class ImageStore:
         # Podman's client reads this in a worker thread, which may outlive a cancelled import. The
         # closed channel then ends it, before Podman has a whole archive.
         tar = archive.rewrite(
-            lambda: trio.from_thread.run(take), name, lambda n: trio.from_thread.run(record, n)
+            lambda: trio.from_thread.run(take),
+            name,
+            lambda n: trio.from_thread.run(record, n),
+            layers.append,
         )
         async with self._imported.importing, chunks:
             try:

@@ -251,7 +251,7 @@ class _PodManager:
                 self._node_event,
             )
             self._collector.listed = self._repair.listed
-            pods.images.before_import = self._repair.before_import
+            deps.images.guard = self._repair
         self._shared = OnDemand(self._start_sharing)
         deps.images.sharing = self._sharing
         self._collector.removed = deps.images.access.forget

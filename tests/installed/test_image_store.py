@@ -78,7 +78,7 @@ def test_podman_5_recovers_from_layers_whose_files_are_all_empty(boot):
     host.run(f"find {STORE}/overlay -mindepth 2 -type f -exec truncate -s0 {{}} +")
     host.run(f"rm -rf {STORE}/overlay-layers/edgek-intact-layers")
     host.reboot()
-    eventually(lambda: "damaged and removed" in host.attempt("edgek status").stdout, "the report")
+    eventually(lambda: "damaged and kept" in host.attempt("edgek status").stdout, "the report")
     host.run("edgek image ls")
     host.run("v/bin/edgek install --sample")
     assert_serves(host)

@@ -109,12 +109,50 @@ def test_a_ruined_import_is_named_and_mended_by_importing_it_again(machine):
     file.write_bytes(b"")  # The cut did that, unless something else synced all disks before it.
     with machine.agent():
         machine.pod("web", APP)
-        eventually(lambda: f"damaged and removed: {APP}" in machine.status())
-        assert "edgek image import FILE` again" in machine.outcome("web")
+        eventually(lambda: f"damaged and kept: {APP}" in machine.status())
+        assert APP in machine.edgek("image", "ls")
         assert IMAGE in machine.edgek("image", "ls")
         machine.import_app()
         eventually(lambda: machine.reads_content("web"))
         eventually(lambda: "ImagesDamaged" not in machine.status())
+        eventually(lambda: not os.listdir(machine.store / "edgek-damaged-images"))
+
+
+@pytest.mark.long
+def test_a_damaged_layer_gets_no_new_image_and_its_images_keep_their_files(machine, monkeypatch):
+    monkeypatch.setattr("tests.support.registry._with_file", lambda archive, *_: archive)
+    sibling, other = "localhost/sibling:1", "localhost/other:1"
+    file = machine.load_unsynced()
+    (machine.host.home / "s.tar").write_bytes(archives.docker(sibling, layer=layer(), mark="s"))
+    machine.host.podman("load", "-qi", str(machine.host.home / "s.tar"))
+    machine.host.run("sh", "-c", f"echo {sibling} >> {machine.host.state}/imported-images")
+    file.write_text("changed")
+    archive = archives.docker(other, layer=layer(), mark="other")
+    refusal = f"shares a damaged layer with {APP}, {sibling}"
+    with (
+        Registry(layer(), "app:1") as registry,
+        machine.agent(registries_insecure=[registry.address]),
+    ):
+        machine.pod("old", APP)
+        assert machine.outcome("old") == "running"
+        refused = machine.run("image", "import", "-", data=archive)
+        assert refused.returncode != 0
+        assert refusal in refused.stderr.decode()
+        machine.edgek("run", "web", f"--image={registry.address}/app:1", "--", "sleep", "1000")
+        assert refusal in machine.outcome("web")
+        listed = machine.edgek("image", "ls")
+        assert other not in listed
+        assert registry.address not in listed
+
+        machine.import_app()
+        machine.edgek("image", "import", "-", data=archive)
+        eventually(lambda: machine.reads_content("web"))
+        machine.pod("lost", sibling)
+        assert "edgek image import FILE` again" in machine.outcome("lost")
+        remains = machine.store / "edgek-damaged-images"
+        assert f"damaged and removed: {sibling}" in machine.status()
+        assert str(remains) in machine.status()
+        assert [f.read_text() for f in remains.glob("*/layer-1/content")] == ["changed"]
 
 
 @pytest.mark.long
@@ -146,8 +184,7 @@ def test_a_container_on_a_damaged_image_runs_until_the_image_is_imported_again(m
     file.write_bytes(b"")
     shutil.rmtree(machine.store / "overlay-layers/edgek-intact-layers")  # as before an upgrade
     with machine.agent():
-        eventually(lambda: f"still in use: {APP}" in machine.status())
-        assert "Import these again first" in machine.status()
+        eventually(lambda: f"damaged and kept: {APP}" in machine.status())
         assert machine.container("web")["containerID"] == before
         machine.import_app()
         eventually(lambda: machine.reads_content("web"))

@@ -206,6 +206,18 @@ async def test_an_import_is_published_only_once_every_member_knows_images(world,
     assert b.runtime.local[APP].id == id
 
 
+async def test_a_damaged_copy_counts_for_no_other_host(world, autojump_clock):
+    a, b = await world.add("a", "b")
+    id = await a.load()
+    await rest()
+    assert a.sharing.holders(id) == ["b"]
+    b.images.damaged = {id}
+    b.collector.changed(images=True)
+    await rest()
+    assert a.sharing.holders(id) == []
+    assert await b.gets(APP) == id
+
+
 async def test_a_name_is_replaced_and_removed_everywhere(world, autojump_clock):
     hosts = await world.add("a", "b", "c")
     for mark, importer in (("one", hosts[0]), ("two", hosts[2])):

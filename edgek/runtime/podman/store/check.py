@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from edgek.runtime.podman.store import layers as layer_files
-from edgek.runtime.podman.store import links
+from edgek.runtime.podman.store import links, remains
 from edgek.runtime.podman.store.records import Record, Records, chain
 from edgek.util import atomic
 
@@ -27,14 +27,16 @@ INTACT = "edgek-intact-layers"
 def find(store: Records, idle: bool) -> dict[str, Any]:
     """Return the damaged layers, images (with their names) and containers (with their images).
 
-    Images that share a damaged layer have the same entry in `causes`.
+    Images that share a damaged layer have the same entry in `causes`. For each such layer,
+    `bases` has the digests of the layers up to it, the lowest first.
     `idle` says that no image is being stored, so one without a manifest will never get it."""
     ruined = links.restore(store)
     before, images = store.read_all("layers"), store.read("images")
     ruined |= _ruined_layers(store, before, images)
     partial = {id for id, image in images.items() if idle and not _is_whole(image)}
     if not ruined and not partial:
-        return {"layers": [], "images": {}, "containers": {}, "causes": {}}
+        _drop_remains(store, before, images)
+        return {"layers": [], "images": {}, "containers": {}, "causes": {}, "bases": {}}
     with store.locked():
         layers, images = store.read_all("layers"), store.read("images")
         containers = store.read_all("containers")
@@ -56,7 +58,28 @@ def find(store: Records, idle: bool) -> dict[str, Any]:
         for layer in chain(layers, images[id].get("layer", "")):
             if layer in damaged:
                 causes[id] = layer
-    return {"layers": sorted(damaged), "images": names, "containers": users, "causes": causes}
+    bases = {
+        cause: [layers.get(id, {}).get("diff-digest") for id in reversed(chain(layers, cause))]
+        for cause in damaged.intersection(causes.values())
+    }
+    return {
+        "layers": sorted(damaged),
+        "images": names,
+        "containers": users,
+        "causes": causes,
+        "bases": bases,
+    }
+
+
+def _drop_remains(
+    store: Records, layers: Mapping[str, Record], images: Mapping[str, Record]
+) -> None:
+    """Delete the kept files of each image that is in the store again, with every layer intact."""
+    marks = store.folder("layers") / INTACT
+    for kept in (store.root / remains.FOLDER).glob("*"):
+        own = chain(layers, images.get(kept.name, {}).get("layer", ""))
+        if own and all(id in layers and (marks / _mark(layers[id])).exists() for id in own):
+            shutil.rmtree(kept, ignore_errors=True)
 
 
 def _ruined_layers(
@@ -140,9 +163,13 @@ def _remove_files(store: Records, id: str) -> None:
 def main() -> None:
     request = json.load(sys.stdin)
     store = Records(Path(request.pop("root")), request.pop("driver"))
+    verb = request.pop("verb")
     try:
-        if request.pop("verb") == "find":
+        if verb == "find":
             json.dump(find(store, **request), sys.stdout)
+        elif verb == "keep":
+            remains.keep(store, **request)
+            json.dump({}, sys.stdout)
         else:
             remove(store, **request)
             json.dump({}, sys.stdout)

@@ -13,7 +13,7 @@ import tarfile
 import pytest
 
 from edgek.install import storage_driver
-from edgek.runtime.podman.store import check, conversion
+from edgek.runtime.podman.store import check, conversion, remains
 from edgek.runtime.podman.store.records import Records
 from tests.support import archives
 from tests.support.podman_host import PodmanHost, end
@@ -125,6 +125,20 @@ def test_an_image_that_lost_only_its_links_is_kept(store):
         file.write_text("")
     assert check.find(store, idle=True)["layers"] == []
     assert [file.read_text() for file in files] == before
+
+
+def test_the_kept_files_of_an_image_outlast_its_removal(store):
+    (top(store) / "top").write_text("changed")
+    damage = check.find(store, idle=True)
+    digests = [f"sha256:{archives.digest(each)}" for each in LAYERS]
+    assert list(damage["bases"].values()) == [digests]
+    for _ in range(2):  # as after an interruption
+        remains.keep(store, damage["images"])
+    check.remove(store, damage["layers"], damage["images"])
+    assert check.find(store, idle=True)["layers"] == []
+    (kept,) = (store.root / remains.FOLDER).iterdir()
+    assert (kept / "layer-1/base").read_text() == "base"
+    assert (kept / f"layer-{len(LAYERS)}/top").read_text() == "changed"
 
 
 def test_a_conversion_keeps_the_images_and_their_digests():
