@@ -14,7 +14,8 @@ _ACLS = ("system.posix_acl_access", "system.posix_acl_default")
 
 
 def extended(file: bytes | int) -> Extended:
-    """An SELinux label belongs to its host, and the rest of `system` to its file system."""
+    """Return the ACLs and extended attributes of a file that are copied. An SELinux label belongs
+    to its host, and the rest of `system` to its file system, so those are left out."""
     follow = isinstance(file, int)
     try:
         if not (names := os.listxattr(file, follow_symlinks=follow)):
@@ -32,13 +33,17 @@ def extended(file: bytes | int) -> Extended:
         raise
 
 
-def match(found: os.stat_result, entry: Entry, wanted: Extended) -> bool:
-    is_same = entry.describes(found) and found.st_mtime_ns == entry.mtime_ns
+def match(status: os.stat_result, entry: Entry, wanted: Extended) -> bool:
+    """Return whether the file at the entry's path has all of the wanted attributes already."""
+    is_same = entry.describes(status) and status.st_mtime_ns == entry.mtime_ns
     return is_same and extended(entry.path) == wanted
 
 
 def apply(file: bytes | int, entry: Entry, wanted: Extended) -> None:
-    """The owner comes first, because a new one clears set-id bits and capabilities."""
+    """Give a file the entry's owner, mode and time, and the wanted extended attributes.
+
+    The owner comes first, because a new one clears set-id bits and capabilities.
+    """
     follow = isinstance(file, int)
     os.chown(file, entry.uid, entry.gid, follow_symlinks=follow)
     if (present := extended(file)) != wanted:

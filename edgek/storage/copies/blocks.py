@@ -30,21 +30,22 @@ _T = TypeVar("_T")
 
 
 def sums(fd: int, offsets: Iterable[int] | None = None) -> Sums:
-    """Return the sums of a file, or of some of its segments."""
-    found = os.fstat(fd)
-    wanted = list(_segments(fd, found) if offsets is None else offsets)
-    return dict(_map(lambda offset: (offset, _digests(_read(fd, offset, found.st_size))), wanted))
+    """Return the digests of a file's blocks, or only of the segments at `offsets`."""
+    status = os.fstat(fd)
+    wanted = list(_segments(fd, status) if offsets is None else offsets)
+    return dict(_map(lambda offset: (offset, _digests(_read(fd, offset, status.st_size))), wanted))
 
 
-def differences(fd: int, found: os.stat_result, theirs: Sums) -> Iterator[Piece]:
+def differences(fd: int, status: os.stat_result, theirs: Sums) -> Iterator[Piece]:
     """Read a file once, and yield in order the blocks that a version with these sums lacks."""
-    size, offsets = found.st_size, _segments(fd, found)
+    size, offsets = status.st_size, _segments(fd, status)
     if not theirs:
         for offset in offsets:
             yield from _pieces(offset, _read(fd, offset, size), zeros=False)
         return
 
     def compare(offset: int) -> Iterator[Piece]:
+        """Yield the pieces of one segment whose digests differ from the other version's."""
         ours = _digests(data := _read(fd, offset, size))
         if ours != (other := theirs.get(offset, "").ljust(len(ours), "0")):
             for at in range(0, len(data), BLOCK):
@@ -64,13 +65,13 @@ def catch_up(basis: int, fd: int, start: int, end: int) -> int:
         new = new.ljust(min(SEGMENT, end - start), b"\0")
         for at in range(0, len(new), BLOCK) if new != old else ():
             if (block := new[at : at + BLOCK]) != old[at : at + BLOCK]:
-                written += sum(write(fd, each) for each in _pieces(start + at, block, zeros=True))
+                written += sum(write(fd, piece) for piece in _pieces(start + at, block, zeros=True))
         start += SEGMENT
     return written
 
 
 def write(fd: int, piece: Piece) -> int:
-    """Return the bytes written. Zeros become a hole if the file system can punch one."""
+    """Write a piece to a file, and return the bytes written. Zeros become a hole if possible."""
     offset, length, data = piece
     if not data and _next_data(fd, offset, offset + length) < offset + length:
         data = bytes(length)
@@ -115,6 +116,7 @@ def _pieces(offset: int, data: bytes, *, zeros: bool) -> Iterator[Piece]:
 
 
 def _digests(data: bytes) -> str:
+    """Return the digests of the data's blocks, joined into one string."""
     view = memoryview(data)
     return "".join(
         "0" * _DIGEST
@@ -124,27 +126,32 @@ def _digests(data: bytes) -> str:
     )
 
 
-def _map(one: Callable[[int], _T], offsets: Sequence[int]) -> Iterator[_T]:
-    """All cores work, as pods may be frozen. A result should not keep its segment, so that the next
-    read reuses that memory: new pages cost about half as much as the digests."""
+def _map(function: Callable[[int], _T], offsets: Sequence[int]) -> Iterator[_T]:
+    """Yield a function's result for each offset in order, using threads if there are many.
+
+    All cores work, as pods may be frozen. A result should not keep its segment, so that the next
+    read reuses that memory: new pages cost about half as much as the digests.
+    """
     if len(offsets) <= _READ_AHEAD:
-        yield from map(one, offsets)
+        yield from map(function, offsets)
         return
     from concurrent.futures import ThreadPoolExecutor  # It is slow to import.
 
     with ThreadPoolExecutor(min(4, len(os.sched_getaffinity(0)))) as pool:
         for start in range(0, len(offsets), _READ_AHEAD):
-            yield from pool.map(one, offsets[start : start + _READ_AHEAD])
+            yield from pool.map(function, offsets[start : start + _READ_AHEAD])
 
 
-def _segments(fd: int, found: os.stat_result) -> Iterator[int]:
-    offset, size, has_holes = 0, found.st_size, found.st_blocks * 512 < found.st_size
+def _segments(fd: int, status: os.stat_result) -> Iterator[int]:
+    """Yield the offset of each segment of a file that is not entirely a hole."""
+    offset, size, has_holes = 0, status.st_size, status.st_blocks * 512 < status.st_size
     while (offset := _next_data(fd, offset, size) if has_holes else offset) < size:
         yield (offset := offset - offset % SEGMENT)
         offset += SEGMENT
 
 
 def _next_data(fd: int, offset: int, end: int) -> int:
+    """Return the first offset from `offset` on that may hold data, or `end` if none does."""
     try:
         return os.lseek(fd, offset, os.SEEK_DATA)
     except OSError as error:
@@ -152,6 +159,7 @@ def _next_data(fd: int, offset: int, end: int) -> int:
 
 
 def _read(fd: int, offset: int, end: int) -> bytes:
+    """Read one segment at `offset`, but not beyond `end`."""
     data, length = b"", min(SEGMENT, end - offset)
     while len(data) < length and (more := os.pread(fd, length - len(data), offset + len(data))):
         data += more

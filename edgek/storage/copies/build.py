@@ -46,6 +46,8 @@ class Entries:
 
 class Build:
     def __init__(self, wire: Wire, previous: int, compare_all: bool) -> None:
+        """Enter the unfinished generation if there is one, or else the complete one, `previous`. A
+        copy without either gets an empty generation."""
         self._wire, self._previous, self.generation = wire, previous, previous
         self._compare_all, self._files, self._size = compare_all, 0, 0
         self._phase, self._done, self._total, self._shown = "", 0, 0, 0.0
@@ -70,6 +72,7 @@ class Build:
 
     @property
     def is_new(self) -> bool:
+        """Whether a new generation has been started."""
         return self.generation != self._previous
 
     def _unfinished(self) -> Iterator[Entry]:
@@ -78,12 +81,12 @@ class Build:
         old = f"{PLACE}/{self._previous}/"
         before = listing.read(old + _LISTING) if self._previous else iter(())
         after = listing.walk() if os.path.lexists(ROOT) else iter(())
-        for known, found in listing.pairs(before, after):
+        for known, entry in listing.pairs(before, after):
             twin = listing.lstat(os.fsencode(old) + known.path) if known else None
-            if known and found and twin and twin.st_ino == found.inode:
+            if known and entry and twin and twin.st_ino == entry.inode:
                 yield known
-            elif found:
-                yield found._replace(inode=0, unstable=True)
+            elif entry:
+                yield entry._replace(inode=0, unstable=True)
 
     def branch(self) -> None:
         """Start the new generation. Its name marks it as unfinished, and is synced first."""
@@ -147,11 +150,12 @@ class Build:
             self._show()
 
     def _show(self) -> None:
+        """Send the progress to the sender."""
         self._shown = time.monotonic()
         self._wire.send("progress", phase=self._phase, done=self._done, total=self._total)
 
     def start_sync(self) -> None:
-        """Have the disk work while more files arrive."""
+        """Start syncing the new generation in the background, while more files arrive."""
         from concurrent.futures import ThreadPoolExecutor  # It is slow to import.
 
         if self.is_new and (self._syncing is None or self._syncing.done()):
@@ -159,11 +163,15 @@ class Build:
             self._syncing = ThreadPoolExecutor(1).submit(host.sync_file_system, PLACE)
 
     def sync(self) -> None:
+        """Wait until all that was written is on the disk."""
         self._check_sync()
         host.sync_file_system(PLACE)
 
     def _check_sync(self) -> None:
-        """The kernel reports a failed write to only one sync, so the result of each counts."""
+        """Wait for the background sync, and raise its error.
+
+        The kernel reports a failed write to only one sync, so the result of each counts.
+        """
         if self._syncing:
             self._syncing.result()
 
@@ -188,6 +196,7 @@ class Build:
         on_disk.write(f"{old}/{TO_TRASH}", kept)
 
     def commit(self, record: Mapping[str, Any]) -> dict[str, Any]:
+        """Sync the generation, mark it as complete by writing its record, and return that."""
         if self.is_new:
             self._listing.seek(0)
             with open(_LISTING, "wb") as file:
@@ -203,10 +212,12 @@ class Build:
 
 
 def _spooled() -> IO[bytes]:
+    """Return a temporary file that stays in memory while it is small."""
     return tempfile.SpooledTemporaryFile(4 << 20, dir=PLACE)
 
 
 def _require_room(what: str, needed: int) -> None:
+    """Raise Failed unless `needed` bytes are free, after removing spare versions if necessary."""
     if needed and needed + SPARE_BYTES > shutil.disk_usage(PLACE).free:
         spare.prune(())
         if needed + SPARE_BYTES > (free := shutil.disk_usage(PLACE).free):

@@ -37,7 +37,7 @@ def untouched(folder: str, parts: Sequence[str], spared: Sequence[str]) -> list[
     """Return the topmost paths in the folder that `in_place.put` would leave as they are."""
     replaced = [part for part in parts if part not in spared]
     waiting = [name for name in names_in(folder) if "" not in parts or name in spared]
-    found = []
+    paths = []
     while waiting:
         path = waiting.pop()
         if path in replaced:
@@ -45,14 +45,15 @@ def untouched(folder: str, parts: Sequence[str], spared: Sequence[str]) -> list[
         if any(part.startswith(f"{path}/") for part in replaced):
             waiting += (f"{path}/{name}" for name in names_in(f"{folder}/{path}"))
         else:
-            found.append(path)
-    return sorted(found)
+            paths.append(path)
+    return sorted(paths)
 
 
 def differing(folder: str, source: str, names: Sequence[str]) -> list[str]:
     """Return those of the folder's files or directories whose content the source does not share."""
 
     def has_changes(name: str) -> bool:
+        """Return whether anything at or below `name` differs between folder and source."""
         paths = (path for top in (folder, source) for path, _ in walk(top, [name]))
         try:
             return not all(_has_same_content(f"{folder}/{p}", f"{source}/{p}") for p in paths)
@@ -93,6 +94,7 @@ def compare(folder: str, source: str, part: str, since: float, own: Sequence[str
 
 
 def shortened(names: Sequence[str]) -> Names:
+    """Return the count of the paths, and the few that are nearest to the top."""
     ordered = sorted(names, key=lambda name: (name.count("/"), name))
     return Names(first=ordered[:SHOWN_MAX], count=len(names))
 
@@ -105,6 +107,7 @@ def listed(names: Names) -> str:
 
 
 def _has_same_access(one: os.stat_result, other: os.stat_result) -> bool:
+    """Return whether two files have the same mode, owner and group."""
     return (one.st_mode, one.st_uid, one.st_gid) == (other.st_mode, other.st_uid, other.st_gid)
 
 

@@ -25,7 +25,8 @@ THAW_S = 10.0
 
 @asynccontextmanager
 async def freeze(context: Context, volume: PersistentVolume, limit_s: float) -> AsyncIterator[None]:
-    """See `Copies.freeze`. The block is cancelled when `limit_s` has passed."""
+    """Freeze the containers that mount a volume for the block, as `Copies.freeze` describes. The
+    block is cancelled when `limit_s` has passed."""
     key = volume.claim_key() or ObjectKey(PersistentVolumeClaim.KIND, "", "")
     claim, helper = key.name, context.helper
     what = f"freeze the containers of the claim {claim}"
@@ -60,7 +61,8 @@ async def freeze(context: Context, volume: PersistentVolume, limit_s: float) -> 
 async def frozen(
     helper: Zygote, pause: int, containers: Mapping[str, int], limit_s: float, what: str
 ) -> AsyncIterator[None]:
-    """Run `freezer.py` in the namespaces of the process `pause` for containers by id and pid."""
+    """Keep containers, given by id and pid, frozen during the block. This runs `freezer.py` in the
+    namespaces of the process `pause`."""
     argv = [sys.executable, "-I", "-S", str(PROGRAM), str(limit_s)]
     argv += [f"{id}={pid}" for id, pid in containers.items()]
     async with await helper.start(pause, argv, stdin=True, in_mntns=True) as session:
@@ -79,6 +81,7 @@ async def frozen(
 
 
 async def _line(session: Session) -> str:
+    """Return the freezer's next line of output, or a message that it was killed."""
     line = b""
     while not line.endswith(b"\n") and (received := await session.receive()):
         line += received[1]
@@ -86,6 +89,7 @@ async def _line(session: Session) -> str:
 
 
 def _other_node(context: Context, key: ObjectKey) -> str:
+    """Return another node on which a pending or running pod uses the claim, or ""."""
     claim = context.snapshot.get(PersistentVolumeClaim, key.namespace, key.name)
     users = claims.users_of(claim, context.snapshot) if claim else ()
     nodes = {

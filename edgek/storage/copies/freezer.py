@@ -34,7 +34,7 @@ class Freezer:
         self._stopped: list[int] = []
 
     def freeze(self, deadline: float) -> bool:
-        """Return whether everything was frozen before the deadline and the end of the input."""
+        """Freeze the containers. Return False if the deadline or the input's end came first."""
         for directory in self._groups.values():
             _write(f"{directory}/cgroup.freeze", "1")
         while (running := self._running()) or not self._groups_frozen():
@@ -53,7 +53,10 @@ class Freezer:
         return self._groups_frozen() and not self._running()
 
     def thaw(self, *, everything: bool = False) -> None:
-        """Without `everything`, processes that were stopped beforehand stay stopped."""
+        """Let the containers run again.
+
+        Without `everything`, processes that were stopped beforehand stay stopped.
+        """
         for pid in reversed(list(self._members()) if everything else self._stopped):
             with suppress(OSError):
                 os.kill(pid, signal.SIGCONT)
@@ -62,6 +65,7 @@ class Freezer:
                 _write(f"{directory}/cgroup.freeze", "0")
 
     def _groups_frozen(self) -> bool:
+        """Return whether the kernel has finished freezing all of the containers' own cgroups."""
         return not any("frozen 0" in _read(f"{d}/cgroup.events") for d in self._groups.values())
 
     def _running(self) -> dict[int, int]:
@@ -74,6 +78,7 @@ class Freezer:
         }
 
     def _members(self) -> dict[int, int]:
+        """Return the pid of each process in the containers, with its parent's."""
         stats = {int(n): _stat(f"/proc/{n}") for n in os.listdir("/proc") if n.isdigit()}
         parents = {pid: int(stat[1]) for pid, stat in stats.items() if stat}
         found = {pid: parents[pid] for pid in parents if _namespace(pid) in self._namespaces}
@@ -95,11 +100,13 @@ def _own_group(container: str, pid: int) -> tuple[str, str] | None:
 
 
 def _group(pid: int) -> str:
+    """Return the path of a process's cgroup (version 2), or ""."""
     lines = _read(f"/proc/{pid}/cgroup").splitlines()
     return next((line[3:] for line in lines if line.startswith("0::")), "")
 
 
 def _threads(pid: int) -> list[str]:
+    """Return the directory in /proc of each thread of a process."""
     try:
         return [f"/proc/{pid}/task/{name}" for name in os.listdir(f"/proc/{pid}/task")]
     except OSError:
@@ -107,6 +114,7 @@ def _threads(pid: int) -> list[str]:
 
 
 def _namespace(pid: int) -> str:
+    """Return the mount namespace of a process, or "" if that cannot be read."""
     for thread in _threads(pid):  # The first thread has no namespace once it has exited.
         try:
             return os.readlink(f"{thread}/ns/mnt")
@@ -118,14 +126,17 @@ def _namespace(pid: int) -> str:
 
 
 def _is_halted(pid: int) -> bool:
+    """Return whether every thread of a process is stopped or dead."""
     return all(stat[0] in HALTED for stat in map(_stat, _threads(pid)) if stat)
 
 
 def _stat(directory: str) -> list[str]:
+    """Return the fields after the name in a `stat` file of /proc: state, parent and so on."""
     return _read(f"{directory}/stat").rpartition(")")[2].split()
 
 
 def _read(path: str) -> str:
+    """Return a file's text, or "" if it cannot be read."""
     try:
         with open(path, errors="replace") as file:
             return file.read()
@@ -134,15 +145,18 @@ def _read(path: str) -> str:
 
 
 def _write(path: str, text: str) -> None:
+    """Write to a cgroup's file, unless the cgroup is gone."""
     with suppress(FileNotFoundError), open(path, "w") as file:  # The container may have exited.
         file.write(text)
 
 
 def _input_ends(within_s: float) -> bool:
+    """Wait up to `within_s` for stdin to end, and return whether it did."""
     return bool(select.select([0], [], [], max(within_s, 0))[0])
 
 
 def _hold(freezer: Freezer, deadline: float) -> str:
+    """Keep the containers frozen until stdin ends, thaw them, and return the line to print."""
     try:
         if not freezer.freeze(deadline):
             return "a process did not stop in time"
@@ -157,10 +171,11 @@ def _hold(freezer: Freezer, deadline: float) -> str:
 
 
 def main() -> None:
+    """Freeze the containers in a child process, and thaw them if that child is killed."""
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)  # systemd stops the exec helper with the agent.
     deadline = time.monotonic() + float(sys.argv[1])
-    freezer = Freezer({id: int(pid) for id, pid in (each.split("=") for each in sys.argv[2:])})
+    freezer = Freezer({id: int(pid) for id, pid in (arg.split("=") for arg in sys.argv[2:])})
     if child := os.fork():
         if os.waitpid(child, 0)[1]:
             freezer.thaw(everything=True)

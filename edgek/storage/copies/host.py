@@ -24,6 +24,7 @@ _KEPT_FLAGS = {
 
 
 def run(*argv: str, fds: tuple[int, ...] = ()) -> None:
+    """Run a program that inherits `fds`. Raises Failed with its errors if it fails."""
     done = subprocess.run(
         argv, stdin=subprocess.DEVNULL, capture_output=True, pass_fds=fds, check=False
     )
@@ -32,10 +33,12 @@ def run(*argv: str, fds: tuple[int, ...] = ()) -> None:
 
 
 def summary(errors: bytes) -> str:
+    """Return the first lines of a program's stderr as one short line."""
     return "; ".join(errors.decode(errors="replace").strip().splitlines()[:3])[:600]
 
 
 def remove(*paths: str) -> None:
+    """Remove the files and trees that exist at the paths, without entering other file systems."""
     if paths := tuple(filter(os.path.lexists, paths)):
         run("rm", "-rf", "--one-file-system", "--", *paths)
 

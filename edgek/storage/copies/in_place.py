@@ -49,10 +49,10 @@ def check(
     tops = [path for part in parts if _is_directory(path := f"{folder}/{part}")]
     if not all(os.access(top, os.W_OK | os.X_OK) for top in tops or [nearest]):
         raise Failed("edgek may not write there", DENIED)
-    for name, found in walk(folder, parts, spared):
-        if found.st_dev != device and _is_other_file_system(f"{folder}/{name}"):
+    for name, status in walk(folder, parts, spared):
+        if status.st_dev != device and _is_other_file_system(f"{folder}/{name}"):
             raise Failed(f"{name!r} is on another file system", "unmount it")
-        if not _may_replace(f"{folder}/{name}", found):
+        if not _may_replace(f"{folder}/{name}", status):
             raise Failed(f"edgek may not replace {name!r}", DENIED)
         old, new = f"{folder}/{name}", f"{source}/{name}"
         if name.partition("/")[0] in unsaved:
@@ -61,7 +61,7 @@ def check(
             may_go = replaces or is_same(old, new)
         if not may_go:
             raise Failed(f"it holds other files, such as {name!r}", "move that one away")
-        room += found.st_blocks * 512
+        room += status.st_blocks * 512
     if disk.f_blocks and room < sum(f.st_blocks * 512 for _, f in walk(source, parts, spared)):
         raise Failed("its disk lacks the room", "free some space there")
 
@@ -109,11 +109,11 @@ def put(
                 _copy_atomically(f"{new}/{name}", f"{old}/{name}", guard)
             for name in kept:
                 _add(f"{new}/{name}", f"{old}/{name}", guard)
-            if found := lstat(new):
+            if status := lstat(new):
                 with suppress(PermissionError):  # The folder itself may be another user's.
-                    os.chown(old, found.st_uid, found.st_gid)
-                    os.chmod(old, stat.S_IMODE(found.st_mode))
-                    os.utime(old, ns=(found.st_atime_ns, found.st_mtime_ns))
+                    os.chown(old, status.st_uid, status.st_gid)
+                    os.chmod(old, stat.S_IMODE(status.st_mode))
+                    os.utime(old, ns=(status.st_atime_ns, status.st_mtime_ns))
         else:
             os.makedirs(os.path.dirname(old), exist_ok=True)
             _replace(os.path.dirname(new), os.path.dirname(old), {os.path.basename(old)}, guard)
@@ -147,6 +147,7 @@ def _remove(top: str, guard: Guard) -> None:
 
 
 def _add(new: str, old: str, guard: Guard) -> None:
+    """Copy `new` to the path `old` if nothing is there yet."""
     if lstat(new) and not lstat(old):
         _copy_atomically(new, old, guard)
 
@@ -174,21 +175,23 @@ def walk(
             waiting.append(part)
     waiting = [name for name in waiting if name not in spared]
     while waiting:
-        if found := lstat(f"{top}/{(name := waiting.pop())}"):
-            yield name, found
+        if status := lstat(f"{top}/{(name := waiting.pop())}"):
+            yield name, status
             waiting += (f"{name}/{child}" for child in names_in(f"{top}/{name}"))
 
 
 def _is_directory(path: str) -> bool:
-    return bool((found := lstat(path)) and stat.S_ISDIR(found.st_mode))
+    return bool((status := lstat(path)) and stat.S_ISDIR(status.st_mode))
 
 
 def _is_other_file_system(path: str) -> bool:
-    """Judge a path with another device number. On overlayfs, every file may have its layer's."""
+    """Return whether a path with another device number really is on another file system. On
+    overlayfs, every file may have its layer's number."""
     return _is_directory(path) or _mount_id(path) != _mount_id(f"{os.path.dirname(path)}/")
 
 
 def _mount_id(path: str) -> str:
+    """Return a text that identifies the mount which a path is on."""
     fd = os.open(path, os.O_PATH | os.O_NOFOLLOW)
     try:
         with open(f"/proc/self/fdinfo/{fd}") as lines:
@@ -198,17 +201,22 @@ def _mount_id(path: str) -> str:
 
 
 def _are_files(*paths: str) -> bool:
+    """Return whether all the paths exist and none is a directory."""
     return all(lstat(path) and not _is_directory(path) for path in paths)
 
 
 def names_in(path: str) -> list[str]:
+    """Return the names in a directory, or none if the path is no directory."""
     return os.listdir(path) if _is_directory(path) else []
 
 
-def _may_replace(path: str, found: os.stat_result) -> bool:
-    """A file of a user whom containers do not have would come back with another owner."""
-    is_directory = stat.S_ISDIR(found.st_mode)
-    if found.st_uid == _NOBODY and (is_directory or stat.S_ISREG(found.st_mode)):
+def _may_replace(path: str, status: os.stat_result) -> bool:
+    """Return whether this process can replace a file and keep its owner.
+
+    A file of a user whom containers do not have would come back with another owner.
+    """
+    is_directory = stat.S_ISDIR(status.st_mode)
+    if status.st_uid == _NOBODY and (is_directory or stat.S_ISREG(status.st_mode)):
         try:  # Only the file's owner and its root may use O_NOATIME.
             os.close(os.open(path, os.O_RDONLY | os.O_NOATIME | os.O_NOFOLLOW | os.O_NONBLOCK))
         except PermissionError:
@@ -217,7 +225,8 @@ def _may_replace(path: str, found: os.stat_result) -> bool:
 
 
 def is_same(one: str, other: str) -> bool:
-    kinds = {found and stat.S_IFMT(found.st_mode) for found in (lstat(one), lstat(other))}
+    """Return whether two paths are equal files, equal symlinks, or both directories."""
+    kinds = {status and stat.S_IFMT(status.st_mode) for status in (lstat(one), lstat(other))}
     if kinds == {stat.S_IFLNK}:
         return os.readlink(one) == os.readlink(other)
     return kinds == {stat.S_IFDIR} or (kinds == {stat.S_IFREG} and filecmp.cmp(one, other, False))

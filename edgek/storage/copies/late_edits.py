@@ -23,14 +23,14 @@ class Guard:
 
     def check(self, path: str) -> None:
         """Raise Failed if a file of the folder has new content that exists nowhere else."""
-        found = lstat(path)
-        if found is None or not stat.S_ISREG(found.st_mode) or found.st_ctime < self.since:
+        status = lstat(path)
+        if status is None or not stat.S_ISREG(status.st_mode) or status.st_ctime < self.since:
             return
         name = path.removeprefix(f"{self.folder}/")
         if any(part.startswith(DRAFT) for part in name.split("/")):
             return
         copies = [f"{top}/{name}" for top in (*self.saved, self.source)]
-        if any(_has_size_and_time(copy, found) for copy in copies):
+        if any(_has_size_and_time(copy, status) for copy in copies):
             return
         if not any(is_partial_copy(path, copy) for copy in copies):
             raise Failed(
@@ -42,13 +42,14 @@ class Guard:
 def is_partial_copy(short: str, whole: str) -> bool:
     """Return whether a file is what copying another may have left. After a power cut its end may
     be missing, and any sector may hold zeros."""
-    if not all(found and stat.S_ISREG(found.st_mode) for found in map(lstat, (short, whole))):
+    if not all(status and stat.S_ISREG(status.st_mode) for status in map(lstat, (short, whole))):
         return False
     with open(short, "rb") as one, open(whole, "rb") as other:
         return all(_is_equal_or_zeros(chunk, other.read(len(chunk))) for chunk in chunks_of(one))
 
 
 def _is_equal_or_zeros(chunk: bytes, wanted: bytes) -> bool:
+    """Return whether each sector of the chunk is as wanted or holds only zeros."""
     if chunk == wanted:
         return True
     sectors = (slice(at, at + _SECTOR_BYTES) for at in range(0, len(chunk), _SECTOR_BYTES))
@@ -56,5 +57,6 @@ def _is_equal_or_zeros(chunk: bytes, wanted: bytes) -> bool:
 
 
 def _has_size_and_time(path: str, like: os.stat_result) -> bool:
-    found = lstat(path)
-    return bool(found and (found.st_size, found.st_mtime_ns) == (like.st_size, like.st_mtime_ns))
+    """Return whether a file exists with the size and modification time of `like`."""
+    status = lstat(path)
+    return bool(status and (status.st_size, status.st_mtime_ns) == (like.st_size, like.st_mtime_ns))

@@ -44,13 +44,13 @@ class Entry(NamedTuple):
     unstable: bool
     used: int  # the bytes of a regular file without its holes
 
-    def describes(self, found: os.stat_result) -> bool:
+    def describes(self, status: os.stat_result) -> bool:
         """Return whether a copy of this file has its attributes."""
-        if (found.st_mode, found.st_uid, found.st_gid) != (self.mode, self.uid, self.gid):
+        if (status.st_mode, status.st_uid, status.st_gid) != (self.mode, self.uid, self.gid):
             return False
         return not stat.S_ISREG(self.mode) or (
-            found.st_size == self.size
-            and abs(found.st_mtime_ns - self.mtime_ns) <= _rounding_ns(found.st_mtime_ns)
+            status.st_size == self.size
+            and abs(status.st_mtime_ns - self.mtime_ns) <= _rounding_ns(status.st_mtime_ns)
         )
 
 
@@ -62,35 +62,36 @@ def walk(root: bytes = ROOT, only: bytes = b"") -> Iterator[Entry]:
     while waiting:
         path = waiting.pop()
         try:
-            found = os.lstat(path)
-            if stat.S_ISDIR(found.st_mode):
+            status = os.lstat(path)
+            if stat.S_ISDIR(status.st_mode):
                 names = [only] if only and path == root else os.listdir(path)
                 waiting += (path + b"/" + name for name in sorted(names, reverse=True))
         except OSError as error:
             if path != root and (is_gone(error) or path == root + b"/lost+found"):
                 continue
             raise
-        margin = _SECOND_NS // 20 + _rounding_ns(ctime := found.st_ctime_ns)
+        margin = _SECOND_NS // 20 + _rounding_ns(ctime := status.st_ctime_ns)
         recent = began - margin <= ctime <= time.time_ns() + margin
-        yield entry(path, found, recent or found.st_ino in writable)
+        yield entry(path, status, recent or status.st_ino in writable)
 
 
-def entry(path: bytes, found: os.stat_result, unstable: bool = False) -> Entry:
-    mode, mtime_ns = found.st_mode, found.st_mtime_ns
+def entry(path: bytes, status: os.stat_result, unstable: bool = False) -> Entry:
+    """Return the listing's entry for a file with this status."""
+    mode, mtime_ns = status.st_mode, status.st_mtime_ns
     if not -(2**63) <= mtime_ns < 2**63:
         mtime_ns = 2**63 - 1 if mtime_ns > 0 else -(2**63)
     return Entry(
         path,
         mode,
-        found.st_uid,
-        found.st_gid,
-        found.st_size,
+        status.st_uid,
+        status.st_gid,
+        status.st_size,
         mtime_ns,
-        found.st_ctime_ns,
-        found.st_ino,
-        found.st_nlink > 1 and not stat.S_ISDIR(mode),
+        status.st_ctime_ns,
+        status.st_ino,
+        status.st_nlink > 1 and not stat.S_ISDIR(mode),
         unstable,
-        min(found.st_size, found.st_blocks * 512) if stat.S_ISREG(mode) else 0,
+        min(status.st_size, status.st_blocks * 512) if stat.S_ISREG(mode) else 0,
     )
 
 
@@ -106,6 +107,7 @@ def check(path: bytes) -> None:
 
 
 def lstat(path: bytes | str) -> os.stat_result | None:
+    """Return a file's status without following a symlink, or None if the file is gone."""
     try:
         return os.lstat(path)
     except OSError as error:
@@ -115,9 +117,10 @@ def lstat(path: bytes | str) -> os.stat_result | None:
 
 
 def delete(path: bytes) -> None:
-    if found := lstat(path):
+    """Remove a file or a whole tree, if it exists."""
+    if status := lstat(path):
         try:
-            (shutil.rmtree if stat.S_ISDIR(found.st_mode) else os.unlink)(path)
+            (shutil.rmtree if stat.S_ISDIR(status.st_mode) else os.unlink)(path)
         except RecursionError:
             host.remove(os.fsdecode(path))
 
@@ -128,21 +131,25 @@ def is_gone(error: OSError) -> bool:
 
 
 def write(entries: Iterable[Entry], sink: Any) -> None:
+    """Write the entries as a compressed listing to a path or a file object."""
     with gzip.open(sink, "wb", compresslevel=1) as raw, io.BufferedWriter(raw, 1 << 16) as file:
         file.writelines(map(pack, entries))
 
 
 def read(path: str) -> Iterator[Entry]:
+    """Yield the entries of the listing in a file."""
     with open(path, "rb") as file:
         yield from decompress(chunks_of(file))
 
 
 def chunks_of(file: IO[bytes]) -> Iterator[bytes]:
+    """Return an iterator over a file's content from its start."""
     file.seek(0)
     return iter(lambda: file.read(1 << 16), b"")
 
 
 def decompress(chunks: Iterable[bytes]) -> Iterator[Entry]:
+    """Yield the entries of a compressed listing. Raises Failed if that is incomplete."""
     stream = zlib.decompressobj(16 + zlib.MAX_WBITS)  # gzip
     yield from unpack(map(stream.decompress, chunks))
     if not stream.eof:
@@ -150,10 +157,12 @@ def decompress(chunks: Iterable[bytes]) -> Iterator[Entry]:
 
 
 def pack(entry: Entry) -> bytes:
+    """Encode an entry as it is stored and sent."""
     return HEAD.pack(len(entry.path), *entry[1:]) + entry.path
 
 
 def unpack(chunks: Iterable[bytes]) -> Iterator[Entry]:
+    """Decode the entries that `pack` has encoded, from chunks that may end anywhere."""
     data, at = b"", 0
     for chunk in chunks:
         data, at = data[at:] + chunk, 0
@@ -183,6 +192,7 @@ def pairs(
 
 
 def _key(entry: Entry) -> bytes:
+    """Return the sort key that puts a directory's content directly after the directory."""
     return entry.path.replace(b"/", b"\0")
 
 
@@ -209,7 +219,8 @@ def _open_for_writing() -> set[int]:
 
 
 def _inode(pid: str, fd: str) -> int:
-    """Prefer fdinfo (Linux 5.14), because stat(2) would wait for a file server that is down."""
+    """Return the inode of a file that a process has open. fdinfo (Linux 5.14) is preferred, because
+    stat(2) would wait for a file server that is down."""
     with open(f"/proc/{pid}/fdinfo/{fd}", "rb") as file:
         number = next((line[4:] for line in file if line.startswith(b"ino:")), None)
     return int(number) if number else os.stat(f"/proc/{pid}/fd/{fd}").st_ino

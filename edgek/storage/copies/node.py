@@ -57,6 +57,7 @@ class NodeCopies:
         bytes_per_s: int = 0,
         progress: Callable[[Progress], None] = lambda _: None,
     ) -> Copy:
+        """Make or renew the copy `name` on `node` from a local volume. See `Copies.send`."""
         what = f"copy the volume {volume.metadata.name} to node {node}"
         if (node, _valid(name)) in self._sending:
             raise Conflict(f"{what}: {name} is already being sent", hint="wait until that ends")
@@ -92,15 +93,18 @@ class NodeCopies:
     def freeze(
         self, volume: PersistentVolume, limit_s: float
     ) -> AbstractAsyncContextManager[object]:
+        """Return a context manager that keeps the volume's containers frozen."""
         from edgek.storage.copies.freeze import freeze
 
         return freeze(self._context, volume, limit_s)
 
     async def list(self) -> list[Copy]:
+        """Return the complete copies on this node's disks, sorted by name."""
         found = [copy for each in (await self._stored()).values() for copy in each.values()]
         return sorted(map(_copy, filter(None, found)), key=lambda copy: copy.name)
 
     async def path(self, name: str) -> Path:
+        """Return the directory with the files of a complete copy. Raises NotFound."""
         for directory, copies in (await self._stored()).items():
             if record := copies.get(name):
                 return Path(directory, on_disk.COPIES, name, str(record["generation"]), "data")
@@ -109,6 +113,7 @@ class NodeCopies:
     async def require_room(
         self, name: str, volume: PersistentVolume, *, keep: bool = False, trashes: bool = False
     ) -> None:
+        """Raise Unavailable if `activate` would duplicate the copy and lacks the room for that."""
         source, home = await self.path(name), directory_of(volume)
         if keep or not source.is_relative_to(Path(home, on_disk.COPIES)):
             what = f"duplicate the copy on node {self._me}"
@@ -117,6 +122,7 @@ class NodeCopies:
     async def activate(
         self, name: str, volume: PersistentVolume, *, keep: bool = False, trashes: bool = False
     ) -> None:
+        """Make a copy on this node the directory of a new volume. See `Copies.activate`."""
         volumes, home, target = self._volumes, directory_of(volume), volume.metadata.name
         what = f"make the copy {name} the volume {target}"
         if not home:
@@ -149,6 +155,8 @@ class NodeCopies:
         volumes.touched.add(target)
 
     async def discard(self, name: str, former: Any = None, about: Mapping[str, Any] = {}) -> None:
+        """Move a copy into the trash. `former` is the record of the volume that it was taken from,
+        and `about` has further keys for the trash's record."""
         self._interrupt(name)
         for directory, copies in (await self._stored()).items():
             if name not in copies:
@@ -161,22 +169,24 @@ class NodeCopies:
 
     def _former(self, copy: Mapping[str, Any]) -> Any:
         """Return the record of the newest stored volume of a copy's claim, or None."""
-        every = self._context.snapshot.list(PersistentVolume)
-        found = [volume for volume in every if volume.claim_uid() == copy["claim_uid"] != ""]
-        return self._volumes.record(max(found, key=PersistentVolume.epoch)) if found else None
+        volumes = self._context.snapshot.list(PersistentVolume)
+        of_claim = [volume for volume in volumes if volume.claim_uid() == copy["claim_uid"] != ""]
+        return self._volumes.record(max(of_claim, key=PersistentVolume.epoch)) if of_claim else None
 
     async def _recorded(self, copy: Mapping[str, Any]) -> Any:
-        """Older versions kept no owner with a copy, but its volume's record may still be here."""
+        """Search this node's disks for the record of a volume of the copy's claim, and return it or
+        None. Older versions kept no owner with a copy."""
         for directory, shared in self._volumes.directories().items():
             with suppress(Unavailable):
-                found = await self._volumes.inspect_directory(directory, shared, records=True)
-                for stored in (*found.records.values(), *found.trash.values()):
+                inspection = await self._volumes.inspect_directory(directory, shared, records=True)
+                for stored in (*inspection.records.values(), *inspection.trash.values()):
                     volume = records.volume_in(stored)
                     if volume is not None and volume.claim_uid() == copy["claim_uid"] != "":
                         return stored
         return None
 
     async def remove(self, name: str) -> None:
+        """Remove a copy from this node for good, without the trash."""
         self._interrupt(name)
         for directory, copies in (await self._stored()).items():
             if name in copies:
@@ -201,6 +211,7 @@ class NodeCopies:
     # --- the receiving side --------------------------------------------------------------------
 
     def _refuse_superseded(self, offer: Mapping[str, Any], node: str) -> None:
+        """Raise Conflict if the claim has a newer volume than the one that is offered."""
         for volume in self._context.snapshot.list(PersistentVolume):
             if volume.claim_uid() == offer["claim_uid"] != "" and volume.epoch() > offer["epoch"]:
                 raise Conflict(
@@ -209,10 +220,11 @@ class NodeCopies:
                 )
 
     async def _directory(self, offer: Mapping[str, Any], preferred: str) -> str:
-        """Keep a copy where it is, or else on the disk of its class. Nodes share no copies."""
+        """Choose and prepare the class directory for an offered copy. A copy stays where it is, or
+        else goes to `preferred` or the disk of its class. Nodes share no copies."""
         volumes = self._volumes
-        found = volumes.classes().get(offer["class"])
-        of_class = volumes.class_directory(found) if found and not found.is_shared() else ""
+        class_ = volumes.classes().get(offer["class"])
+        of_class = volumes.class_directory(class_) if class_ and not class_.is_shared() else ""
         default = str(self._context.config.state_dir / DIRECTORY)
         directory = _holder(await self._stored(), offer["name"]) or preferred or of_class or default
         await self.prepare(directory, shared=False)
@@ -221,9 +233,9 @@ class NodeCopies:
     async def prepare(self, directory: str, *, shared: bool) -> None:
         """Check a class directory, and create it if this node has never used it."""
         volumes = self._volumes
-        found = await volumes.inspect_directory(directory, shared)
-        if not found.marked:
-            if problem := checks.provisioning(found, shared=shared, user=volumes.user):
+        inspection = await volumes.inspect_directory(directory, shared)
+        if not inspection.marked:
+            if problem := checks.provisioning(inspection, shared=shared, user=volumes.user):
                 raise Unavailable(problem)
             volumes.state.directories[directory] = await volumes.disks.change("prepare", directory)
         volumes.state.directories.setdefault(directory, {})
@@ -233,7 +245,10 @@ class NodeCopies:
     async def _receiver(
         self, offer: Mapping[str, Any], directory: str, sender: str, source: str
     ) -> AsyncIterator[relay.Worker]:
-        """A new transfer replaces an old one, whose sender may be gone without a word."""
+        """Start and yield the worker that receives an offered copy.
+
+        A new transfer replaces an old one, whose sender may be gone without a word.
+        """
         name = offer["name"]
         record = {key: offer[key] for key in ("name", "claim_uid", "epoch")} | {"node": self._me}
         owner = records.of_copy(self._former(offer), directory, self._me, offer["epoch"])
@@ -263,6 +278,7 @@ class NodeCopies:
             raise Conflict(f"make the copy {name}: it was removed, activated or sent anew")
 
     def _interrupt(self, name: str) -> None:
+        """Cancel the transfer that is writing the copy `name`, if there is one."""
         if scope := self._receiving.get(_valid(name)):
             scope.cancel()
 
@@ -272,6 +288,7 @@ class NodeCopies:
     async def _here(
         self, offer: Mapping[str, Any], volume: PersistentVolume, source: str
     ) -> AsyncIterator[relay.End]:
+        """Yield the receiving end for a copy on this node: a local worker."""
         directory = await self._directory(offer, "" if volume.is_shared() else directory_of(volume))
         if offer["name"].startswith(SNAPSHOT_PREFIX):
             what = f"take a snapshot on node {self._me}"
@@ -281,6 +298,7 @@ class NodeCopies:
 
     @asynccontextmanager
     async def _there(self, offer: Mapping[str, Any], node: str) -> AsyncIterator[relay.End]:
+        """Yield the receiving end for a copy on another node: a connection that got the offer."""
         assert self._context.connect is not None, "only a member has another node"
         with self._while_present(node):
             stream = await self._context.connect(node)
@@ -294,10 +312,14 @@ class NodeCopies:
 
     @contextmanager
     def _while_present(self, node: str) -> Iterator[None]:
-        """TCP alone may wait for a dead host for a quarter of an hour."""
+        """Cancel the block and raise PeerUnavailable if the node becomes unreachable.
+
+        TCP alone may wait for a dead host for a quarter of an hour.
+        """
         cache, scope = self._context.cache, trio.CancelScope()
 
         def look(_names: frozenset[str]) -> None:
+            """Cancel the block if the node is away."""
             if node in cache.presence.away:
                 scope.cancel()
 
@@ -311,15 +333,16 @@ class NodeCopies:
     # --- disks and workers ---------------------------------------------------------------------
 
     async def _stored(self) -> dict[str, dict[str, Any]]:
-        """Return the records by directory and name. Disks that do not respond are left out."""
-        found, volumes = {}, self._volumes
+        """Return the copies' records by directory and name, from the disks that respond."""
+        stored, volumes = {}, self._volumes
         for directory, shared in volumes.directories().items():
             if not shared:
                 with suppress(Unavailable):
-                    found[directory] = await volumes.disks.change("copies", directory)
-        return found
+                    stored[directory] = await volumes.disks.change("copies", directory)
+        return stored
 
     async def _start(self, do: str, **job: Any) -> Session:
+        """Start a worker for the job `do` in Podman's namespaces."""
         helper, pid = self._context.helper, pause_pid(self._context.config)
         if helper is None or pid is None:
             raise Unavailable("cannot copy volumes: Podman has not created its user namespace yet")
@@ -345,10 +368,12 @@ class NodeCopies:
         return json.loads(answer)
 
     def _not_found(self, name: str) -> NotFound:
+        """Return the error for a copy that is missing or incomplete."""
         return NotFound(f"node {self._me} has no complete copy {name}")
 
 
 def worker_command(do: str, **job: Any) -> list[str]:
+    """Return the command line that runs `worker.py` with the job `do`."""
     confines = do in ("send", "receive", "put")
     own_mounts = ["unshare", "--mount", "--propagation=slave"] if confines else []
     python = [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
@@ -362,10 +387,12 @@ def _holder(stored: Mapping[str, Mapping[str, Any]], name: str) -> str:
 
 
 def _copy(record: Mapping[str, Any]) -> Copy:
+    """Convert a stored record to a Copy."""
     return Copy(**{key: record[key] for key in fields_dict(Copy) if key in record})
 
 
 def _valid(name: str) -> str:
+    """Return the name of a copy, or raise BadRequest if it is not valid."""
     if not _NAME.fullmatch(name):
         raise BadRequest(f"{name[:300]!r} is not a valid name for a copy of a volume")
     return name

@@ -47,7 +47,8 @@ class Patcher:
         self._close(*self._fds)
 
     def fetch(self, gone: Entries, wanted: Entries, *, last: bool, paused: bool) -> None:
-        """Do all that needs the source as it is now."""
+        """Remove the files that are gone and fetch those that are wanted. During a pause, work that
+        does not need the source as it is now is left to `finish`."""
         self._cloned, self._linked, self._made, self._paused = set(), set(), set(), paused
         for entry in gone:
             self._remove(entry.path)
@@ -79,18 +80,18 @@ class Patcher:
         """Make the directories and reflinks, and check the room. Return some large files."""
         total, needed, counted, large = 0, 0, set[int](), dict[bytes, Entry]()
         for entry in wanted:
-            found = self._find(entry.path)
-            if found and stat.S_IFMT(found.st_mode) != stat.S_IFMT(entry.mode):
+            status = self._find(entry.path)
+            if status and stat.S_IFMT(status.st_mode) != stat.S_IFMT(entry.mode):
                 self._remove(entry.path)
-                found = None
-            if stat.S_ISDIR(entry.mode) and not found:
+                status = None
+            if stat.S_ISDIR(entry.mode) and not status:
                 self._touch(entry.path)
                 os.mkdir(entry.path)
                 self._made.add(entry.path)
             elif self._reflinks and entry.used and not entry.linked and self._clone(entry.path):
                 self._cloned.add(entry.path)
             elif entry.inode not in counted:
-                total, needed = total + entry.used, needed + (0 if found else entry.used)
+                total, needed = total + entry.used, needed + (0 if status else entry.used)
                 if entry.linked:
                     counted.add(entry.inode)
                 elif entry.used >= LARGE and len(large) < LATER_MAX:
@@ -113,6 +114,7 @@ class Patcher:
         return True
 
     def _fetch(self, entries: Iterator[Entry]) -> None:
+        """Request the entries from the sender in batches, and apply each reply."""
         while batch := [(each, self._find(each.path)) for each in islice(entries, BATCH)]:
             asked = {e.path.decode("latin-1"): self._sums_of(e.path, found) for e, found in batch}
             self._wire.send("fetch")
@@ -129,23 +131,26 @@ class Patcher:
                 self._build.start_sync()
 
     def _find(self, path: bytes) -> os.stat_result | None:
-        """Look at a path before it is fetched. A new directory has only what `_prepare` made."""
+        """Return the status of a path in the copy before it is fetched, or None if it is absent. A
+        new directory has only what `_prepare` made."""
         if path.rpartition(b"/")[0] not in self._made or path in self._made or path in self._cloned:
             return listing.lstat(path)
         return None
 
-    def _sums_of(self, path: bytes, found: os.stat_result | None) -> Sums | None:
+    def _sums_of(self, path: bytes, status: os.stat_result | None) -> Sums | None:
+        """Return the block digests of the copy's version of a file, or None for a new reflink."""
         if path in self._cloned:
             return None  # No content is wanted.
-        if found is None or not stat.S_ISREG(found.st_mode) or path in self._sums:
+        if status is None or not stat.S_ISREG(status.st_mode) or path in self._sums:
             return self._sums.get(path, {})
         with open(path, "rb") as file:
             sums = blocks.sums(file.fileno())
-        if found.st_size >= LARGE:
+        if status.st_size >= LARGE:
             self._sums[path] = sums
         return sums
 
-    def _take(self, listed: Entry, found: os.stat_result | None, reply: Iterator[bytes]) -> None:
+    def _take(self, listed: Entry, status: os.stat_result | None, reply: Iterator[bytes]) -> None:
+        """Apply the sender's reply about one path: create, patch, link or remove the file."""
         path, unsure = listed.path, self._build.unsure
         kind, target, entry, extended = _head(reply, listed)
         if (
@@ -162,18 +167,18 @@ class Patcher:
         if entry.linked:
             self._linked.add(path)
         if kind == frames.LINK:
-            if not (found and os.path.samestat(found, os.lstat(target))):
+            if not (status and os.path.samestat(status, os.lstat(target))):
                 self._remove(path)
                 os.link(target, path, follow_symlinks=False)
         elif stat.S_ISREG(entry.mode) and path not in self._cloned:
-            if found:
-                self._patch(entry, extended, found, self._pieces(path, reply))
+            if status:
+                self._patch(entry, extended, status, self._pieces(path, reply))
             else:
                 self._add(entry, extended, self._pieces(path, reply))
-        elif found and (stat.S_ISDIR(entry.mode) or path in self._cloned):
+        elif status and (stat.S_ISDIR(entry.mode) or path in self._cloned):
             if path in self._times:
                 self._times[path] = entry.mtime_ns
-            if not attributes.match(found, entry, extended):
+            if not attributes.match(status, entry, extended):
                 self._build.branch()
                 self._describe(path, entry, extended)
         else:
@@ -185,6 +190,7 @@ class Patcher:
             self._describe(path, entry, extended)
 
     def _pieces(self, path: bytes, reply: Iterator[bytes]) -> Iterator[Piece]:
+        """Yield the pieces of content in a reply, and note if the file changed meanwhile."""
         for frame in reply:
             if frame == frames.CHANGED:
                 self._build.unsure.add(path)
@@ -194,6 +200,7 @@ class Patcher:
                 yield offset, length, frame[frames.PIECE.size :]
 
     def _add(self, entry: Entry, extended: Extended, new: Iterator[Piece]) -> None:
+        """Create a regular file from the pieces, with its attributes."""
         self._touch(entry.path)
         self._fds.add(fd := _create(entry.path))
         end = 0
@@ -208,11 +215,12 @@ class Patcher:
         self._close(fd)
 
     def _patch(
-        self, entry: Entry, extended: Extended, found: os.stat_result, new: Iterator[Piece]
+        self, entry: Entry, extended: Extended, status: os.stat_result, new: Iterator[Piece]
     ) -> None:
+        """Bring an existing regular file up to date with the pieces that differ."""
         path, build, first = entry.path, self._build, list(islice(new, 1))
         may_stay = not first and path not in build.parted
-        if may_stay and attributes.match(found, entry, extended):
+        if may_stay and attributes.match(status, entry, extended):
             return
         sums = self._sums.get(path)
         self._touch(path)
@@ -227,6 +235,7 @@ class Patcher:
             end = piece[0] + piece[1]
 
         def complete() -> None:
+            """Copy the unchanged ranges from the basis, set the attributes and close the file."""
             if basis is not None:
                 for start, stop in (*gaps, (end, entry.size)):
                     build.written += blocks.catch_up(basis, fd, start, stop)
@@ -234,22 +243,23 @@ class Patcher:
             self._describe(fd, entry, extended)
             if sums is not None and not self._paused:
                 # The segments at the old and the new end have changed with the size.
-                touched.update(n - n % SEGMENT for n in (found.st_size, entry.size))
-                kept = {offset: each for offset, each in sums.items() if offset < entry.size}
+                touched.update(n - n % SEGMENT for n in (status.st_size, entry.size))
+                kept = {offset: digests for offset, digests in sums.items() if offset < entry.size}
                 self._sums[path] = kept | blocks.sums(fd, sorted(touched))
             self._close(fd)
 
         is_slow = basis is not None and entry.size >= LARGE
         if is_slow and self._paused and len(self._later) < LATER_MAX:
-            self._bases.add(found.st_ino)
+            self._bases.add(status.st_ino)
             self._later.append(complete)
         else:
             complete()
 
     def _open(self, path: bytes) -> tuple[int, int | None]:
-        """Return a file that only `path` names, and the basis unless it has that content."""
-        found = os.lstat(path)
-        if found.st_nlink == 1 and found.st_ino not in self._bases:
+        """Open a file for patching, first replacing it if it has other names. Return its
+        descriptor, and the old file's if unchanged content must still be copied from there."""
+        status = os.lstat(path)
+        if status.st_nlink == 1 and status.st_ino not in self._bases:
             return os.open(path, os.O_RDWR), None
         basis = os.open(path, os.O_RDONLY)
         os.unlink(path)
@@ -261,24 +271,28 @@ class Patcher:
         return fd, None
 
     def _close(self, *fds: int) -> None:
+        """Close descriptors, so that `abandon` no longer has to."""
         for fd in fds:
             self._fds.remove(fd)
             os.close(fd)
 
     def _describe(self, file: bytes | int, entry: Entry, extended: Extended) -> None:
+        """Set a file's attributes, and mark the file as unsure if it does not keep them."""
         attributes.apply(file, entry, extended)
         if not entry.describes(os.stat(file, follow_symlinks=isinstance(file, int))):
             self._build.unsure.add(entry.path)
 
     def _touch(self, path: bytes) -> None:
-        """Call this before anything at a path is changed."""
+        """Prepare for a change at a path, which must never be made without this. It starts the new
+        generation, drops the path's digests, and remembers the time of its directory."""
         self._build.branch()
         self._sums.pop(path, None)
         parent = path.rpartition(b"/")[0]
-        if parent not in self._times and (found := listing.lstat(parent)):
-            self._times[parent] = found.st_mtime_ns
+        if parent not in self._times and (status := listing.lstat(parent)):
+            self._times[parent] = status.st_mtime_ns
 
     def _remove(self, path: bytes) -> None:
+        """Remove a file or a tree from the new generation."""
         self._touch(path)
         self._times.pop(path, None)
         listing.delete(path)
@@ -298,4 +312,5 @@ def _head(reply: Iterator[bytes], listed: Entry) -> tuple[bytes, bytes, Entry | 
 
 
 def _create(path: bytes) -> int:
+    """Create a file that must not exist yet, and return its descriptor."""
     return os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)

@@ -38,7 +38,9 @@ def receive(
     moved: str,
     version: int,
 ) -> None:
-    """`source` is the volume's path if it is on this node, and `moved` its annotation MOVED. If the
+    """Make or renew the copy `name` in a class directory from what the sender has.
+
+    `source` is the volume's path if it is on this node, and `moved` its annotation MOVED. If the
     copy is `guarded`, it is a replica: it keeps a spare, and a previous generation that may be
     better than the new one goes to the trash. `version` is that of the sender's stream.
     """
@@ -88,6 +90,7 @@ def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, pauses: bool) -> f
     """Make all passes, and return when the last one began."""
 
     def run_pass(*, last: bool) -> float:
+        """Compare the listings and fetch what differs. Return the seconds that fetching took."""
         gone, wanted = build.compare(last=last)
         began = time.monotonic()
         with gone.file, wanted.file:

@@ -26,9 +26,11 @@ class Worker:
         self._session = session
 
     async def receive(self) -> bytes | None:
+        """Return the next bytes of the worker's stdout, or None at its end."""
         return await self._session.outputs[STDOUT].receive_some(CHUNK_BYTES) or None
 
     async def send(self, message: bytes) -> None:
+        """Write to the worker's stdin."""
         await self._session.send_stdin(message)
 
     async def failure(self, what: str) -> EdgekError | None:
@@ -46,10 +48,13 @@ class Worker:
 
 
 class Connection:
+    """The stream to the other node's agent."""
+
     def __init__(self, stream: trio.abc.Stream) -> None:
         self._stream = stream
 
     async def receive(self) -> bytes | None:
+        """Return the next bytes from the other node, or None if the connection has ended."""
         with suppress(trio.BrokenResourceError):
             return bytes(await self._stream.receive_some(CHUNK_BYTES)) or None
         return None
@@ -58,6 +63,7 @@ class Connection:
         await self._stream.send_all(message)
 
     async def failure(self, what: str) -> EdgekError:
+        """Return the error that reports a connection which ended early."""
         return Unavailable(f"{what}: the connection ended", hint="try again; the copy then resumes")
 
 
@@ -65,6 +71,8 @@ End = Worker | Connection
 
 
 class Frames:
+    """Splits the bytes from a worker or a connection into frames."""
+
     def __init__(self, source: End, what: str) -> None:
         self._source, self._what, self._buffer = source, what, bytearray()
 
@@ -80,9 +88,12 @@ class Frames:
         return json.loads(frame[HEAD.size :]) if is_message else {}, frame
 
     async def message(self) -> Message:
+        """Read the next frame, and return its message."""
         return (await self.next())[0]
 
     async def _fill(self, size: int) -> None:
+        """Read until the buffer has `size` bytes. Raises the source's failure if that ends
+        first."""
         while len(self._buffer) < size:
             if (data := await self._source.receive()) is None:
                 raise await self._source.failure(self._what) or _ended(self._what)
@@ -98,11 +109,13 @@ async def send(
     progress: Callable[[Progress], None],
     check_source: Callable[[], Awaitable[object]],
 ) -> Message:
-    """Return the record of the complete copy. The worker keeps reading a directory that was taken
-    away, so `check_source` must raise if that has happened."""
+    """Relay a transfer at the source, pausing the volume for the last pass, and return the record
+    of the complete copy. The worker keeps reading a directory that was taken away, so
+    `check_source` must raise if that has happened."""
     frames = Frames(receiver, what)
 
     async def pass_on(frame: bytes) -> None:
+        """Forward one of the receiver's frames to the sending worker."""
         with suppress(trio.BrokenResourceError):  # `outward` reports why it ended.
             await sender.send(frame)
 
@@ -121,6 +134,7 @@ async def send(
                 await pass_on(frame)
 
     async def outward() -> None:
+        """Forward the sending worker's output to the receiver, and raise if that worker ends."""
         with suppress(trio.BrokenResourceError):  # The receiver's last message tells why.
             await _pump(sender, receiver, pacer)
             raise await sender.failure(f"{what}: at the source") or _ended(what)
@@ -142,7 +156,10 @@ async def send(
 
 
 async def receive(worker: Worker, sender: Connection, pacer: Pacer) -> None:
+    """Relay a transfer between the sending node and the receiving worker, until either ends."""
+
     async def inward() -> None:
+        """Forward the sender's bytes to the worker, and end the relay when they end."""
         while data := await sender.receive():
             await pacer.pace(len(data))
             with suppress(trio.BrokenResourceError):
@@ -160,21 +177,25 @@ async def receive(worker: Worker, sender: Connection, pacer: Pacer) -> None:
 
 
 async def _pump(source: End, target: End, pacer: Pacer) -> None:
+    """Forward bytes from source to target at the pacer's rate, until the source ends."""
     while data := await source.receive():
         await pacer.pace(len(data))
         await target.send(data)
 
 
 async def refuse(sender: Connection, error: EdgekError) -> None:
+    """Send an error to the sending node, if that still listens."""
     fields = {"message": error.message, "hint": error.hint, "conflict": isinstance(error, Conflict)}
     with suppress(trio.BrokenResourceError), trio.move_on_after(LINGER_S):
         await sender.send(wire.message("error", **fields))
 
 
 def _ended(what: str) -> EdgekError:
+    """Return the error for a worker that ended early without a reason."""
     return Unavailable(f"{what}: the helper process ended early")
 
 
 def _error(what: str, failure: Message) -> EdgekError:
+    """Convert the failure that a worker or another node has reported to an exception."""
     kind = Conflict if failure.get("conflict") else Unavailable
     return kind(f"{what}: {failure['message']}", hint=failure["hint"])

@@ -23,15 +23,18 @@ _NAME = re.compile(r"\.restoring-[0-9a-f]{16}-[0-9a-f]{16}")
 
 
 def name_of(volume: str, backup: str) -> str:
-    digests = (hashlib.sha256(each.encode()).hexdigest()[:16] for each in (volume, backup))
+    """Return the name of the hidden folder into which a volume of a backup is fetched."""
+    digests = (hashlib.sha256(name.encode()).hexdigest()[:16] for name in (volume, backup))
     return "-".join((".restoring", *digests))
 
 
 async def is_begun(local: NodeVolumes, directory: str, name: str) -> bool:
+    """Return whether a restore has begun to fetch files into the folder `name`."""
     return (await local.disks.inspect(str(_folder(directory, name) / DATA))).mode is not None
 
 
 async def is_complete(local: NodeVolumes, directory: str, name: str) -> bool:
+    """Return whether a restore has fetched and synced all files of the folder `name`."""
     is_marked = (await local.disks.inspect(str(_folder(directory, name) / COMPLETE))).mode
     return is_marked is not None and await is_begun(local, directory, name)
 
@@ -69,6 +72,7 @@ async def taken(local: NodeVolumes, directory: str, name: str) -> AsyncIterator[
 
 
 def _folder(directory: str, name: str) -> Path:
+    """Return the path of a restore's folder. Raises BadRequest for an invalid directory or name."""
     if not directory.startswith("/"):
         raise BadRequest("restore volume: the query needs an absolute directory")
     if not _NAME.fullmatch(name):

@@ -39,6 +39,7 @@ class Rsync:
         self._bases = {e.inode for e in listing.walk(BASIS)} if os.path.isdir(BASIS) else set[int]()
 
     def fetch(self, gone: Entries, wanted: Entries, *, last: bool, paused: bool) -> None:
+        """Remove the files that are gone, and fetch those that are wanted with rsync."""
         if not gone.count and not wanted.count:
             return
         self._build.branch()
@@ -58,32 +59,34 @@ class Rsync:
             self._fetch(known, checksum=True, last=last)
 
     def finish(self, *, last: bool) -> None:
+        """End a pass by removing the old versions that rsync has compared with."""
         host.remove(BASIS.decode())
         self._bases.clear()
 
     def _clear(self, entry: Entry) -> bool:
         """Take what has the entry's path out of the tree. Return whether BASIS has a version."""
-        found, basis = listing.lstat(entry.path), BASIS + b"/" + entry.path
-        if found is not None and stat.S_ISDIR(found.st_mode) and stat.S_ISDIR(entry.mode):
+        status, basis = listing.lstat(entry.path), BASIS + b"/" + entry.path
+        if status is not None and stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(entry.mode):
             return False
         kept = listing.lstat(basis) if self._bases else None
         if (
-            found is not None
-            and stat.S_ISREG(found.st_mode)
+            status is not None
+            and stat.S_ISREG(status.st_mode)
             and stat.S_ISREG(entry.mode)
-            and found.st_ino not in self._bases  # or two files that were one could be joined again
-            and (kept is None or kept.st_size <= found.st_size)
+            and status.st_ino not in self._bases  # or two files that were one could be joined again
+            and (kept is None or kept.st_size <= status.st_size)
         ):
             with suppress(FileExistsError, NotADirectoryError, IsADirectoryError):
                 os.makedirs(os.path.dirname(basis), exist_ok=True)
                 os.rename(entry.path, basis)
-                self._bases.add(found.st_ino)
+                self._bases.add(status.st_ino)
                 return True
-        if found is not None:
+        if status is not None:
             listing.delete(entry.path)
         return kept is not None
 
     def _fetch(self, entries: Entries, *, checksum: bool, last: bool) -> None:
+        """Have rsync copy the entries, and mark as unsure those that may not match afterwards."""
         if not entries.count:
             return
         with tempfile.TemporaryFile(dir=PLACE) as names:
@@ -94,13 +97,14 @@ class Rsync:
         if code not in (0, _VANISHED) and (last or code != _PARTIAL):
             raise Failed(errors or f"rsync ended with code {code}", "")
         for entry in entries:
-            found = listing.lstat(entry.path)
-            if code == _PARTIAL or found is None or not entry.describes(found):
+            status = listing.lstat(entry.path)
+            if code == _PARTIAL or status is None or not entry.describes(status):
                 self._build.unsure.add(entry.path)
-            elif found.st_nlink == 1:
+            elif status.st_nlink == 1:
                 self._build.written += entry.used
 
     def _rsync(self, names: int, checksum: bool) -> tuple[int, str]:
+        """Run rsync for the paths in the file `names`. Return its exit code and its errors."""
         (stdin, input_), (output, stdout) = os.pipe(), os.pipe()
         host.widen(stdin)
         # Its "remote shell" joins it to the pipes, and ignores the command that it is given.
@@ -130,13 +134,14 @@ class Rsync:
             return process.returncode, host.summary(errors.read(4096))
 
     def _counted(self) -> Iterator[bytes]:
+        """Yield the sender's bytes, and count them as progress."""
         for data in self._wire.chunks():
             self._build.advance(len(data))
             yield data
 
 
 def serve(wire: Wire, *, checksum: bool) -> None:
-    """Its errors reach the other rsync, which reports them."""
+    """Run the sending rsync over the wire. Its errors reach the other rsync, which reports them."""
     _require()
     (stdin, input_), (output, stdout) = os.pipe(), os.pipe()
     host.widen(output)
@@ -159,13 +164,17 @@ def serve(wire: Wire, *, checksum: bool) -> None:
 
 
 def _require() -> None:
+    """Raise Failed unless rsync is installed."""
     if not shutil.which("rsync"):
         hint = "run `sudo apt install rsync` there, or upgrade edgek on the other node"
         raise Failed("rsync is not installed", hint)
 
 
 def _end_group(leader: int) -> None:
-    """What a killed rsync leaves behind would keep the pipes open for ever."""
+    """Wait for rsync to exit, and kill the rest of its process group.
+
+    What a killed rsync leaves behind would keep the pipes open for ever.
+    """
     with suppress(ChildProcessError, ProcessLookupError):
         os.waitid(os.P_PID, leader, os.WEXITED | os.WNOWAIT)
         os.killpg(leader, signal.SIGKILL)

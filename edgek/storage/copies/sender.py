@@ -20,6 +20,7 @@ _REPLACED = FileNotFoundError(errno.ENOENT, "it has become another kind of file"
 
 
 def send(wire: Wire, source: str, only: str = "") -> None:
+    """Answer the receiver's requests about the volume at `source`, until the stream ends."""
     host.confine(data=source)
     os.chdir(host.SCRATCH)
     taken_at, reader = 0.0, _Reader(wire)
@@ -51,18 +52,19 @@ class _Reader:
     def hold(self, path: bytes) -> bool:
         """Keep a file as it is now, in a reflink without a name, so that the pause can end."""
         with suppress(OSError):  # It is then read during the pause.
-            found, extended, fd = _open(path)
+            status, extended, fd = _open(path)
             if fd is not None:
                 with open(fd, "rb"):
                     if blocks.may_clone(fd):
                         clone = os.open(os.path.dirname(path), os.O_TMPFILE | os.O_RDWR)
-                        if blocks.clone(fd, clone) and not _has_changed(fd, found):
-                            self._held[path] = found, extended, clone
+                        if blocks.clone(fd, clone) and not _has_changed(fd, status):
+                            self._held[path] = status, extended, clone
                             return True
                         os.close(clone)
         return False
 
     def answer(self, request: bytes) -> None:
+        """Send the reply for each path of a `fetch` request."""
         for path, sums in json.loads(request).items():
             try:
                 self._send(path.encode("latin-1"), sums and {int(at): sums[at] for at in sums})
@@ -73,15 +75,19 @@ class _Reader:
         self._wire.flush()
 
     def _send(self, path: bytes, sums: Sums | None) -> None:
+        """Queue a file's attributes, and the content that a version with these sums lacks."""
         queue, is_held = self._wire.queue, path in self._held
         try:
-            found, extended, fd = self._held.pop(path) if is_held else _open(path)
-            target = _target(path) if stat.S_ISLNK(found.st_mode) else b"%d" % found.st_rdev
+            status, extended, fd = self._held.pop(path) if is_held else _open(path)
+            target = _target(path) if stat.S_ISLNK(status.st_mode) else b"%d" % status.st_rdev
         except OSError as error:
             if listing.is_gone(error) or error.errno == errno.ENXIO:  # It has become a socket.
                 return
             raise
-        entry, key = listing.entry(target, found), (found.st_dev, found.st_ino, found.st_ctime_ns)
+        entry, key = (
+            listing.entry(target, status),
+            (status.st_dev, status.st_ino, status.st_ctime_ns),
+        )
         if entry.linked and (first := self._first_names.setdefault(key, path)) != path:
             queue(frames.LINK + listing.pack(entry._replace(path=first)))
         else:
@@ -89,35 +95,38 @@ class _Reader:
                 queue(frames.EXTENDED + name + b"\0" + value)
             queue(frames.ENTRY + listing.pack(entry))
             if fd is not None and sums is not None:
-                for offset, length, data in blocks.differences(fd, found, sums):
+                for offset, length, data in blocks.differences(fd, status, sums):
                     queue(frames.PIECE.pack(offset, length) + data)
-                if not is_held and _has_changed(fd, found):
+                if not is_held and _has_changed(fd, status):
                     queue(frames.CHANGED)
         if fd is not None:
             os.close(fd)
 
 
 def _open(path: bytes) -> _File:
+    """Read a file's status and extended attributes, and open it if it is a regular file."""
     listing.check(path)
-    if not stat.S_ISREG((found := os.lstat(path)).st_mode):
-        return found, attributes.extended(path), None
+    if not stat.S_ISREG((status := os.lstat(path)).st_mode):
+        return status, attributes.extended(path), None
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK)  # It may be a FIFO by now.
     except BlockingIOError:  # A file server has a lease on it, and gives that up.
         fd = os.open(path, os.O_RDONLY | os.O_NOCTTY)
-    if not stat.S_ISREG((found := os.fstat(fd)).st_mode):
+    if not stat.S_ISREG((status := os.fstat(fd)).st_mode):
         os.close(fd)
         raise _REPLACED
-    return found, attributes.extended(fd), fd
+    return status, attributes.extended(fd), fd
 
 
 def _target(path: bytes) -> bytes:
+    """Return a symlink's target. Raises FileNotFoundError if it is no longer a symlink."""
     try:
         return os.readlink(path)
     except OSError as error:
         raise _REPLACED if error.errno == errno.EINVAL else error from None
 
 
-def _has_changed(fd: int, found: os.stat_result) -> bool:
+def _has_changed(fd: int, status: os.stat_result) -> bool:
+    """Return whether an open file has changed since it had this status."""
     now = os.fstat(fd)
-    return (now.st_size, now.st_ctime_ns) != (found.st_size, found.st_ctime_ns)
+    return (now.st_size, now.st_ctime_ns) != (status.st_size, status.st_ctime_ns)

@@ -87,7 +87,10 @@ class Snapshots:
         limit_s: float,
         progress: Callable[[Progress], None],
     ) -> tuple[str, Copy]:
-        """Without a name, the snapshot is temporary. With `limit_s` 0, nothing is frozen."""
+        """Take a snapshot of a volume, and return its name and its copy.
+
+        Without a name, the snapshot is temporary. With `limit_s` 0, nothing is frozen.
+        """
         uid, copies = volume.claim_uid(), self._copies
         name = name or TEMPORARY + os.urandom(4).hex()
         key, temporary = _copy_name(uid, name), name.startswith(TEMPORARY)
@@ -124,7 +127,8 @@ class Snapshots:
 
         @asynccontextmanager
         async def paused(index: int) -> AsyncIterator[None]:
-            """Every volume is copied ahead before the pods stop."""
+            """Serve as the previous volume's pause: copy the volume at `index`, or after the last
+            volume stop the pods. Every volume is thus copied ahead before the pods stop."""
             if index < len(volumes):
                 await send(index)
             else:
@@ -137,12 +141,14 @@ class Snapshots:
             yield
 
         async def send(index: int) -> None:
+            """Copy the volume at `index`, and the later volumes before its last pass."""
             await self.note(keys[index], "")
             pause = partial(paused, index + 1)
             if not (await self._copies.send(volumes[index], me, keys[index], pause=pause)).atomic:
                 raise Conflict("its files changed although its pods were stopped")
 
         def checked() -> Sequence[Write]:
+            """Return the writes of `record`, or raise Conflict if the pods are no longer held."""
             if not all(_is_held(self._current(volume)) for volume in volumes):
                 raise Conflict("the hold on its pods was removed")
             return record()
@@ -161,17 +167,21 @@ class Snapshots:
 
     @asynccontextmanager
     async def opened(self, uid: str, name: str) -> AsyncIterator[Copy]:
-        """Keep a snapshot from being removed. Raises NotFound."""
+        """Yield a snapshot, which cannot be removed during the block. Raises NotFound."""
         if _copy_name(uid, name) in self._removing:  # An export would silently lack files.
             raise NotFound(f"the snapshot {name} is being deleted")
         with self._using(_copy_name(uid, name)):
             yield await self._find(uid, name)
 
     async def remove(self, uid: str, name: str) -> None:
-        """Its volume forgets it first, so that no rollback counts on a snapshot that is gone."""
+        """Remove a claim's snapshot for good.
+
+        Its volume forgets it first, so that no rollback counts on a snapshot that is gone.
+        """
         key = _copy_name(uid, name)
 
         def forget() -> Sequence[Write]:
+            """Return the writes that take the snapshot out of its volume's update annotations."""
             own = (v for v in self._volumes.here() if v.claim_uid() == uid)
             pairs = ((v, with_annotations(v, update_marks.without(v, name))) for v in own)
             writes = [write for old, new in pairs for write in edit(old, new, expected=True)]
@@ -187,6 +197,7 @@ class Snapshots:
         await self.commit(forget)
 
     async def drop_temporary(self, uid: str, name: str) -> None:
+        """Remove a snapshot if it is temporary and nothing is using it."""
         if name.startswith(TEMPORARY) and _copy_name(uid, name) not in self._busy:
             await self.discard(_copy_name(uid, name))
 
@@ -197,10 +208,10 @@ class Snapshots:
         """Yield an unused path in a class directory, and remove whatever is left there."""
         volumes = self._volumes
         shared = volumes.directories().get(directory, False)
-        found = await volumes.inspect_directory(directory, shared)
-        if problem := checks.provisioning(found, shared=shared, user=volumes.user):
+        inspection = await volumes.inspect_directory(directory, shared)
+        if problem := checks.provisioning(inspection, shared=shared, user=volumes.user):
             raise Unavailable(problem)
-        if not found.marked:
+        if not inspection.marked:
             volumes.state.directories[directory] = await volumes.disks.change("prepare", directory)
         volumes.state.directories.setdefault(directory, {})
         await self.discard_unused(prefix := f"{directory}/{MARKER}/import-")
@@ -216,7 +227,8 @@ class Snapshots:
 
     @asynccontextmanager
     async def resumable(self, path: str) -> AsyncIterator[None]:
-        """Have a path to oneself in the block. `sweep` removes it if it is not used again."""
+        """Reserve a path for one restore in the block. `sweep` removes it if it is not used
+        again."""
         if path in self._busy:
             raise Conflict("another restore is fetching the volume", hint="wait until that ends")
         with self._using(path):
@@ -246,6 +258,7 @@ class Snapshots:
         )
 
     def check_replaceable(self, volume: PersistentVolume) -> None:
+        """Raise an error if edgek may not replace the volume's data, or not at present."""
         name, marks = volume.metadata.name, volume.metadata.annotations
         problem = folders.why_fixed(volume, self._context.snapshot)
         if not (directory_of(volume) or volume.is_folder()) or volume.is_shared() or problem:
@@ -271,7 +284,8 @@ class Snapshots:
         fill: Fill,
         finish: Callable[[Sequence[PersistentVolume]], Sequence[Write]],
     ) -> None:
-        """Replace all or none. `finish` returns the commit that switches to the successors."""
+        """Replace the data of all the volumes or of none, as `replace` does for one volume.
+        `finish` returns the commit that switches to the successors."""
         me, snapshot = self._context.config.node_name, self._context.snapshot
         async with self._holding(volumes, HOLD_REASON) as stop:
             successors = [_with_unique_name(switch.successor(v, me, snapshot)) for v in volumes]
@@ -314,6 +328,7 @@ class Snapshots:
         """Yield a function that stops the volumes' pods until the end of the block."""
 
         def hold() -> Sequence[Write]:
+            """Return the writes that put the volumes on hold, which stops their pods."""
             current = [self._current(volume) for volume in volumes]
             for volume in current:
                 if volume.metadata.annotations.keys() & {HOLD, MOVE}:
@@ -321,6 +336,7 @@ class Snapshots:
             return switch.hold(current, reason, self._context.snapshot)
 
         async def stop() -> None:
+            """Put the volumes on hold, and wait until their pods have stopped."""
             await self.commit(hold)
             for volume in volumes:
                 await self._volumes.wait_stopped(volume)
@@ -335,18 +351,22 @@ class Snapshots:
                     await self._release(volumes)
 
     async def _release(self, volumes: Sequence[PersistentVolume]) -> None:
+        """End the holds that this class has put on the volumes, so that their pods start."""
+
         def release() -> Sequence[Write]:
+            """Return the writes that end the holds which still exist."""
             snapshot = self._context.snapshot
-            found = (snapshot.get(PersistentVolume, "", volume.key.name) for volume in volumes)
-            return switch.release([v for v in found if v and _is_held(v)], snapshot)
+            current = (snapshot.get(PersistentVolume, "", volume.key.name) for volume in volumes)
+            return switch.release([v for v in current if v and _is_held(v)], snapshot)
 
         await self.commit(release)
 
     def _current(self, volume: PersistentVolume) -> PersistentVolume:
-        found = self._context.snapshot.get(PersistentVolume, "", volume.metadata.name)
-        if found is None or claims.claim_of(found, self._context.snapshot) is None:
+        """Return the newest version of a volume. Raises NotFound if it or its claim is gone."""
+        current = self._context.snapshot.get(PersistentVolume, "", volume.metadata.name)
+        if current is None or claims.claim_of(current, self._context.snapshot) is None:
             raise NotFound(f"the volume {volume.metadata.name} has lost its claim meanwhile")
-        return found
+        return current
 
     async def commit(self, plan: Callable[[], Sequence[Write]]) -> None:
         """Commit what `plan` makes of the newest objects, and wait until the cache has it."""
@@ -374,10 +394,10 @@ class Snapshots:
             if _is_held(volume) and volume.claim_uid() not in self._busy:
                 await self._release([volume])
         live = {claim.metadata.uid for claim in snapshot.list(PersistentVolumeClaim)}
-        every = snapshot.list(PersistentVolume)
-        live |= {moving.id for moving in map(move.move_of, every) if moving}
+        volumes = snapshot.list(PersistentVolume)
+        live |= {moving.id for moving in map(move.move_of, volumes) if moving}
         live |= {RESTORE} & set(map(self._noted.get, self._busy))  # A restore may take days.
-        arriving = {volume.metadata.annotations.get(FROM_COPY) for volume in every}
+        arriving = {volume.metadata.annotations.get(FROM_COPY) for volume in volumes}
         for key in list(self._noted):
             uid = self._noted.get(key)
             if uid is None or key in self._busy or key in arriving or uid in live:
@@ -390,7 +410,10 @@ class Snapshots:
                     await self.discard(key, trash=bool(uid))
 
     async def discard(self, key: str, *, trash: bool = False) -> None:
-        """If this fails, `sweep` tries again."""
+        """Remove a copy or a path like `_remove`, but only log a failure.
+
+        If this fails, `sweep` tries again.
+        """
         with trio.CancelScope(shield=True):
             try:
                 await self._remove(key, trash=trash)
@@ -398,6 +421,8 @@ class Snapshots:
                 log.warning("volumes.snapshot_not_removed name=%s error=%s", key, error)
 
     async def _remove(self, key: str, *, trash: bool = False) -> None:
+        """Remove a copy or an absolute path, and its note. With `trash`, a copy goes to the
+        trash."""
         if key.startswith("/"):
             assert self._context.root is not None
             if self._noted.get(key) == RESTORE:  # Nobody may take half of it for the whole.
@@ -420,6 +445,7 @@ class Snapshots:
         self._volumes.recheck()
 
     async def _find(self, uid: str, name: str) -> Copy:
+        """Return a claim's snapshot by name. Raises NotFound."""
         if (copy := (await self._by_name(uid)).get(name)) is None:
             node = self._context.config.node_name
             hint = "`edgek volume snapshots` lists them"
@@ -427,11 +453,14 @@ class Snapshots:
         return copy
 
     def _is_kept(self, copy: Copy) -> bool:
+        """Return whether a copy is a snapshot that is neither temporary nor still being taken."""
         is_snapshot = copy.name.startswith(_copy_name(copy.claim_uid, ""))
         return is_snapshot and self._noted.get(copy.name) != ""
 
     @contextmanager
     def _using(self, *keys: str) -> Iterator[None]:
+        """Mark copies, paths or claim uids as in use during the block, so that `sweep` spares
+        them."""
         self._busy += keys
         try:
             yield
@@ -442,15 +471,20 @@ class Snapshots:
 
 
 def _is_held(volume: PersistentVolume) -> bool:
+    """Return whether the volume's pods are kept stopped for a replacement or a snapshot."""
     return volume.metadata.annotations.get(HOLD) in (HOLD_REASON, SNAPSHOT_REASON)
 
 
 def _copy_name(uid: str, name: str) -> str:
+    """Return the name of the copy that holds a claim's snapshot."""
     return f"{SNAPSHOT_PREFIX}{uid}-{name}"
 
 
 def _with_unique_name(volume: PersistentVolume) -> PersistentVolume:
-    """An earlier attempt or a move may have left other data under the successor's name."""
+    """Return the volume with a random suffix on its name and its directory.
+
+    An earlier attempt or a move may have left other data under the successor's name.
+    """
     name = f"{volume.metadata.name[: NAME_CHARS_MAX - 5].rstrip('-.')}-{os.urandom(2).hex()}"
     source = HostPathVolumeSource(path=f"{directory_of(volume)}/{name}", type="")
     spec = evolve(volume.spec, host_path=source)

@@ -35,7 +35,10 @@ def mirror(generation: int) -> None:
         directory = waiting.pop()
         models, present = _children(ours, directory), _children(theirs, directory)
         for path, _ in present.items() - models.items():
-            if stat.S_ISREG((found := os.lstat(theirs + path)).st_mode) and found.st_size >= LARGE:
+            if (
+                stat.S_ISREG((status := os.lstat(theirs + path)).st_mode)
+                and status.st_size >= LARGE
+            ):
                 os.rename(theirs + path, _version(path))
             listing.delete(theirs + path)
         for path, inode in models.items() - present.items():
@@ -67,26 +70,27 @@ def prune(large: Iterable[bytes]) -> None:
     has_room = disk.free >= min(FREE_SHARE * disk.total, FREE_BYTES)
     wanted = set(map(_version, large)) if has_room else set()
     with suppress(FileNotFoundError), os.scandir(VERSIONS) as versions:
-        for each in versions:
-            if each.path not in wanted or time.time() - each.stat().st_ctime > UNUSED_S:
-                os.unlink(each.path)
+        for version in versions:
+            if version.path not in wanted or time.time() - version.stat().st_ctime > UNUSED_S:
+                os.unlink(version.path)
 
 
 def take(path: bytes) -> bool:
     """Move the older version of a file to its path, if there is one that has no other name."""
-    found = listing.lstat(version := _version(path))
-    if found is None or found.st_nlink > 1:
+    status = listing.lstat(version := _version(path))
+    if status is None or status.st_nlink > 1:
         return False
     os.rename(version, path)
     return True
 
 
 def _version(path: bytes) -> str:
+    """Return the path at which the older version of a file is kept."""
     return f"{VERSIONS}/{hashlib.sha256(path).hexdigest()}"
 
 
 def _children(top: bytes, directory: bytes) -> dict[bytes, int]:
-    """Return the inodes by path, with 0 for a directory."""
+    """Return the inodes of a directory's children by path, with 0 for a subdirectory."""
     paths = (directory + b"/" + name for name in os.listdir(top + directory))
-    found = ((path, os.lstat(top + path)) for path in paths)
-    return {path: 0 if stat.S_ISDIR(each.st_mode) else each.st_ino for path, each in found}
+    children = ((path, os.lstat(top + path)) for path in paths)
+    return {path: 0 if stat.S_ISDIR(status.st_mode) else status.st_ino for path, status in children}

@@ -25,7 +25,7 @@ from edgek.storage.layout.on_disk import COPIES, COPY_RECORD
 
 
 def lock(directory: str, name: str) -> str:
-    """Return the copy's directory, once this is the only worker in it."""
+    """Create a copy's directory, lock it until this process ends, and return its path."""
     on_disk.make_directories(f"{directory}/{COPIES}", 0o700)
     on_disk.make_directories(place := f"{directory}/{COPIES}/{name}", 0o700)
     fd = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
@@ -35,11 +35,13 @@ def lock(directory: str, name: str) -> str:
 
 
 def keep_only(place: str, *generations: int | str) -> None:
+    """Remove all of a copy but its record, these generations and those marked for the trash."""
     kept = {COPY_RECORD, *map(str, generations), *on_disk.to_trash(place)}
     host.remove(*(f"{place}/{name}" for name in os.listdir(place) if name not in kept))
 
 
 def remove(directory: str, name: str) -> None:
+    """Lock a copy and remove it for good."""
     _remove(lock(directory, name))
 
 
@@ -53,6 +55,7 @@ def discard(directory: str, name: str, owner: Mapping[str, Any]) -> None:
 
 
 def trash_record(copy: Mapping[str, Any], owner: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy's record for the trash: its volume's record, with its own under "copy"."""
     return {**owner, "copy": {key: value for key, value in copy.items() if key != "owner"}}
 
 
@@ -107,6 +110,7 @@ def activate(
 
 
 def duplicate(source: str, draft: str) -> None:
+    """Replace `draft` with a synced copy of a tree. A failure leaves no draft."""
     host.remove(draft)
     try:
         host.run("cp", "--archive", "--reflink=auto", "--", source, draft)
@@ -117,6 +121,7 @@ def duplicate(source: str, draft: str) -> None:
 
 
 def _remove(place: str) -> None:
+    """Remove a copy's directory, the record first, so that no remainder counts as complete."""
     with suppress(FileNotFoundError):
         os.unlink(f"{place}/{COPY_RECORD}")
     on_disk.sync(place)

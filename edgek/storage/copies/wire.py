@@ -40,10 +40,12 @@ class Failed(Exception):
 
 
 def message(do: str, **fields: Any) -> bytes:
+    """Encode a message of the type `do` as a frame."""
     return _frame(True, json.dumps({"do": do, **fields}).encode())
 
 
 def _frame(is_message: bool, data: bytes) -> bytes:
+    """Return the data with a frame's header before it."""
     return HEAD.pack(is_message, len(data)) + data
 
 
@@ -55,12 +57,15 @@ class Wire:
         self._queued = bytearray()
 
     def send(self, do: str, **fields: Any) -> None:
+        """Send a message of the type `do`."""
         self._write(message(do, **fields))
 
     def receive(self) -> Message:
+        """Read the next frame, which must be a message."""
         return dict(json.loads(self._read(True)))
 
     def write(self, data: bytes) -> None:
+        """Send bytes as one frame of the current run."""
         if data:
             self._write(_frame(False, data))
 
@@ -69,6 +74,7 @@ class Wire:
         self._write(_frame(False, b""))
 
     def write_run(self, data: bytes) -> None:
+        """Send bytes as a whole run, including its end."""
         for start in range(0, len(data), CHUNK_BYTES):
             self.write(data[start : start + CHUNK_BYTES])
         self.end()
@@ -80,10 +86,12 @@ class Wire:
             self.flush()
 
     def flush(self) -> None:
+        """Send the queued frames."""
         self._write(bytes(self._queued))
         self._queued.clear()
 
     def chunks(self) -> Iterator[bytes]:
+        """Yield the data of each incoming frame, up to the end of the run."""
         while data := self._read(False):
             yield data
 
@@ -91,6 +99,7 @@ class Wire:
         """Connect a program's pipes to a run in each direction, and close them at its end."""
 
         def forward() -> None:
+            """Send the program's output as a run."""
             with open(output, "rb", buffering=0) as source, suppress(BrokenPipeError):
                 while data := source.read(CHUNK_BYTES):
                     self.write(data)
@@ -108,11 +117,13 @@ class Wire:
         thread.join()
 
     def _write(self, frame: bytes) -> None:
+        """Write whole frames to stdout, while no other thread does."""
         with self._lock:
             while frame:
                 frame = frame[os.write(1, frame) :]
 
     def _read(self, is_message: bool) -> bytes:
+        """Return the next frame's data. Raises Failed if it is incomplete or of the wrong kind."""
         if len(head := sys.stdin.buffer.read(HEAD.size)) == HEAD.size:
             kind, length = HEAD.unpack(head)
             fits = kind == is_message and length <= FRAME_BYTES_MAX

@@ -24,6 +24,7 @@ QUERIES: dict[str, Callable[..., object]] = {
 
 
 def main() -> None:
+    """Do the job in the program's argument, and report a failure with its hint."""
     job, wire = json.loads(sys.argv[1]), Wire()
     do = job.pop("do")
     os.umask(0o077)

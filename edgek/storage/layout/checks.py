@@ -46,8 +46,9 @@ class Inspection:
 
     @property
     def mount(self) -> HostMount:
-        found = covering(self.tables.host, self.resolved[self.path])
-        return found or HostMount("/", "", "", ())
+        """The host's mount that the path is on."""
+        mount = covering(self.tables.host, self.resolved[self.path])
+        return mount or HostMount("/", "", "", ())
 
 
 def class_directory(found: Inspection, *, used_before: bool, shared: bool, user: str) -> str:
@@ -100,6 +101,7 @@ def writing(found: Inspection) -> str:
 
 
 def missing_volume(path: str) -> str:
+    """Return the message for a volume whose directory is gone."""
     return (
         f"the directory {path} is missing, and edgek does not replace data with an empty "
         "directory. Put it back if it was moved"
@@ -107,6 +109,7 @@ def missing_volume(path: str) -> str:
 
 
 def not_restored(path: str, accept: str) -> str:
+    """Return the message for a volume that was restored without its files."""
     return (
         f"it was restored from a backup without the files of {path}, and this node has none there. "
         f"Put them there, or start without them: `{accept}`"
@@ -160,4 +163,5 @@ def disk(found: Inspection) -> str:
 
 
 def _install(user: str, *paths: str, mode: int = 700) -> str:
+    """Return the shell command that creates directories which `user` owns."""
     return f"sudo install -d -o {user} -g {user} -m {mode} {' '.join(map(quote, paths))}"

@@ -65,6 +65,7 @@ def parse_fstab(text: str) -> list[HostMount]:
 
 
 def of_share(grant: Grant) -> HostMount:
+    """Return the mount that the grant of an NFS or SMB share asks for."""
     source, options = grant.options.get("source", ""), grant.options.get("options", "").split(",")
     type_ = "cifs" if share.is_smb(source) else "nfs"
     return HostMount(share.point(grant.name), type_, source, tuple(options))
@@ -77,6 +78,7 @@ def covering(mounts: Sequence[HostMount], path: str) -> HostMount | None:
 
 
 def is_mounted(mounts: Sequence[HostMount], point: str) -> bool:
+    """Return whether a file system, and not just an automount trigger, is mounted at `point`."""
     return point == "/" or any(m.point == point and m.type != "autofs" for m in mounts)
 
 
@@ -116,8 +118,10 @@ def _exports(mounts: Sequence[HostMount], nfs: NFSVolumeSource) -> Iterator[tupl
 
 
 def _is_within(path: str, directory: str) -> bool:
+    """Return whether a path is the directory or lies below it."""
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
 def _unescape(field: str) -> str:
+    """Decode the octal escapes in a field of a mount table."""
     return re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), field)

@@ -35,13 +35,13 @@ def inspect(path: str, holds_volumes: bool, records: bool = False) -> dict[str, 
     above = [path]
     while above[-1] != "/":
         above.append(os.path.dirname(above[-1]))
-    nearest = next(each for each in above if _mode(each) is not None)
+    nearest = next(ancestor for ancestor in above if _mode(ancestor) is not None)
     disk = os.statvfs(nearest)
     real = os.path.realpath(path)
-    found: dict[str, Any] = {
+    facts: dict[str, Any] = {
         # The parent process is in the host's mount namespace. The agent has one of its own.
         "propagated": _device("self", real) == _device(str(os.getppid()), real),
-        "resolved": {each: os.path.realpath(each) for each in above},
+        "resolved": {ancestor: os.path.realpath(ancestor) for ancestor in above},
         "mode": _mode(path),
         "writable": os.access(nearest, os.W_OK | os.X_OK),
         "read_only": bool(disk.f_flag & os.ST_RDONLY),
@@ -49,15 +49,15 @@ def inspect(path: str, holds_volumes: bool, records: bool = False) -> dict[str, 
         "free": disk.f_bavail * disk.f_frsize,
     }
     if holds_volumes and _mode(f"{path}/{MARKER}") is not None:
-        found |= {"marked": True, "names": _directories(path)}
+        facts |= {"marked": True, "names": _directories(path)}
         if records:
             trashed = _records(f"{path}/{TRASH}")
-            found |= {
+            facts |= {
                 "records": _records(f"{path}/{MARKER}"),
                 "trash": {name: trashed.get(name) for name in _directories(f"{path}/{TRASH}")},
                 "removing": os.path.lexists(f"{path}/{REMOVING}"),
             }
-    return found
+    return facts
 
 
 def create(path: str, name: str, record: Mapping[str, Any], mark: bool) -> dict[str, bool]:
@@ -79,7 +79,7 @@ def prepare(path: str) -> dict[str, bool]:
 
 def copies(path: str) -> dict[str, Any]:
     """Return the record of each copy in a class directory, or None if it is not complete."""
-    found = {}
+    records = {}
     for name in _directories(f"{path}/{COPIES}"):
         if to_trash(place := f"{path}/{COPIES}/{name}"):  # A crash has interrupted its worker.
             with contextlib.suppress(OSError):
@@ -89,18 +89,19 @@ def copies(path: str) -> dict[str, Any]:
                     trash_replaced(path, name)
                 finally:
                     os.close(fd)
-        found[name] = read_copy(place)
-    return found
+        records[name] = read_copy(place)
+    return records
 
 
 def to_trash(place: str) -> list[str]:
     """Return the generations of a copy that must go to the trash once they have been replaced."""
     marked = (g for g in _directories(place) if os.path.exists(f"{place}/{g}/{TO_TRASH}"))
-    return [each for each in marked if os.path.lexists(f"{place}/{each}/data")]
+    return [name for name in marked if os.path.lexists(f"{place}/{name}/data")]
 
 
 def trash_replaced(path: str, name: str) -> None:
-    """Move those generations into the trash. The caller has the copy's lock."""
+    """Move a copy's replaced generations into the trash, if they are marked for it. The caller has
+    the copy's lock."""
     current = read_copy(place := f"{path}/{COPIES}/{name}")
     for generation in to_trash(place):
         if current is None or generation != str(current["generation"]):
@@ -116,6 +117,7 @@ def trash_copy(path: str, record: Mapping[str, Any]) -> None:
 
 
 def read_copy(place: str) -> dict[str, Any] | None:
+    """Return the record of the copy in a directory, or None if the copy is not complete."""
     missing = contextlib.suppress(FileNotFoundError, ValueError, KeyError)
     with missing, open(f"{place}/{COPY_RECORD}", "rb") as file:
         record = dict(json.load(file))
@@ -125,6 +127,7 @@ def read_copy(place: str) -> dict[str, Any] | None:
 
 
 def create_host_path(path: str, file: bool, mode: int = VOLUME_MODE) -> None:
+    """Create an empty file, or a directory with its parents, unless the path exists."""
     if file:
         os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o644))
         sync(os.path.dirname(path))
@@ -134,10 +137,12 @@ def create_host_path(path: str, file: bool, mode: int = VOLUME_MODE) -> None:
 
 
 def write_record(path: str, name: str, record: Mapping[str, Any]) -> None:
+    """Store the record of the volume `name` in the class directory `path`."""
     write(f"{path}/{MARKER}/{name}.json", record)
 
 
 def write_entry(path: str, entry: str, record: Mapping[str, Any]) -> None:
+    """Store the record of an entry in the trash of the class directory `path`."""
     write(f"{path}/{TRASH}/{entry}.json", record)
 
 
@@ -155,8 +160,8 @@ def probe(path: str) -> dict[str, bool]:
     except OSError:
         return {}
     finally:
-        for each in (one, two):
-            _works(os.unlink, each)
+        for probe_file in (one, two):
+            _works(os.unlink, probe_file)
     return {"atomic_rename": renames, "locks": locks, "reflinks": reflinks}
 
 
@@ -170,6 +175,7 @@ def trash(path: str, name: str, record: Mapping[str, Any]) -> bool:
 
 
 def _move_to_trash(path: str, source: str, name: str, record: Mapping[str, Any]) -> None:
+    """Move a directory into the trash with its record, and number the name if that is taken."""
     make_directories(f"{path}/{TRASH}", _shared_mode(path))
     entry, count = name, 1
     while os.path.lexists(f"{path}/{TRASH}/{entry}"):
@@ -209,12 +215,12 @@ def is_empty(path: str) -> bool:
 
 
 def has_files(path: str) -> bool:
-    """Return whether it is or holds anything but directories and the files that keep an empty one
-    in git. What cannot be read may do so."""
+    """Return whether a path is or holds anything but directories and the files that keep an empty
+    directory in git. What cannot be read counts as having files."""
     try:
         with os.scandir(path) as entries:
-            found = (e for e in entries if e.name not in ("lost+found", ".gitkeep", ".gitignore"))
-            return any(not e.is_dir(follow_symlinks=False) or has_files(e.path) for e in found)
+            counted = (e for e in entries if e.name not in ("lost+found", ".gitkeep", ".gitignore"))
+            return any(not e.is_dir(follow_symlinks=False) or has_files(e.path) for e in counted)
     except OSError as error:
         return error.errno != errno.ENOENT
 
@@ -232,16 +238,17 @@ def written_at(path: str) -> float:
 def give(path: str, uid: int) -> None:
     """Make `uid` the owner of a directory that still has its first mode, unless another user has
     begun to fill it."""
-    found = os.stat(path)
-    if not stat.S_ISDIR(found.st_mode) or found.st_mode & 0o777 != VOLUME_MODE:
+    status = os.stat(path)
+    if not stat.S_ISDIR(status.st_mode) or status.st_mode & 0o777 != VOLUME_MODE:
         return
     with os.scandir(path) as entries:
-        if found.st_uid != uid and (found.st_uid == 0 or next(entries, None) is None):
+        if status.st_uid != uid and (status.st_uid == 0 or next(entries, None) is None):
             _works(os.chown, path, uid, -1)  # FAT and some others have no owners.
 
 
 def apply_group(path: str, gid: int, always: bool) -> None:
-    """Apply fsGroup. The root is changed last, so that an interrupted walk is repeated."""
+    """Give a pod's fsGroup access to a whole tree. The root is changed last, so that an interrupted
+    walk is repeated."""
     root = os.stat(path)
     if not always and (root.st_gid, stat.S_IMODE(root.st_mode)) == (gid, _group_mode(root)):
         return
@@ -253,25 +260,27 @@ def apply_group(path: str, gid: int, always: bool) -> None:
 
 
 def _set_group(name: str, parent: int | None, gid: int) -> None:
-    """Work by descriptor, because a container can replace the file with a symlink at any time."""
+    """Give a file to the group `gid`, with access for that group. This works by descriptor, because
+    a container can replace the file with a symlink at any time."""
     fd = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=parent)
     try:
-        found = os.fstat(fd)
-        if stat.S_ISLNK(found.st_mode):
+        status = os.fstat(fd)
+        if stat.S_ISLNK(status.st_mode):
             return
         try:
-            if found.st_gid != gid:
+            if status.st_gid != gid:
                 os.chown(f"/proc/self/fd/{fd}", -1, gid)
-            if found.st_gid != gid or stat.S_IMODE(found.st_mode) != _group_mode(found):
-                os.chmod(f"/proc/self/fd/{fd}", _group_mode(found))
+            if status.st_gid != gid or stat.S_IMODE(status.st_mode) != _group_mode(status):
+                os.chmod(f"/proc/self/fd/{fd}", _group_mode(status))
         except PermissionError:
             pass  # It belongs to another user of the host, as lost+found does.
     finally:
         os.close(fd)
 
 
-def _group_mode(found: os.stat_result) -> int:
-    return stat.S_IMODE(found.st_mode) | (0o2770 if stat.S_ISDIR(found.st_mode) else 0o660)
+def _group_mode(status: os.stat_result) -> int:
+    """Return a file's permissions with those added that fsGroup requires."""
+    return stat.S_IMODE(status.st_mode) | (0o2770 if stat.S_ISDIR(status.st_mode) else 0o660)
 
 
 def _is_mounted(name: str) -> bool:
@@ -294,6 +303,7 @@ def _device(pid: str, path: str) -> bytes:
 
 
 def _mode(path: str) -> int | None:
+    """Return a path's type and permissions, or None if the path does not exist."""
     try:
         return os.stat(path).st_mode
     except (FileNotFoundError, NotADirectoryError):
@@ -301,30 +311,37 @@ def _mode(path: str) -> int | None:
 
 
 def _shared_mode(path: str) -> int:
-    """Whoever may write to the class's directory may write to ours: other nodes have other uids."""
+    """Return the permissions for edgek's own directories in a class directory.
+
+    Whoever may write to the class's directory may write to ours: other nodes have other uids.
+    """
     return os.stat(path).st_mode & 0o777
 
 
 def _entries(path: str) -> Iterator[os.DirEntry[str]]:
+    """Yield the entries of a directory that are not hidden, or none if it is missing."""
     with contextlib.suppress(FileNotFoundError), os.scandir(path) as entries:
         yield from (entry for entry in entries if not entry.name.startswith("."))
 
 
 def _directories(path: str) -> list[str]:
+    """Return the sorted names of the subdirectories that are not hidden."""
     return sorted(entry.name for entry in _entries(path) if entry.is_dir())
 
 
 def _records(path: str) -> dict[str, Any]:
-    found = {}
+    """Return the content of each readable JSON file in a directory, by name without suffix."""
+    records = {}
     for entry in _entries(path):
         name = entry.name.removesuffix(".json")
         if name != entry.name:
             with contextlib.suppress(OSError, ValueError), open(entry.path, "rb") as file:
-                found[name] = json.load(file)
-    return found
+                records[name] = json.load(file)
+    return records
 
 
 def make_directories(path: str, mode: int) -> None:
+    """Create a directory and its missing parents with `mode`, and sync each new name."""
     if not os.path.isdir(path):
         make_directories(os.path.dirname(path), mode)
         with contextlib.suppress(FileExistsError):
@@ -333,6 +350,7 @@ def make_directories(path: str, mode: int) -> None:
 
 
 def write(path: str, record: Mapping[str, Any]) -> None:
+    """Replace a JSON file atomically, and sync it."""
     draft = f"{os.path.dirname(path)}/.{os.urandom(8).hex()}"
     try:
         with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644), "w") as file:
@@ -347,12 +365,14 @@ def write(path: str, record: Mapping[str, Any]) -> None:
 
 
 def move(source: str, target: str) -> None:
+    """Rename a path, and sync both directories."""
     os.rename(source, target)
     sync(os.path.dirname(target))
     sync(os.path.dirname(source))
 
 
 def sync(directory: str) -> None:
+    """Flush a directory's entries to the disk."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(fd)
@@ -361,6 +381,7 @@ def sync(directory: str) -> None:
 
 
 def _works(call: Callable[..., object], *arguments: object) -> bool:
+    """Call a function, and return whether it ended without an OSError."""
     try:
         call(*arguments)
     except OSError:
@@ -392,6 +413,7 @@ VERBS: Mapping[str, Callable[..., Any]] = {
 
 
 def answer(request: Mapping[str, Any]) -> dict[str, Any]:
+    """Do the operation that a request names, and return its result or its error."""
     arguments = dict(request)
     try:
         return {"ok": VERBS[arguments.pop("do")](**arguments)}

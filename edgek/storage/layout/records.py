@@ -57,7 +57,8 @@ class Entry:
 
 
 def record(volume: PersistentVolume, claim: PersistentVolumeClaim | None) -> dict[str, Any]:
-    """Leave out what changes without a user's edit, so that records are rarely written."""
+    """Return the record to store for a volume and its claim. It leaves out what changes without a
+    user's edit, so that records are rarely written."""
     return {"volume": _document(volume), "claim": claim and _document(claim)}
 
 
@@ -76,7 +77,10 @@ def of_copy(former: Any, directory: str, node: str, epoch: int) -> dict[str, Any
 
 
 def entry(directory: str, path: str, stored: Any) -> Entry:
-    """The record of a former copy also has that copy's own record, under the key "copy"."""
+    """Return the Entry for a trashed or orphaned directory, from its stored record.
+
+    The record of a former copy also has that copy's own record, under the key "copy".
+    """
     volume, copy, name = volume_in(stored), copy_in(stored), Path(path).name
     kind = SNAPSHOT if name.startswith("pvc-snapshot-") else VOLUME
     about = stored if isinstance(stored, Mapping) else {}
@@ -94,19 +98,23 @@ def entry(directory: str, path: str, stored: Any) -> Entry:
 
 
 def copy_in(stored: Any) -> Mapping[str, Any]:
-    found = stored.get("copy") if isinstance(stored, Mapping) else None
-    return found if isinstance(found, Mapping) else {}
+    """Return the copy's own record within a stored record, or an empty mapping."""
+    copy = stored.get("copy") if isinstance(stored, Mapping) else None
+    return copy if isinstance(copy, Mapping) else {}
 
 
 def volume_in(stored: Any) -> PersistentVolume | None:
+    """Return the volume in a stored record, or None if it is missing or damaged."""
     return _read(stored, "volume", PersistentVolume)
 
 
 def claim_in(stored: Any) -> PersistentVolumeClaim | None:
+    """Return the claim in a stored record, or None if it is missing or damaged."""
     return _read(stored, "claim", PersistentVolumeClaim)
 
 
 def _document(obj: PersistentVolume | PersistentVolumeClaim) -> dict[str, Any]:
+    """Return an object as JSON data, without its status and the metadata that changes by itself."""
     meta = obj.metadata
     annotations = {name: value for name, value in meta.annotations.items() if name != CREATED}
     kept = ObjectMeta(
@@ -122,9 +130,11 @@ def _document(obj: PersistentVolume | PersistentVolumeClaim) -> dict[str, Any]:
 
 
 def _read(stored: Any, part: str, cls: type[T]) -> T | None:
+    """Decode the object under the key `part` of a record, or return None if it is no valid
+    `cls`."""
     document = stored.get(part) if isinstance(stored, Mapping) else None
     try:
-        found = structure_lenient(document) if document else None
+        obj = structure_lenient(document) if document else None
     except (EdgekError, AttributeError, KeyError, TypeError, ValueError):
         return None
-    return found if isinstance(found, cls) else None
+    return obj if isinstance(obj, cls) else None

@@ -40,9 +40,11 @@ class Saved(NamedTuple):
     tags: tuple[str, ...]
 
     def all(self, name: str) -> list[str]:
+        """Return the values of all tags of the form `name=VALUE`."""
         return [tag.partition("=")[2] for tag in self.tags if tag.startswith(f"{name}=")]
 
     def get(self, name: str) -> str:
+        """Return the value of the first tag of the form `name=VALUE`, or ""."""
         return "".join(self.all(name)[:1])
 
 
@@ -54,17 +56,17 @@ class Point(NamedTuple):
 
 def parse(listing: bytes) -> list[Saved]:
     """Return edgek's snapshots in the output of `restic snapshots --json`, oldest first."""
-    found = (
+    snapshots = (
         Saved(
-            each["id"][:ID_CHARS],
-            datetime.fromisoformat(each["time"]).timestamp(),
-            each.get("hostname", ""),
-            tuple(each["tags"]),
+            snapshot["id"][:ID_CHARS],
+            datetime.fromisoformat(snapshot["time"]).timestamp(),
+            snapshot.get("hostname", ""),
+            tuple(snapshot["tags"]),
         )
-        for each in json.loads(listing) or ()
-        if "edgek" in (each.get("tags") or ())
+        for snapshot in json.loads(listing) or ()
+        if "edgek" in (snapshot.get("tags") or ())
     )
-    return sorted(found, key=lambda each: each.time)
+    return sorted(snapshots, key=lambda snapshot: snapshot.time)
 
 
 def new_id(output: bytes) -> str:
@@ -73,7 +75,10 @@ def new_id(output: bytes) -> str:
 
 
 def gap_tags(gaps: Sequence[tuple[str, bool]]) -> list[str]:
-    """Each gap is a place's title, and whether the point has its files as a path."""
+    """Return the tags that count and name the places of which a point has no consistent copy.
+
+    Each gap is a place's title, and whether the point has its files as a path.
+    """
     named = (
         f"{'inconsistent' if as_path else 'without'}="
         + quote(title, safe="/:", errors="replace")[:NAME_CHARS_MAX]
@@ -88,6 +93,7 @@ def other_notes(notes: Sequence[str], volumes: Collection[str]) -> list[str]:
 
 
 def points(saved: Sequence[Saved]) -> list[Point]:
+    """Return the points in time among the snapshots, each with its parts."""
     by_id, found = {each.id: each for each in saved}, []
     for point in (each for each in saved if POINT in each.tags):
         named = point.all("part")
@@ -103,20 +109,26 @@ def expired(
 
     The newest copy of each of the existing `claims` stays. So does a point that is dated after
     `new`, and it takes no other's place."""
-    every = points(saved)
-    counted = [point for point in every if point.saved.time <= new.time]
-    kept = every[len(counted) :] + [point for point in counted if point.complete][-keep["last"] :]
+    all_points = points(saved)
+    counted = [point for point in all_points if point.saved.time <= new.time]
+    kept = (
+        all_points[len(counted) :] + [point for point in counted if point.complete][-keep["last"] :]
+    )
     for name, form in _PERIODS.items():
         ranked = sorted(counted, key=lambda point: point.complete)
         best = {f"{datetime.fromtimestamp(p.saved.time, UTC):{form}}": p for p in ranked}
         kept += (best[period] for period in sorted(best, reverse=True)[: keep[name]])
     newest = {part.get("claim"): point for point in counted for part in point.parts}
     kept += (point for claim, point in newest.items() if claim in claims)
-    needed = {new, *(each for point in kept for each in (point.saved, *point.parts))}
-    named = {each for point in every for each in (point.saved, *point.parts)}
+    needed = {new, *(snapshot for point in kept for snapshot in (point.saved, *point.parts))}
+    named = {snapshot for point in all_points for snapshot in (point.saved, *point.parts)}
     return [
-        each
-        for each in saved
-        if each not in needed
-        and (each in named or each.get("run") == new.get("run") or each.time < new.time - DRAFT_S)
+        snapshot
+        for snapshot in saved
+        if snapshot not in needed
+        and (
+            snapshot in named
+            or snapshot.get("run") == new.get("run")
+            or snapshot.time < new.time - DRAFT_S
+        )
     ]

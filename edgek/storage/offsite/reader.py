@@ -24,10 +24,11 @@ async def fetch(
     restic, name = partial(sender.run, start, access), restoring.name_of(volume, snapshot)
 
     async def fill(data: Path) -> None:
+        """Check the room, have restic restore the snapshot into `data`, and sync the files."""
         size = json.loads(await restic("stats", "--json", "--no-lock", snapshot))["total_size"]
-        known = await restic("restore", "--help")
-        options = ["--sparse"] * (b"--sparse" in known)  # since 0.15
-        if b"--overwrite" not in known:  # Since 0.17, it fetches only what the files lack.
+        help_text = await restic("restore", "--help")
+        options = ["--sparse"] * (b"--sparse" in help_text)  # since 0.15
+        if b"--overwrite" not in help_text:  # Since 0.17, it fetches only what the files lack.
             await local.disks.remove(data)
         elif await restoring.is_begun(local, directory, name):
             size = max(0, size - (await local.disks.size(data, background=False) or 0))

@@ -81,6 +81,7 @@ class Restic:
         self._name, self._argv, self._env, self._ssh_log = name, argv, env, ssh_log
 
     def run(self, *args: str, limit_s: float | None = None, stdout: int = subprocess.PIPE) -> bytes:
+        """Run a restic command, and return its output. Raises Failure."""
         return self.call(*args, limit_s=limit_s, stdout=stdout).stdout or b""
 
     def call(
@@ -91,7 +92,10 @@ class Restic:
         allowed: int = 0,
         unlock: bool = True,
     ) -> subprocess.CompletedProcess[bytes]:
-        """Raises Failure unless the exit code is 0 or `allowed`."""
+        """Run a restic command, and once more after removing abandoned locks if it is locked out.
+
+        Raises Failure unless the exit code is 0 or `allowed`.
+        """
         argv = [each.replace(_SFTP, _SFTP + _ANY_STATUS * ("init" in args)) for each in self._argv]
         try:
             done = subprocess.run(
@@ -114,7 +118,10 @@ class Restic:
         return self.call(*args, limit_s=limit_s, stdout=stdout, allowed=allowed, unlock=False)
 
     def _has_lock_of_other_user(self, limit_s: float | None) -> bool:
-        """`restic unlock` takes a process on this host that it may not signal for a dead one."""
+        """Return whether another user's live process on this host has locked the repository.
+
+        `restic unlock` takes a process on this host that it may not signal for a dead one.
+        """
         for name in self.run("list", "locks", "--no-lock", limit_s=limit_s).decode().split():
             try:
                 lock = json.loads(self.run("cat", "lock", name, "--no-lock", limit_s=limit_s))
@@ -128,28 +135,32 @@ class Restic:
         return False
 
     def _failure(self, errors: bytes) -> Failure:
+        """Turn restic's stderr into a Failure with a reason and a remedy, and without secrets."""
         errors = self._ssh_log.read_bytes() + errors  # restic may end before it has relayed that.
         text = re.sub(r'\{"message_type".*?"message":"|"\}+', "", errors.decode(errors="replace"))
         lines = text.replace("\\n", "\n").strip().splitlines() or [""]
-        found = (
+        causes = (
             (reason, words, line)
             for reason, pattern, words in _CAUSES
             for line in lines
             if re.search(pattern, line, re.IGNORECASE)
         )
         fatal = next((line for line in lines if line.startswith("Fatal")), lines[-1])
-        reason, words, said = next(found, ("Failed", "cannot be used", fatal))
+        reason, words, detail = next(causes, ("Failed", "cannot be used", fatal))
         for value in filter(None, map(self._env.get, _HIDDEN)):
-            said = re.sub(rf"(?<!\w){re.escape(value)}(?!\w)", "***", said)
-        said = "" if reason in ("Password", "Missing") else f" (restic: {said.strip()[:300]})"
-        return Failure(f"the repository {self._name} {words}{said}", reason)
+            detail = re.sub(rf"(?<!\w){re.escape(value)}(?!\w)", "***", detail)
+        detail = "" if reason in ("Password", "Missing") else f" (restic: {detail.strip()[:300]})"
+        return Failure(f"the repository {self._name} {words}{detail}", reason)
 
 
 @contextmanager
 def opened(
     repository: str, secret: Mapping[str, str], bytes_per_s: int = 0, cache: str = "", at: str = ""
 ) -> Iterator[Restic]:
-    """`at` is where this process sees a repository on a disk, if not at its own path."""
+    """Check the credentials, and yield a Restic that is set up for the repository.
+
+    `at` is where this process sees a repository on a disk, if not at its own path.
+    """
     is_sftp = repository.startswith("sftp:")
     for one in (packages.RESTIC, *[packages.SSH] * is_sftp):
         if not packages.locate(one):
@@ -168,6 +179,7 @@ def opened(
     with ExitStack() as stack:
 
         def file(name: str) -> str:
+            """Put the Secret's value `name` into a file in memory, and return that file's path."""
             stack.callback(os.close, descriptor := os.memfd_create(name))
             os.fchmod(descriptor, 0o600)
             os.write(descriptor, secret.get(name, "").replace("\r\n", "\n").encode() + b"\n")

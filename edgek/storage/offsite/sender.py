@@ -45,6 +45,7 @@ class Access:
 
     @classmethod
     def of(cls, schedule: BackupSchedule, snapshot: Snapshot, cache: str = "") -> Access:
+        """Return the access to a schedule's repository. Raises Unavailable without its Secret."""
         spec, key = schedule.spec, schedule.spec.secret()
         if (secret := snapshot.get(Secret, key.namespace, key.name)) is None:
             raise Unavailable(f"there is no Secret {key.name} in {key.namespace}")
@@ -69,8 +70,9 @@ async def run(
 
 
 async def listing(start: Start, access: Access) -> list[layout.Saved]:
-    found = await run(start, access, "snapshots", "--json", "--no-lock", limit_s=LISTING_S)
-    return layout.parse(found)
+    """Return edgek's snapshots in the repository, oldest first."""
+    output = await run(start, access, "snapshots", "--json", "--no-lock", limit_s=LISTING_S)
+    return layout.parse(output)
 
 
 async def work(
@@ -80,20 +82,22 @@ async def work(
     source: Source | None = None,
     output: Send | None = None,
 ) -> bytes:
+    """Run `worker.py` with a job, and return its output unless `output` takes that."""
     head = json.dumps({**job, "access": asdict(access)}).encode()
     argv = ["unshare", "--mount", "--propagation=slave"] if job["do"] == "volume" else []
     argv += [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
 
     async def feed(send: Send) -> None:
+        """Write the job, and then the data of `source`, to the worker's stdin."""
         await send(head)
         if source is not None:
             await source(send)
 
     argv.append(str(len(head)))
-    code, kept, said = await programs.run(start, argv, feed, output, errors_max=1000)
+    code, stdout, errors = await programs.run(start, argv, feed, output, errors_max=1000)
     if code:
-        raise Unavailable(said or f"restic was ended with code {code}; it may lack memory")
-    return kept
+        raise Unavailable(errors or f"restic was ended with code {code}; it may lack memory")
+    return stdout
 
 
 async def send_volume(
@@ -110,31 +114,32 @@ async def send_volume(
     source, copies = await local.ensure(volume), local.copies
     source = Path(await local.as_pods_see(str(source))) if volume.is_folder() else source
     freeze = partial(copies.freeze, volume, limit_s)
-    outside = Unavailable(
+    outside_writer = Unavailable(
         "its files changed while its containers were frozen",
         hint="stop whatever writes to it outside of its pods",
     )
     for _ in range(PASSES_AHEAD_MAX):
         began = trio.current_time()
-        made = await save(source, parent)
-        parent = str(made["snapshot"])
-        if not (made["changed"] or made["unstable"]):
+        result = await save(source, parent)
+        parent = str(result["snapshot"])
+        if not (result["changed"] or result["unstable"]):
             return parent
         if is_short := trio.current_time() - began <= limit_s / 2:
             break
     if is_short or not await _has_room(local, volume, source):
         async with freeze():
-            made = await save(source, parent)
-        if made["changed"]:
-            raise outside
-        return str(made["snapshot"])
+            result = await save(source, parent)
+        if result["changed"]:
+            raise outside_writer
+        return str(result["snapshot"])
     async with local.snapshots.temporary(name := f"offsite-{parent}"):
         if not (await copies.send(volume, volume.node(), name, pause=freeze)).atomic:
-            raise outside
+            raise outside_writer
         return str((await save(await copies.path(name), parent))["snapshot"])
 
 
 async def _has_room(local: NodeVolumes, volume: PersistentVolume, source: Path) -> bool:
+    """Return whether the disk has room for a temporary copy of the volume."""
     with suppress(Unavailable):  # `trashes` keeps the copy from making the disk short of space.
         home, data = local.directory_for(volume), source / volume.only()
         await room.require(local, home, data, "copy it", trashes=True)

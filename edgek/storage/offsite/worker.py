@@ -30,6 +30,7 @@ _BEFORE = f"{host.SCRATCH}/listing"
 
 
 def main() -> None:
+    """Read a job from stdin and do it: run a restic command, or back up a volume or a path."""
     data, size = bytearray(), int(sys.argv[1])
     while len(data) < size and (more := os.read(0, size - len(data))):
         data += more
@@ -58,7 +59,10 @@ def main() -> None:
 
 
 def _confine(source: str, access: dict[str, Any]) -> None:
-    """SCRATCH then holds restic's temporary files in memory, and hides what the host has there."""
+    """Mount the volume, the cache and a local repository in SCRATCH, and point `access` there.
+
+    SCRATCH then holds restic's temporary files in memory, and hides what the host has there.
+    """
     trees, cache, repository = {layout.DATA: source}, access["cache"], access["repository"]
     if cache:
         os.makedirs(cache, exist_ok=True)
@@ -80,7 +84,8 @@ def _volume(program: Restic, args: Sequence[str], had_files: bool, only: str) ->
     not match therefore gets a new ctime, so that the next pass reads it."""
 
     def walk() -> Iterator[listing.Entry]:
-        """The directory of a single file changes with its other files."""
+        """List the files to back up. The directory of a single file is left out, because it changes
+        with its other files."""
         return islice(listing.walk(only=os.fsencode(only)), bool(only), None)
 
     listing.write(walk(), _BEFORE)
@@ -106,6 +111,7 @@ def _volume(program: Restic, args: Sequence[str], had_files: bool, only: str) ->
 def _path(
     program: Restic, args: Sequence[str], had_files: bool, source: str, excluded: Sequence[str]
 ) -> dict[str, Any]:
+    """Back up a path of the host without the `excluded` paths, and return the snapshot's id."""
     has_files = os.path.isfile(source) or any(files for _, _, files in os.walk(source))
     patterns = ["--exclude=" + re.sub(r"[\\*?[]", r"\\\g<0>", path) for path in excluded]
     return {"snapshot": _save(program, [*args, *patterns], source, has_files, had_files)[0]}
@@ -114,7 +120,7 @@ def _path(
 def _save(
     program: Restic, args: Sequence[str], source: str, has_files: bool, had_files: bool
 ) -> tuple[str, bool]:
-    """Return the snapshot's id, and whether files vanished while they were read."""
+    """Run `restic backup`. Return the snapshot's id, and whether files vanished meanwhile."""
     if had_files and not has_files:
         hint = "mount its disk or restore it; if it is meant to be empty, create any file in it"
         raise Failed("it has no files, but had some in its last backup", hint)
@@ -132,7 +138,10 @@ def _save(
 
 
 def _was_replaced(path: str, since: float) -> bool:
-    """restic also complains of a file that has been removed, and perhaps created again."""
+    """Return whether a file is gone, or has changed after `since` and is readable.
+
+    restic also complains of a file that has been removed, and perhaps created again.
+    """
     try:
         return os.lstat(path).st_ctime >= since and os.access(path, os.R_OK)
     except OSError as error:
