@@ -18,7 +18,8 @@ def extended(file: bytes | int) -> Extended:
     to its host, and the rest of `system` to its file system, so those are left out."""
     follow = isinstance(file, int)
     try:
-        if not (names := os.listxattr(file, follow_symlinks=follow)):
+        names = os.listxattr(file, follow_symlinks=follow)
+        if not names:
             return {}
         return {
             os.fsencode(name): os.getxattr(file, name, follow_symlinks=follow)
@@ -46,7 +47,8 @@ def apply(file: bytes | int, entry: Entry, wanted: Extended) -> None:
     """
     follow = isinstance(file, int)
     os.chown(file, entry.uid, entry.gid, follow_symlinks=follow)
-    if (present := extended(file)) != wanted:
+    present = extended(file)
+    if present != wanted:
         for name in present.keys() - wanted.keys():
             os.removexattr(file, name, follow_symlinks=follow)
         for name, value in wanted.items() - present.items():

@@ -13,11 +13,13 @@ import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, groupby
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from edgek.storage.layout.on_disk import FICLONE
 
-PAGE, BLOCK, SEGMENT = 4 << 10, 64 << 10, 1 << 20  # the units of holes, of digests and of reads
+PAGE = 4 << 10  # the unit of holes
+BLOCK = 64 << 10  # the unit of digests
+SEGMENT = 1 << 20  # the unit of reads
 LARGE = 1 << 20  # A smaller file is simply read or written again.
 _DIGEST = 32  # hexadecimal digits of SHA-256; they are zero for a block of zeros
 _ZEROS, _ZERO_PAGE = memoryview(bytes(BLOCK)), bytes(PAGE)
@@ -25,20 +27,29 @@ _READ_AHEAD = 16  # segments
 _FIDEDUPERANGE = 0xC0189436  # ioctl_fideduperange(2)
 
 Sums = dict[int, str]  # by the offset of each segment that is no hole: the digests of its blocks
-Piece = tuple[int, int, bytes]  # an offset, a length, and the data, which is empty for zeros
 _T = TypeVar("_T")
+
+
+class Piece(NamedTuple):
+    """A range of a file's content."""
+
+    offset: int
+    length: int
+    data: bytes  # empty for zeros
 
 
 def sums(fd: int, offsets: Iterable[int] | None = None) -> Sums:
     """Return the digests of a file's blocks, or only of the segments at `offsets`."""
     status = os.fstat(fd)
     wanted = list(_segments(fd, status) if offsets is None else offsets)
-    return dict(_map(lambda offset: (offset, _digests(_read(fd, offset, status.st_size))), wanted))
+    digests = _map(lambda offset: _digests(_read(fd, offset, status.st_size)), wanted)
+    return dict(zip(wanted, digests, strict=True))
 
 
 def differences(fd: int, status: os.stat_result, theirs: Sums) -> Iterator[Piece]:
     """Read a file once, and yield in order the blocks that a version with these sums lacks."""
-    size, offsets = status.st_size, _segments(fd, status)
+    size = status.st_size
+    offsets = _segments(fd, status)
     if not theirs:
         for offset in offsets:
             yield from _pieces(offset, _read(fd, offset, size), zeros=False)
@@ -46,10 +57,13 @@ def differences(fd: int, status: os.stat_result, theirs: Sums) -> Iterator[Piece
 
     def compare(offset: int) -> Iterator[Piece]:
         """Yield the pieces of one segment whose digests differ from the other version's."""
-        ours = _digests(data := _read(fd, offset, size))
-        if ours != (other := theirs.get(offset, "").ljust(len(ours), "0")):
+        data = _read(fd, offset, size)
+        ours = _digests(data)
+        other = theirs.get(offset, "").ljust(len(ours), "0")
+        if ours != other:
             for at in range(0, len(data), BLOCK):
-                digest = slice(first := at // BLOCK * _DIGEST, first + _DIGEST)
+                first = at // BLOCK * _DIGEST
+                digest = slice(first, first + _DIGEST)
                 if ours[digest] != other[digest]:
                     yield from _pieces(offset + at, data[at : at + BLOCK], zeros=True)
 
@@ -60,14 +74,19 @@ def differences(fd: int, status: os.stat_result, theirs: Sums) -> Iterator[Piece
 def catch_up(basis: int, fd: int, start: int, end: int) -> int:
     """Make a range of `fd` equal to that of `basis`, and return the bytes that this wrote."""
     written = 0
-    while (start := min(_next_data(basis, start, end), _next_data(fd, start, end))) < end:
+    while True:
+        start = min(_next_data(basis, start, end), _next_data(fd, start, end))
+        if start >= end:
+            return written
         new, old = _read(basis, start, end), _read(fd, start, end)
         new = new.ljust(min(SEGMENT, end - start), b"\0")
-        for at in range(0, len(new), BLOCK) if new != old else ():
-            if (block := new[at : at + BLOCK]) != old[at : at + BLOCK]:
-                written += sum(write(fd, piece) for piece in _pieces(start + at, block, zeros=True))
+        if new != old:
+            for at in range(0, len(new), BLOCK):
+                block = new[at : at + BLOCK]
+                if block != old[at : at + BLOCK]:
+                    for piece in _pieces(start + at, block, zeros=True):
+                        written += write(fd, piece)
         start += SEGMENT
-    return written
 
 
 def write(fd: int, piece: Piece) -> int:
@@ -104,14 +123,15 @@ def clone(source: int, target: int) -> bool:
 def _pieces(offset: int, data: bytes, *, zeros: bool) -> Iterator[Piece]:
     """Split data into runs of pages with and without content, none longer than a block."""
     if 0 < len(data) < PAGE:
-        yield offset, len(data), data
+        yield Piece(offset, len(data), data)
         return
     for block in range(0, len(data), BLOCK):
-        start, pages = block, range(block, min(block + BLOCK, len(data)), PAGE)
+        start = block
+        pages = range(block, min(block + BLOCK, len(data)), PAGE)
         for is_zero, run in groupby([data.startswith(_ZERO_PAGE, at) for at in pages]):
             end = min(start + PAGE * len(list(run)), len(data))
             if zeros or not is_zero:
-                yield offset + start, end - start, b"" if is_zero else data[start:end]
+                yield Piece(offset + start, end - start, b"" if is_zero else data[start:end])
             start = end
 
 
@@ -144,9 +164,16 @@ def _map(function: Callable[[int], _T], offsets: Sequence[int]) -> Iterator[_T]:
 
 def _segments(fd: int, status: os.stat_result) -> Iterator[int]:
     """Yield the offset of each segment of a file that is not entirely a hole."""
-    offset, size, has_holes = 0, status.st_size, status.st_blocks * 512 < status.st_size
-    while (offset := _next_data(fd, offset, size) if has_holes else offset) < size:
-        yield (offset := offset - offset % SEGMENT)
+    offset = 0
+    size = status.st_size
+    has_holes = status.st_blocks * 512 < status.st_size
+    while True:
+        if has_holes:
+            offset = _next_data(fd, offset, size)
+        if offset >= size:
+            return
+        offset -= offset % SEGMENT
+        yield offset
         offset += SEGMENT
 
 
@@ -160,7 +187,11 @@ def _next_data(fd: int, offset: int, end: int) -> int:
 
 def _read(fd: int, offset: int, end: int) -> bytes:
     """Read one segment at `offset`, but not beyond `end`."""
-    data, length = b"", min(SEGMENT, end - offset)
-    while len(data) < length and (more := os.pread(fd, length - len(data), offset + len(data))):
+    data = b""
+    length = min(SEGMENT, end - offset)
+    while len(data) < length:
+        more = os.pread(fd, length - len(data), offset + len(data))
+        if not more:
+            break
         data += more
     return data

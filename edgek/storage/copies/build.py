@@ -34,7 +34,8 @@ class Entries:
     """Entries in a temporary file, because there may be millions."""
 
     def __init__(self) -> None:
-        self.file, self.count = _spooled(), 0
+        self.file = _spooled()
+        self.count = 0
 
     def add(self, entry: Entry) -> None:
         self.file.write(listing.pack(entry))
@@ -48,16 +49,24 @@ class Build:
     def __init__(self, wire: Wire, previous: int, compare_all: bool) -> None:
         """Enter the unfinished generation if there is one, or else the complete one, `previous`. A
         copy without either gets an empty generation."""
-        self._wire, self._previous, self.generation = wire, previous, previous
-        self._compare_all, self._files, self._size = compare_all, 0, 0
-        self._phase, self._done, self._total, self._shown = "", 0, 0, 0.0
+        self._wire = wire
+        self._previous = previous
+        self.generation = previous
+        self._compare_all = compare_all
+        self._files = 0
+        self._size = 0
+        self._phase = ""
+        self._done = 0
+        self._total = 0
+        self._shown = 0.0
         self.written = 0  # bytes
         self._syncing: Future[None] | None = None
         self.unsure = set[bytes]()
         self.parted = set[bytes]()  # names whose file may have other names than at the source
         self.large = dict[bytes, bool]()  # the large files, and whether they are unstable
         self._listing = _spooled()
-        stored.keep_only(PLACE, previous + 1, *(str(previous), *spare.NAMES) * bool(previous))
+        kept = (str(previous), *spare.NAMES) if previous else ()
+        stored.keep_only(PLACE, previous + 1, *kept)
         if previous:
             os.chdir(f"{PLACE}/{previous}")
             with open(_UNSURE, "rb") as file:
@@ -92,31 +101,42 @@ class Build:
         """Start the new generation. Its name marks it as unfinished, and is synced first."""
         if not self.is_new:
             spare.mirror(self._previous)
-            on_disk.move(spare.TREE, new := f"{PLACE}/{self._previous + 1}")
+            new = f"{PLACE}/{self._previous + 1}"
+            on_disk.move(spare.TREE, new)
             os.chdir(new)
             self.generation += 1
 
     def compare(self, *, last: bool) -> tuple[Entries, Entries]:
         """Get a new listing. Return what is gone, and what is new or may have changed."""
-        self._phase, self._total = "Finishing" if last else "Copying", self._done
+        self._phase = "Finishing" if last else "Copying"
+        self._total = self._done
         self._wire.send("list", last=last)
-        before, self._listing = self._listing, _spooled()
+        before = self._listing
+        self._listing = _spooled()
         # It is compared as it arrives, while the sender is still walking.
-        after = listing.decompress(
-            data for data in self._wire.chunks() if self._listing.write(data)
-        )
-        gone, wanted, differs = Entries(), Entries(), bool(self.unsure)
-        linked, changed = dict[int, list[Entry]](), set[int]()
-        self._files, self._size, self.large, self.parted = 0, 0, {}, set(self.unsure)
+        after = listing.decompress(self._receive_listing())
+        gone = Entries()
+        wanted = Entries()
+        differs = bool(self.unsure)
+        linked = dict[int, list[Entry]]()
+        changed = set[int]()
+        self._files = 0
+        self._size = 0
+        self.large = {}
+        self.parted = set(self.unsure)
         for old, new in listing.pairs(listing.decompress(listing.chunks_of(before)), after):
+            # The last field, `used`, can change while the file does not.
             is_same = old is not None and new is not None and old[:-1] == new[:-1]
             differs = differs or not is_same
             if new is None:
                 assert old is not None
                 gone.add(old)
                 continue
-            self._size += 0 if new.linked and new.inode in linked else new.used
-            self._files += not stat.S_ISDIR(new.mode)
+            is_counted = new.linked and new.inode in linked
+            if not is_counted:
+                self._size += new.used
+            if not stat.S_ISDIR(new.mode):
+                self._files += 1
             if new.size >= blocks.LARGE and stat.S_ISREG(new.mode):
                 self.large[new.path] = new.unstable
             if old is not None and old.linked and old.inode != new.inode:
@@ -129,13 +149,21 @@ class Build:
                     changed.add(new.inode)
                 else:
                     wanted.add(new)
-        for entry in (entry for inode in changed for entry in linked[inode]):
-            wanted.add(entry)  # Only names that are fetched together are linked.
+        for inode in changed:
+            for entry in linked[inode]:
+                wanted.add(entry)  # Only names that are fetched together are linked.
         before.close()
-        self.unsure, self._compare_all = set(), False
+        self.unsure = set()
+        self._compare_all = False
         if differs:
             self.branch()
         return gone, wanted
+
+    def _receive_listing(self) -> Iterator[bytes]:
+        """Yield the chunks of the sender's listing, and keep them as the current listing."""
+        for data in self._wire.chunks():
+            self._listing.write(data)
+            yield data
 
     def expect(self, total: int, needed: int) -> None:
         """Announce the bytes to be compared, and require room for those that are new."""
@@ -181,15 +209,19 @@ class Build:
         host.remove(f"{old}/{TO_TRASH}")  # A crash may have come before the commit.
         if not self.is_new:
             return
-        files = sum(not stat.S_ISDIR(e.mode) for e in listing.read(f"{old}/{_LISTING}"))
-        shares = (self._files, files), (self._size, previous["size_bytes"])
-        if (kept := stored.record_if_kept(previous, record, moved, shares)) is None:
+        entries = listing.read(f"{old}/{_LISTING}")
+        old_files = sum(1 for entry in entries if not stat.S_ISDIR(entry.mode))
+        counts = (self._files, old_files), (self._size, previous["size_bytes"])
+        kept = stored.record_if_kept(previous, record, moved, counts)
+        if kept is None:
             return
         # Either generation may become a volume, whose pods would then write into shared files.
         if not on_disk.probe(PLACE).get("reflinks"):
             _require_room("to keep the previous generation, the copy", self._size)
             self.written += self._size
-        stored.duplicate(data := ROOT.decode(), draft := f"{PLACE}/draft")
+        data = ROOT.decode()
+        draft = f"{PLACE}/draft"
+        stored.duplicate(data, draft)
         host.remove(data)
         os.rename(draft, data)
         self.sync()
@@ -220,6 +252,7 @@ def _require_room(what: str, needed: int) -> None:
     """Raise Failed unless `needed` bytes are free, after removing spare versions if necessary."""
     if needed and needed + SPARE_BYTES > shutil.disk_usage(PLACE).free:
         spare.prune(())
-        if needed + SPARE_BYTES > (free := shutil.disk_usage(PLACE).free):
+        free = shutil.disk_usage(PLACE).free
+        if needed + SPARE_BYTES > free:
             sizes = f"{binary_size(needed + SPARE_BYTES)}, and {binary_size(free)}"
             raise Failed(f"{what} needs {sizes} are free", FREE_SPACE)

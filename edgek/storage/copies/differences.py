@@ -69,7 +69,9 @@ def compare(folder: str, source: str, part: str, since: float, own: Sequence[str
     A file counts as edited if it was changed later. So does one of the project's `own` that the
     source lacks or has in an older version, as after a restore on another node.
     """
-    replaced, edited, edited_at = list[str](), list[str](), 0.0
+    replaced = list[str]()
+    edited = list[str]()
+    edited_at = 0.0
     is_equal = all(lstat(f"{folder}/{name}") for name, _ in walk(source, [part]))
     for name, old in walk(folder, [part]):
         new = lstat(f"{source}/{name}")

@@ -28,9 +28,11 @@ async def freeze(context: Context, volume: PersistentVolume, limit_s: float) -> 
     """Freeze the containers that mount a volume for the block, as `Copies.freeze` describes. The
     block is cancelled when `limit_s` has passed."""
     key = volume.claim_key() or ObjectKey(PersistentVolumeClaim.KIND, "", "")
-    claim, helper = key.name, context.helper
+    claim = key.name
+    helper = context.helper
     what = f"freeze the containers of the claim {claim}"
-    if node := _other_node(context, key) if volume.is_shared() else "":
+    node = _other_node(context, key) if volume.is_shared() else ""
+    if node:
         raise Unavailable(f"cannot {what}: a pod on {node} also uses it")
     async with AsyncExitStack() as stack:
         with trio.move_on_after(WAIT_S) as waiting:
@@ -38,7 +40,8 @@ async def freeze(context: Context, volume: PersistentVolume, limit_s: float) -> 
             await stack.enter_async_context(context.gates.closed([key]))
             containers, probed = context.pods.to_freeze(key, volume.metadata.name)
             if containers:
-                if helper is None or (pid := pause_pid(context.config)) is None:
+                pid = None if helper is None else pause_pid(context.config)
+                if helper is None or pid is None:
                     raise Unavailable(f"cannot {what}: Podman has no user namespace")
                 await stack.enter_async_context(helper.gates.closed(probed))
         if waiting.cancelled_caught:
@@ -67,7 +70,8 @@ async def frozen(
     argv += [f"{id}={pid}" for id, pid in containers.items()]
     async with await helper.start(pause, argv, stdin=True, in_mntns=True) as session:
         try:
-            if (answer := await _line(session)) != "frozen":
+            answer = await _line(session)
+            if answer != "frozen":
                 raise Unavailable(f"cannot {what}: {answer}", hint="try again")
             yield
         finally:
@@ -83,8 +87,12 @@ async def frozen(
 async def _line(session: Session) -> str:
     """Return the freezer's next line of output, or a message that it was killed."""
     line = b""
-    while not line.endswith(b"\n") and (received := await session.receive()):
-        line += received[1]
+    while not line.endswith(b"\n"):
+        received = await session.receive()
+        if not received:
+            break
+        _, data = received
+        line += data
     return line.decode(errors="replace").strip() or "the freezer was killed"
 
 

@@ -30,14 +30,18 @@ class Freezer:
     def __init__(self, containers: dict[str, int]) -> None:
         spaces = {_namespace(pid) for pid in containers.values()}
         self._namespaces = spaces - {"", _namespace(os.getpid())}
-        self._groups = dict(filter(None, (_own_group(*each) for each in containers.items())))
+        groups = (_own_group(container, pid) for container, pid in containers.items())
+        self._groups = dict(filter(None, groups))  # each cgroup's directory, by its path
         self._stopped: list[int] = []
 
     def freeze(self, deadline: float) -> bool:
         """Freeze the containers. Return False if the deadline or the input's end came first."""
         for directory in self._groups.values():
             _write(f"{directory}/cgroup.freeze", "1")
-        while (running := self._running()) or not self._groups_frozen():
+        while True:
+            running = self._running()
+            if not running and self._groups_frozen():
+                return True
             # Parents stop first. A shell then never sees its job stop, and a parent that waits in
             # vfork() is not left waiting for a stopped child.
             for pid in (pid for pid, parent in running.items() if parent not in running):
@@ -47,7 +51,6 @@ class Freezer:
                     os.kill(pid, signal.SIGSTOP)
             if _input_ends(POLL_S) or time.monotonic() > deadline:
                 return False
-        return True
 
     def is_frozen(self) -> bool:
         return self._groups_frozen() and not self._running()
@@ -81,10 +84,16 @@ class Freezer:
         """Return the pid of each process in the containers, with its parent's."""
         stats = {int(n): _stat(f"/proc/{n}") for n in os.listdir("/proc") if n.isdigit()}
         parents = {pid: int(stat[1]) for pid, stat in stats.items() if stat}
-        found = {pid: parents[pid] for pid in parents if _namespace(pid) in self._namespaces}
-        while more := {p: up for p, up in parents.items() if up in found and p not in found}:
-            found |= more
-        return found
+        members = {pid: parents[pid] for pid in parents if _namespace(pid) in self._namespaces}
+        while True:
+            children = {
+                pid: parent
+                for pid, parent in parents.items()
+                if parent in members and pid not in members
+            }
+            if not children:
+                return members
+            members |= children
 
 
 def _own_group(container: str, pid: int) -> tuple[str, str] | None:

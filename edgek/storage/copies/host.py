@@ -39,8 +39,9 @@ def summary(errors: bytes) -> str:
 
 def remove(*paths: str) -> None:
     """Remove the files and trees that exist at the paths, without entering other file systems."""
-    if paths := tuple(filter(os.path.lexists, paths)):
-        run("rm", "-rf", "--one-file-system", "--", *paths)
+    existing = [path for path in paths if os.path.lexists(path)]
+    if existing:
+        run("rm", "-rf", "--one-file-system", "--", *existing)
 
 
 def sync_file_system(path: str) -> None:
@@ -61,7 +62,8 @@ def confine(**trees: str) -> None:
     fds = {name: os.open(path, os.O_PATH | os.O_DIRECTORY) for name, path in trees.items()}
     run("mount", "-n", "-t", "tmpfs", "-o", "mode=700", "tmpfs", SCRATCH)
     for name, fd in fds.items():
-        os.mkdir(place := f"{SCRATCH}/{name}")
+        place = f"{SCRATCH}/{name}"
+        os.mkdir(place)
         run("mount", "-n", "--no-canonicalize", "--bind", f"/proc/self/fd/{fd}", place, fds=(fd,))
         os.close(fd)
         flags = os.statvfs(place).f_flag  # A user namespace may not drop any of them.

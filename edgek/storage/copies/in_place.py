@@ -44,9 +44,10 @@ def check(
         nearest = os.path.dirname(nearest)
     if not os.path.isdir(nearest):
         raise Failed("a file is in its place", "move that away")
-    disk, device = os.statvfs(nearest), os.stat(nearest).st_dev
+    disk = os.statvfs(nearest)
+    device = os.stat(nearest).st_dev
     room = disk.f_bavail * disk.f_frsize
-    tops = [path for part in parts if _is_directory(path := f"{folder}/{part}")]
+    tops = [f"{folder}/{part}" for part in parts if _is_directory(f"{folder}/{part}")]
     if not all(os.access(top, os.W_OK | os.X_OK) for top in tops or [nearest]):
         raise Failed("edgek may not write there", DENIED)
     for name, status in walk(folder, parts, spared):
@@ -109,15 +110,20 @@ def put(
                 _copy_atomically(f"{new}/{name}", f"{old}/{name}", guard)
             for name in kept:
                 _add(f"{new}/{name}", f"{old}/{name}", guard)
-            if status := lstat(new):
-                with suppress(PermissionError):  # The folder itself may be another user's.
-                    os.chown(old, status.st_uid, status.st_gid)
-                    os.chmod(old, stat.S_IMODE(status.st_mode))
-                    os.utime(old, ns=(status.st_atime_ns, status.st_mtime_ns))
+            _copy_attributes(new, old)
         else:
             os.makedirs(os.path.dirname(old), exist_ok=True)
             _replace(os.path.dirname(new), os.path.dirname(old), {os.path.basename(old)}, guard)
     host.sync_file_system(f"{host.SCRATCH}/old")
+
+
+def _copy_attributes(new: str, old: str) -> None:
+    """Give the directory `old` the owner, mode and times of `new`, if that exists."""
+    if status := lstat(new):
+        with suppress(PermissionError):  # The folder itself may be another user's.
+            os.chown(old, status.st_uid, status.st_gid)
+            os.chmod(old, stat.S_IMODE(status.st_mode))
+            os.utime(old, ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
 def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
@@ -127,13 +133,15 @@ def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
         _remove(f"{old}/{name}", guard)
     for at in range(0, len(ordered), _NAMES_MAX):
         batch = (f"{new}/{name}" for name in ordered[at : at + _NAMES_MAX])
-        if paths := [path for path in batch if lstat(path)]:
+        paths = [path for path in batch if lstat(path)]
+        if paths:
             host.run("cp", "--archive", "--no-clobber", "--reflink=auto", "-t", old, "--", *paths)
 
 
 def _remove(top: str, guard: Guard) -> None:
     """Remove a file or a tree, and check each file at the last moment."""
-    waiting, directories = [top], list[str]()
+    waiting = [top]
+    directories = list[str]()
     while waiting:
         path = waiting.pop()
         if _is_directory(path):
@@ -175,13 +183,15 @@ def walk(
             waiting.append(part)
     waiting = [name for name in waiting if name not in spared]
     while waiting:
-        if status := lstat(f"{top}/{(name := waiting.pop())}"):
+        name = waiting.pop()
+        if status := lstat(f"{top}/{name}"):
             yield name, status
             waiting += (f"{name}/{child}" for child in names_in(f"{top}/{name}"))
 
 
 def _is_directory(path: str) -> bool:
-    return bool((status := lstat(path)) and stat.S_ISDIR(status.st_mode))
+    status = lstat(path)
+    return status is not None and stat.S_ISDIR(status.st_mode)
 
 
 def _is_other_file_system(path: str) -> bool:
@@ -226,7 +236,12 @@ def _may_replace(path: str, status: os.stat_result) -> bool:
 
 def is_same(one: str, other: str) -> bool:
     """Return whether two paths are equal files, equal symlinks, or both directories."""
-    kinds = {status and stat.S_IFMT(status.st_mode) for status in (lstat(one), lstat(other))}
+    first, second = lstat(one), lstat(other)
+    if first is None or second is None:
+        return False
+    kinds = {stat.S_IFMT(first.st_mode), stat.S_IFMT(second.st_mode)}
     if kinds == {stat.S_IFLNK}:
         return os.readlink(one) == os.readlink(other)
-    return kinds == {stat.S_IFDIR} or (kinds == {stat.S_IFREG} and filecmp.cmp(one, other, False))
+    if kinds == {stat.S_IFREG}:
+        return filecmp.cmp(one, other, shallow=False)
+    return kinds == {stat.S_IFDIR}

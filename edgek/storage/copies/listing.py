@@ -44,6 +44,10 @@ class Entry(NamedTuple):
     unstable: bool
     used: int  # the bytes of a regular file without its holes
 
+    def is_same_version(self, other: Entry) -> bool:
+        """Return whether both entries have the same path, attributes, times and inode."""
+        return self[:8] == other[:8]
+
     def describes(self, status: os.stat_result) -> bool:
         """Return whether a copy of this file has its attributes."""
         if (status.st_mode, status.st_uid, status.st_gid) != (self.mode, self.uid, self.gid):
@@ -57,7 +61,8 @@ class Entry(NamedTuple):
 def walk(root: bytes = ROOT, only: bytes = b"") -> Iterator[Entry]:
     """List a tree whose files may be changing, parents first and in the order of `_key`. `only`
     limits it to one name in its root."""
-    began, writable = time.time_ns(), _open_for_writing()
+    began = time.time_ns()
+    writable = _open_for_writing()
     waiting = [root]
     while waiting:
         path = waiting.pop()
@@ -70,14 +75,16 @@ def walk(root: bytes = ROOT, only: bytes = b"") -> Iterator[Entry]:
             if path != root and (is_gone(error) or path == root + b"/lost+found"):
                 continue
             raise
-        margin = _SECOND_NS // 20 + _rounding_ns(ctime := status.st_ctime_ns)
+        ctime = status.st_ctime_ns
+        margin = _SECOND_NS // 20 + _rounding_ns(ctime)
         recent = began - margin <= ctime <= time.time_ns() + margin
         yield entry(path, status, recent or status.st_ino in writable)
 
 
 def entry(path: bytes, status: os.stat_result, unstable: bool = False) -> Entry:
     """Return the listing's entry for a file with this status."""
-    mode, mtime_ns = status.st_mode, status.st_mtime_ns
+    mode = status.st_mode
+    mtime_ns = status.st_mtime_ns
     if not -(2**63) <= mtime_ns < 2**63:
         mtime_ns = 2**63 - 1 if mtime_ns > 0 else -(2**63)
     return Entry(
@@ -101,7 +108,8 @@ def check(path: bytes) -> None:
     first, *parts = path.split(b"/")
     if first != ROOT or b"\0" in path or not {b"", b".", b".."}.isdisjoint(parts):
         raise Failed(f"the other side named the invalid path {path!r}", "")
-    if len(inner := path.removeprefix(ROOT)) > PATH_BYTES_MAX:
+    inner = path.removeprefix(ROOT)
+    if len(inner) > PATH_BYTES_MAX:
         what = f"a path that starts with {os.fsdecode(inner[:100])!r}"
         raise Failed(f"{what} is longer than {PATH_BYTES_MAX:,} bytes", "shorten or remove it")
 
@@ -120,7 +128,10 @@ def delete(path: bytes) -> None:
     """Remove a file or a whole tree, if it exists."""
     if status := lstat(path):
         try:
-            (shutil.rmtree if stat.S_ISDIR(status.st_mode) else os.unlink)(path)
+            if stat.S_ISDIR(status.st_mode):
+                shutil.rmtree(path)
+            else:
+                os.unlink(path)
         except RecursionError:
             host.remove(os.fsdecode(path))
 
@@ -163,15 +174,18 @@ def pack(entry: Entry) -> bytes:
 
 def unpack(chunks: Iterable[bytes]) -> Iterator[Entry]:
     """Decode the entries that `pack` has encoded, from chunks that may end anywhere."""
-    data, at = b"", 0
+    data = b""
+    at = 0
     for chunk in chunks:
-        data, at = data[at:] + chunk, 0
-        while (start := at + HEAD.size) <= len(data):
-            head = HEAD.unpack_from(data, at)
-            if start + head[0] > len(data):
+        data = data[at:] + chunk
+        at = 0
+        while at + HEAD.size <= len(data):
+            path_length, *fields = HEAD.unpack_from(data, at)
+            start = at + HEAD.size
+            if start + path_length > len(data):
                 break
-            at = start + head[0]
-            yield Entry._make((data[start:at], *head[1:]))
+            at = start + path_length
+            yield Entry._make((data[start:at], *fields))
 
 
 def pairs(

@@ -42,7 +42,9 @@ class NodeCopies:
     """Implements `Copies`."""
 
     def __init__(self, context: Context, volumes: Directories) -> None:
-        self._context, self._volumes, self._me = context, volumes, context.config.node_name
+        self._context = context
+        self._volumes = volumes
+        self._me = context.config.node_name
         self._sending = set[tuple[str, str]]()  # by node and name
         self._receiving: dict[str, trio.CancelScope] = {}  # by name
 
@@ -72,14 +74,16 @@ class NodeCopies:
             "version": wire.VERSION,
         }
         local = node == self._me
-        pacer = (pacing.Pacer() if local else pacing.of_node(self._context.config)).limited(
-            bytes_per_s
-        )
+        node_pacer = pacing.Pacer() if local else pacing.of_node(self._context.config)
+        pacer = node_pacer.limited(bytes_per_s)
         self._sending.add((node, name))
         try:
             source = str(await self._volumes.ensure(volume))
-            source = await self._volumes.as_pods_see(source) if volume.is_folder() else source
-            job = {"source": source, **({"only": volume.only()} if volume.only() else {})}
+            if volume.is_folder():
+                source = await self._volumes.as_pods_see(source)
+            job = {"source": source}
+            if volume.only():
+                job["only"] = volume.only()
             target = self._here(offer, volume, source) if local else self._there(offer, node)
             check = partial(self._volumes.ensure, with_annotations(volume, {CREATED: "true"}))
             async with target as receiver, await self._start("send", **job) as sender:
@@ -100,8 +104,9 @@ class NodeCopies:
 
     async def list(self) -> list[Copy]:
         """Return the complete copies on this node's disks, sorted by name."""
-        found = [copy for each in (await self._stored()).values() for copy in each.values()]
-        return sorted(map(_copy, filter(None, found)), key=lambda copy: copy.name)
+        stored = await self._stored()
+        complete = [copy for copies in stored.values() for copy in copies.values() if copy]
+        return sorted(map(_copy, complete), key=lambda copy: copy.name)
 
     async def path(self, name: str) -> Path:
         """Return the directory with the files of a complete copy. Raises NotFound."""
@@ -114,7 +119,8 @@ class NodeCopies:
         self, name: str, volume: PersistentVolume, *, keep: bool = False, trashes: bool = False
     ) -> None:
         """Raise Unavailable if `activate` would duplicate the copy and lacks the room for that."""
-        source, home = await self.path(name), directory_of(volume)
+        source = await self.path(name)
+        home = directory_of(volume)
         if keep or not source.is_relative_to(Path(home, on_disk.COPIES)):
             what = f"duplicate the copy on node {self._me}"
             await room.require(self._volumes, home, source, what, trashes=trashes)
@@ -123,7 +129,9 @@ class NodeCopies:
         self, name: str, volume: PersistentVolume, *, keep: bool = False, trashes: bool = False
     ) -> None:
         """Make a copy on this node the directory of a new volume. See `Copies.activate`."""
-        volumes, home, target = self._volumes, directory_of(volume), volume.metadata.name
+        volumes = self._volumes
+        home = directory_of(volume)
+        target = volume.metadata.name
         what = f"make the copy {name} the volume {target}"
         if not home:
             raise BadRequest(f"{what}: that is not a provisioned volume")
@@ -162,15 +170,24 @@ class NodeCopies:
             if name not in copies:
                 continue
             copy = copies[name] or {"claim_uid": "", "epoch": 0}  # It may yet become complete.
-            former = former or copy.get("owner") or self._former(copy) or await self._recorded(copy)
+            if not former:
+                former = await self._owner_record(copy)
             owner = records.of_copy(former, directory, self._me, copy["epoch"]) | dict(about)
             what = f"move the copy {name} to the trash"
             await self.run(what, "discard", directory=directory, name=name, owner=owner)
 
+    async def _owner_record(self, copy: Mapping[str, Any]) -> Any:
+        """Return the record of a copy's volume from the copy, the store or the disks, or None."""
+        if owner := copy.get("owner"):
+            return owner
+        if former := self._former(copy):
+            return former
+        return await self._recorded(copy)
+
     def _former(self, copy: Mapping[str, Any]) -> Any:
         """Return the record of the newest stored volume of a copy's claim, or None."""
         volumes = self._context.snapshot.list(PersistentVolume)
-        of_claim = [volume for volume in volumes if volume.claim_uid() == copy["claim_uid"] != ""]
+        of_claim = [volume for volume in volumes if _has_same_claim(volume, copy)]
         return self._volumes.record(max(of_claim, key=PersistentVolume.epoch)) if of_claim else None
 
     async def _recorded(self, copy: Mapping[str, Any]) -> Any:
@@ -181,7 +198,7 @@ class NodeCopies:
                 inspection = await self._volumes.inspect_directory(directory, shared, records=True)
                 for stored in (*inspection.records.values(), *inspection.trash.values()):
                     volume = records.volume_in(stored)
-                    if volume is not None and volume.claim_uid() == copy["claim_uid"] != "":
+                    if volume is not None and _has_same_claim(volume, copy):
                         return stored
         return None
 
@@ -194,7 +211,8 @@ class NodeCopies:
 
     async def serve(self, stream: trio.abc.Stream, node: str) -> None:
         """Receive a copy from another member."""
-        sender, pacer = relay.Connection(stream), pacing.of_node(self._context.config)
+        sender = relay.Connection(stream)
+        pacer = pacing.of_node(self._context.config)
         try:
             with trio.move_on_after(OFFER_TIMEOUT_S) as waiting:
                 offer = await relay.Frames(sender, "receive a volume").message()
@@ -213,7 +231,7 @@ class NodeCopies:
     def _refuse_superseded(self, offer: Mapping[str, Any], node: str) -> None:
         """Raise Conflict if the claim has a newer volume than the one that is offered."""
         for volume in self._context.snapshot.list(PersistentVolume):
-            if volume.claim_uid() == offer["claim_uid"] != "" and volume.epoch() > offer["epoch"]:
+            if _has_same_claim(volume, offer) and volume.epoch() > offer["epoch"]:
                 raise Conflict(
                     f"the volume on node {node} has been "
                     f"replaced by {volume.metadata.name} on node {volume.node()}"
@@ -226,7 +244,8 @@ class NodeCopies:
         class_ = volumes.classes().get(offer["class"])
         of_class = volumes.class_directory(class_) if class_ and not class_.is_shared() else ""
         default = str(self._context.config.state_dir / DIRECTORY)
-        directory = _holder(await self._stored(), offer["name"]) or preferred or of_class or default
+        present = _holder(await self._stored(), offer["name"])
+        directory = present or preferred or of_class or default
         await self.prepare(directory, shared=False)
         return directory
 
@@ -235,7 +254,8 @@ class NodeCopies:
         volumes = self._volumes
         inspection = await volumes.inspect_directory(directory, shared)
         if not inspection.marked:
-            if problem := checks.provisioning(inspection, shared=shared, user=volumes.user):
+            problem = checks.provisioning(inspection, shared=shared, user=volumes.user)
+            if problem:
                 raise Unavailable(problem)
             volumes.state.directories[directory] = await volumes.disks.change("prepare", directory)
         volumes.state.directories.setdefault(directory, {})
@@ -316,7 +336,8 @@ class NodeCopies:
 
         TCP alone may wait for a dead host for a quarter of an hour.
         """
-        cache, scope = self._context.cache, trio.CancelScope()
+        cache = self._context.cache
+        scope = trio.CancelScope()
 
         def look(_names: frozenset[str]) -> None:
             """Cancel the block if the node is away."""
@@ -334,7 +355,8 @@ class NodeCopies:
 
     async def _stored(self) -> dict[str, dict[str, Any]]:
         """Return the copies' records by directory and name, from the disks that respond."""
-        stored, volumes = {}, self._volumes
+        stored = {}
+        volumes = self._volumes
         for directory, shared in volumes.directories().items():
             if not shared:
                 with suppress(Unavailable):
@@ -343,7 +365,8 @@ class NodeCopies:
 
     async def _start(self, do: str, **job: Any) -> Session:
         """Start a worker for the job `do` in Podman's namespaces."""
-        helper, pid = self._context.helper, pause_pid(self._context.config)
+        helper = self._context.helper
+        pid = pause_pid(self._context.config)
         if helper is None or pid is None:
             raise Unavailable("cannot copy volumes: Podman has not created its user namespace yet")
         return await helper.start(pid, worker_command(do, **job), stdin=True, in_mntns=True)
@@ -352,7 +375,8 @@ class NodeCopies:
         """Have a worker do a job that needs no stream."""
         try:
             async with await self._start(do, **job) as session:
-                if failure := await relay.Worker(session).failure(f"{what} on node {self._me}"):
+                failure = await relay.Worker(session).failure(f"{what} on node {self._me}")
+                if failure:
                     raise failure
         finally:
             self._volumes.recheck()
@@ -360,10 +384,12 @@ class NodeCopies:
     async def query(self, what: str, do: str, **job: Any) -> Any:
         """Return a worker's answer to one of `worker.QUERIES`."""
         async with await self._start(do, **job) as session:
-            worker, answer = relay.Worker(session), b""
+            worker = relay.Worker(session)
+            answer = b""
             while chunk := await worker.receive():
                 answer += chunk
-            if failure := await worker.failure(f"{what} on node {self._me}"):
+            failure = await worker.failure(f"{what} on node {self._me}")
+            if failure:
                 raise failure
         return json.loads(answer)
 
@@ -378,6 +404,12 @@ def worker_command(do: str, **job: Any) -> list[str]:
     own_mounts = ["unshare", "--mount", "--propagation=slave"] if confines else []
     python = [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
     return [*own_mounts, *python, json.dumps({"do": do, **job})]
+
+
+def _has_same_claim(volume: PersistentVolume, copy: Mapping[str, Any]) -> bool:
+    """Return whether the volume belongs to the claim that a copy's record or an offer names."""
+    uid: str = copy["claim_uid"]
+    return uid != "" and volume.claim_uid() == uid
 
 
 def _holder(stored: Mapping[str, Mapping[str, Any]], name: str) -> str:

@@ -14,6 +14,7 @@ import stat
 import time
 from collections.abc import Callable, Iterator
 from itertools import chain, islice
+from typing import NamedTuple
 
 from edgek.storage.copies import attributes, blocks, host, listing, spare
 from edgek.storage.copies import wire as frames
@@ -29,9 +30,20 @@ LATER_MAX = 256  # files whose copying may outlast the pause; each keeps two des
 _DRAFT = f"{host.PLACE}/draft"
 
 
+class _Head(NamedTuple):
+    """What the sender's reply says about a file before its content."""
+
+    kind: bytes  # LINK or ENTRY
+    target: bytes  # the file's other name, a symlink's target or a device's number
+    entry: Entry | None  # None if the file is gone
+    extended: Extended
+
+
 class Patcher:
     def __init__(self, wire: Wire, build: Build, local: bool) -> None:
-        self._wire, self._build, self._reflinks = wire, build, local
+        self._wire = wire
+        self._build = build
+        self._reflinks = local
         self._sums = dict[bytes, Sums]()  # of large files, so that a pause need not read them
         self._times = dict[bytes, int]()  # the mtimes that changed directories must get
         self._cloned, self._linked = set[bytes](), set[bytes]()  # in this pass
@@ -49,7 +61,10 @@ class Patcher:
     def fetch(self, gone: Entries, wanted: Entries, *, last: bool, paused: bool) -> None:
         """Remove the files that are gone and fetch those that are wanted. During a pause, work that
         does not need the source as it is now is left to `finish`."""
-        self._cloned, self._linked, self._made, self._paused = set(), set(), set(), paused
+        self._cloned = set()
+        self._linked = set()
+        self._made = set()
+        self._paused = paused
         for entry in gone:
             self._remove(entry.path)
         large = self._prepare(wanted)
@@ -78,7 +93,10 @@ class Patcher:
 
     def _prepare(self, wanted: Entries) -> dict[bytes, Entry]:
         """Make the directories and reflinks, and check the room. Return some large files."""
-        total, needed, counted, large = 0, 0, set[int](), dict[bytes, Entry]()
+        total = 0
+        needed = 0
+        counted = set[int]()
+        large = dict[bytes, Entry]()
         for entry in wanted:
             status = self._find(entry.path)
             if status and stat.S_IFMT(status.st_mode) != stat.S_IFMT(entry.mode):
@@ -91,7 +109,9 @@ class Patcher:
             elif self._reflinks and entry.used and not entry.linked and self._clone(entry.path):
                 self._cloned.add(entry.path)
             elif entry.inode not in counted:
-                total, needed = total + entry.used, needed + (0 if status else entry.used)
+                total += entry.used
+                if not status:
+                    needed += entry.used
                 if entry.linked:
                     counted.add(entry.inode)
                 elif entry.used >= LARGE and len(large) < LATER_MAX:
@@ -107,7 +127,8 @@ class Patcher:
             with open(os.open(source, flags), "rb") as file, open(_DRAFT, "wb") as clone:
                 fcntl.ioctl(clone, FICLONE, file.fileno())
         except OSError as error:
-            self._reflinks &= error.errno not in (errno.EOPNOTSUPP, errno.EXDEV, errno.ENOTTY)
+            if error.errno in (errno.EOPNOTSUPP, errno.EXDEV, errno.ENOTTY):
+                self._reflinks = False
             return False
         self._touch(path)
         os.rename(_DRAFT, path)
@@ -115,18 +136,25 @@ class Patcher:
 
     def _fetch(self, entries: Iterator[Entry]) -> None:
         """Request the entries from the sender in batches, and apply each reply."""
-        while batch := [(each, self._find(each.path)) for each in islice(entries, BATCH)]:
-            asked = {e.path.decode("latin-1"): self._sums_of(e.path, found) for e, found in batch}
+        while True:
+            batch = [(entry, self._find(entry.path)) for entry in islice(entries, BATCH)]
+            if not batch:
+                return
+            asked = {
+                entry.path.decode("latin-1"): self._sums_of(entry.path, status)
+                for entry, status in batch
+            }
             self._wire.send("fetch")
             self._wire.write_run(json.dumps(asked).encode())
-            for entry, found in batch:
+            for entry, status in batch:
                 reply = self._wire.chunks()
                 try:
-                    self._take(entry, found, reply)
+                    self._take(entry, status, reply)
                 except OSError as error:
                     error.filename = entry.path
                     raise
-                all(reply)  # The content of a file that was not taken is skipped.
+                for _ in reply:
+                    pass  # The content of a file that was not taken is skipped.
             if len(batch) == BATCH and not self._paused:
                 self._build.start_sync()
 
@@ -151,7 +179,8 @@ class Patcher:
 
     def _take(self, listed: Entry, status: os.stat_result | None, reply: Iterator[bytes]) -> None:
         """Apply the sender's reply about one path: create, patch, link or remove the file."""
-        path, unsure = listed.path, self._build.unsure
+        path = listed.path
+        unsure = self._build.unsure
         kind, target, entry, extended = _head(reply, listed)
         if (
             entry is None
@@ -162,7 +191,7 @@ class Patcher:
             if not stat.S_ISDIR(listed.mode):  # The files in a directory may be unchanged.
                 self._remove(path)
             return
-        if entry[:8] != listed[:8] or (kind == frames.LINK and target in unsure):
+        if not entry.is_same_version(listed) or (kind == frames.LINK and target in unsure):
             unsure.add(path)
         if entry.linked:
             self._linked.add(path)
@@ -197,16 +226,17 @@ class Patcher:
             else:
                 self._build.advance(len(frame))
                 offset, length = frames.PIECE.unpack_from(frame)
-                yield offset, length, frame[frames.PIECE.size :]
+                yield Piece(offset, length, frame[frames.PIECE.size :])
 
     def _add(self, entry: Entry, extended: Extended, new: Iterator[Piece]) -> None:
         """Create a regular file from the pieces, with its attributes."""
         self._touch(entry.path)
-        self._fds.add(fd := _create(entry.path))
+        fd = _create(entry.path)
+        self._fds.add(fd)
         end = 0
         for piece in new:
             self._build.written += blocks.write(fd, piece)
-            end = piece[0] + piece[1]
+            end = piece.offset + piece.length
         if end != entry.size:
             os.ftruncate(fd, entry.size)
         self._describe(fd, entry, extended)
@@ -218,7 +248,9 @@ class Patcher:
         self, entry: Entry, extended: Extended, status: os.stat_result, new: Iterator[Piece]
     ) -> None:
         """Bring an existing regular file up to date with the pieces that differ."""
-        path, build, first = entry.path, self._build, list(islice(new, 1))
+        path = entry.path
+        build = self._build
+        first = list(islice(new, 1))
         may_stay = not first and path not in build.parted
         if may_stay and attributes.match(status, entry, extended):
             return
@@ -227,12 +259,15 @@ class Patcher:
         fd, basis = self._open(path)
         self._fds.update((fd,) if basis is None else (fd, basis))
         os.ftruncate(fd, entry.size)
-        end, gaps, touched = 0, list[tuple[int, int]](), set[int]()
+        end = 0
+        gaps = list[tuple[int, int]]()
+        touched = set[int]()
         for piece in chain(first, new):
             build.written += blocks.write(fd, piece)
-            gaps += [(end, piece[0])] * (piece[0] > end)
-            touched.add(piece[0] - piece[0] % SEGMENT)
-            end = piece[0] + piece[1]
+            if piece.offset > end:
+                gaps.append((end, piece.offset))
+            touched.add(piece.offset - piece.offset % SEGMENT)
+            end = piece.offset + piece.length
 
         def complete() -> None:
             """Copy the unchanged ranges from the basis, set the attributes and close the file."""
@@ -265,7 +300,8 @@ class Patcher:
         os.unlink(path)
         if spare.take(path):
             return os.open(path, os.O_RDWR), basis
-        if not blocks.clone(basis, fd := _create(path)):
+        fd = _create(path)
+        if not blocks.clone(basis, fd):
             return fd, basis
         os.close(basis)
         return fd, None
@@ -288,8 +324,10 @@ class Patcher:
         self._build.branch()
         self._sums.pop(path, None)
         parent = path.rpartition(b"/")[0]
-        if parent not in self._times and (status := listing.lstat(parent)):
-            self._times[parent] = status.st_mtime_ns
+        if parent not in self._times:
+            status = listing.lstat(parent)
+            if status:
+                self._times[parent] = status.st_mtime_ns
 
     def _remove(self, path: bytes) -> None:
         """Remove a file or a tree from the new generation."""
@@ -298,17 +336,17 @@ class Patcher:
         listing.delete(path)
 
 
-def _head(reply: Iterator[bytes], listed: Entry) -> tuple[bytes, bytes, Entry | None, Extended]:
-    """Return a reply's kind, what it has in place of the path, the entry and its attributes."""
+def _head(reply: Iterator[bytes], listed: Entry) -> _Head:
+    """Read a reply's frames up to the file's content, and return what they say."""
     extended: Extended = {}
     for frame in reply:
         if frame[:1] != frames.EXTENDED:
             _, *fields, _, used = listing.HEAD.unpack_from(frame, 1)
             entry = Entry._make((listed.path, *fields, listed.unstable, used))
-            return frame[:1], frame[1 + listing.HEAD.size :], entry, extended
+            return _Head(frame[:1], frame[1 + listing.HEAD.size :], entry, extended)
         name, _, value = frame[1:].partition(b"\0")
         extended[name] = value
-    return b"", b"", None, extended
+    return _Head(b"", b"", None, extended)
 
 
 def _create(path: bytes) -> int:

@@ -47,7 +47,10 @@ def receive(
     place = stored.lock(directory, name)
     # A rename cannot leave the mount that `confine` makes, which may also hide the directory.
     unconfined = f"/proc/self/fd/{os.open(directory, os.O_PATH | os.O_DIRECTORY)}"
-    host.confine(copy=place, **({"data": source} if source else {}))
+    trees = {"copy": place}
+    if source:
+        trees["data"] = source
+    host.confine(**trees)
     previous = on_disk.read_copy(PLACE)
     if previous is None:
         host.remove(f"{PLACE}/{on_disk.COPY_RECORD}")
@@ -73,7 +76,8 @@ def receive(
         if guarded and build.is_new:
             spare.renew(replaced, build.generation)
         spare.prune(build.large)
-        stored.keep_only(PLACE, build.generation, *spare.NAMES * guarded)
+        spares = spare.NAMES if guarded else ()
+        stored.keep_only(PLACE, build.generation, *spares)
         wire.send("done", copy=record)
     except (OSError, Failed) as error:
         full = map(os.strerror, (errno.ENOSPC, errno.EDQUOT))

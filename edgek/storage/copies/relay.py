@@ -37,8 +37,11 @@ class Worker:
         """Wait for the worker's end, and return why it failed."""
         errors = b""
         while received := await self._session.receive():
-            errors = (errors + received[1] * (received[0] == STDERR))[-_ERRORS_BYTES_MAX:]
-        if not (code := await self._session.wait()):
+            stream, data = received
+            if stream == STDERR:
+                errors = (errors + data)[-_ERRORS_BYTES_MAX:]
+        code = await self._session.wait()
+        if not code:
             return None
         try:
             return _error(what, json.loads(errors))
@@ -74,7 +77,9 @@ class Frames:
     """Splits the bytes from a worker or a connection into frames."""
 
     def __init__(self, source: End, what: str) -> None:
-        self._source, self._what, self._buffer = source, what, bytearray()
+        self._source = source
+        self._what = what
+        self._buffer = bytearray()
 
     async def next(self) -> tuple[Message, bytes]:
         """Return a frame and its message, which is empty for plain bytes."""
@@ -82,21 +87,26 @@ class Frames:
         is_message, length = HEAD.unpack_from(self._buffer)
         if length > wire.FRAME_BYTES_MAX:
             raise Unavailable(f"{self._what}: the other side sent an invalid frame")
-        await self._fill(size := HEAD.size + length)
+        size = HEAD.size + length
+        await self._fill(size)
         frame = bytes(self._buffer[:size])
         del self._buffer[:size]
-        return json.loads(frame[HEAD.size :]) if is_message else {}, frame
+        message = json.loads(frame[HEAD.size :]) if is_message else {}
+        return message, frame
 
     async def message(self) -> Message:
         """Read the next frame, and return its message."""
-        return (await self.next())[0]
+        message, _ = await self.next()
+        return message
 
     async def _fill(self, size: int) -> None:
         """Read until the buffer has `size` bytes. Raises the source's failure if that ends
         first."""
         while len(self._buffer) < size:
-            if (data := await self._source.receive()) is None:
-                raise await self._source.failure(self._what) or _ended(self._what)
+            data = await self._source.receive()
+            if data is None:
+                failure = await self._source.failure(self._what)
+                raise failure or _ended(self._what)
             self._buffer += data
 
 
@@ -126,7 +136,8 @@ async def send(
             if message.get("do") == "error":
                 raise _error(what, message)
             if message.get("do") == "progress":
-                done, total = message["done"], message["total"]
+                done = message["done"]
+                total = message["total"]
                 progress(Progress(phase=message["phase"], done_bytes=done, total_bytes=total))
             elif wanted(message):
                 return message, frame
@@ -137,7 +148,8 @@ async def send(
         """Forward the sending worker's output to the receiver, and raise if that worker ends."""
         with suppress(trio.BrokenResourceError):  # The receiver's last message tells why.
             await _pump(sender, receiver, pacer)
-            raise await sender.failure(f"{what}: at the source") or _ended(what)
+            failure = await sender.failure(f"{what}: at the source")
+            raise failure or _ended(what)
 
     try:
         async with trio.open_nursery() as nursery:
@@ -170,7 +182,8 @@ async def receive(worker: Worker, sender: Connection, pacer: Pacer) -> None:
         nursery.start_soon(inward)
         with suppress(trio.BrokenResourceError):
             await _pump(worker, sender, Pacer())
-            if failure := await worker.failure("at the destination"):
+            failure = await worker.failure("at the destination")
+            if failure:
                 await refuse(sender, failure)
             await trio.sleep(LINGER_S)
         nursery.cancel_scope.cancel()

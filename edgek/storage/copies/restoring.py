@@ -35,8 +35,8 @@ async def is_begun(local: NodeVolumes, directory: str, name: str) -> bool:
 
 async def is_complete(local: NodeVolumes, directory: str, name: str) -> bool:
     """Return whether a restore has fetched and synced all files of the folder `name`."""
-    is_marked = (await local.disks.inspect(str(_folder(directory, name) / COMPLETE))).mode
-    return is_marked is not None and await is_begun(local, directory, name)
+    marker_mode = (await local.disks.inspect(str(_folder(directory, name) / COMPLETE))).mode
+    return marker_mode is not None and await is_begun(local, directory, name)
 
 
 async def stage(
@@ -44,7 +44,8 @@ async def stage(
 ) -> None:
     """Have `fill` create or complete `data`, and sync it, unless that is done. What was fetched of
     the volume from another backup is removed first, and all is removed if the disk is full."""
-    folder, snapshots = _folder(directory, name), local.snapshots
+    folder = _folder(directory, name)
+    snapshots = local.snapshots
     await local.copies.prepare(directory, shared=local.directories().get(directory, False))
     async with snapshots.resumable(str(folder)):
         await snapshots.discard_unused(str(folder).rpartition("-")[0])
@@ -64,7 +65,8 @@ async def stage(
 @asynccontextmanager
 async def taken(local: NodeVolumes, directory: str, name: str) -> AsyncIterator[Path]:
     """Yield the files that `stage` has made, for the block to move away."""
-    async with local.snapshots.resumable(str(folder := _folder(directory, name))):
+    folder = _folder(directory, name)
+    async with local.snapshots.resumable(str(folder)):
         if not await is_complete(local, directory, name):
             raise Conflict("restore volume: its files were removed meanwhile", hint="try again")
         yield folder / DATA

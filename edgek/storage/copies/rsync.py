@@ -35,7 +35,8 @@ BASIS = b"basis"  # in a generation: the files that were moved out of it
 class Rsync:
     def __init__(self, wire: Wire, build: Build) -> None:
         _require()
-        self._wire, self._build = wire, build
+        self._wire = wire
+        self._build = build
         self._bases = {e.inode for e in listing.walk(BASIS)} if os.path.isdir(BASIS) else set[int]()
 
     def fetch(self, gone: Entries, wanted: Entries, *, last: bool, paused: bool) -> None:
@@ -45,12 +46,21 @@ class Rsync:
         self._build.branch()
         for entry in gone:
             listing.delete(entry.path)
-        new, known, total, needed, counted = Entries(), Entries(), 0, 0, set[int]()
+        new = Entries()
+        known = Entries()
+        total = 0
+        needed = 0
+        counted = set[int]()
         for entry in wanted:
             has_basis = self._clear(entry)
-            (known if has_basis or entry.linked else new).add(entry)
+            if has_basis or entry.linked:
+                known.add(entry)
+            else:
+                new.add(entry)
             if entry.inode not in counted:
-                total, needed = total + entry.used, needed + (0 if has_basis else entry.used)
+                total += entry.used
+                if not has_basis:
+                    needed += entry.used
             if entry.linked:
                 counted.add(entry.inode)
         self._build.expect(total, needed)
@@ -65,7 +75,8 @@ class Rsync:
 
     def _clear(self, entry: Entry) -> bool:
         """Take what has the entry's path out of the tree. Return whether BASIS has a version."""
-        status, basis = listing.lstat(entry.path), BASIS + b"/" + entry.path
+        status = listing.lstat(entry.path)
+        basis = BASIS + b"/" + entry.path
         if status is not None and stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(entry.mode):
             return False
         kept = listing.lstat(basis) if self._bases else None
@@ -105,15 +116,19 @@ class Rsync:
 
     def _rsync(self, names: int, checksum: bool) -> tuple[int, str]:
         """Run rsync for the paths in the file `names`. Return its exit code and its errors."""
-        (stdin, input_), (output, stdout) = os.pipe(), os.pipe()
+        stdin, input_ = os.pipe()
+        output, stdout = os.pipe()
         host.widen(stdin)
         # Its "remote shell" joins it to the pipes, and ignores the command that it is given.
         # Like ssh, it ends with the remote side. Descriptor 3 is the lock, and so neither pipe.
         script = f"exec 3<&0; cat <&3 >/dev/fd/{stdout} & cat /dev/fd/{stdin}; kill $! 2>&-; :"
         shell = f"sh -c '{script}' sh"
         argv = ["rsync", *_OPTIONS, *_FILTERS, "--files-from=-", f"--rsh={shell}"]
-        argv += ["--blocking-io", *["--checksum"] * checksum]
-        argv += [f"--link-dest={os.path.abspath(BASIS.decode())}"] * bool(checksum and self._bases)
+        argv.append("--blocking-io")
+        if checksum:
+            argv.append("--checksum")
+            if self._bases:
+                argv.append(f"--link-dest={os.path.abspath(BASIS.decode())}")
         self._wire.send("rsync", checksum=checksum)
         with tempfile.TemporaryFile(dir=host.SCRATCH) as errors:
             with subprocess.Popen(
@@ -143,20 +158,13 @@ class Rsync:
 def serve(wire: Wire, *, checksum: bool) -> None:
     """Run the sending rsync over the wire. Its errors reach the other rsync, which reports them."""
     _require()
-    (stdin, input_), (output, stdout) = os.pipe(), os.pipe()
+    stdin, input_ = os.pipe()
+    output, stdout = os.pipe()
     host.widen(output)
-    argv = [
-        "rsync",
-        "--server",
-        "--sender",
-        *_OPTIONS,
-        *["--checksum"] * checksum,
-        _CAPABILITIES,
-        "--ignore-missing-args",
-        "--files-from=-",
-        ".",
-        ".",
-    ]
+    argv = ["rsync", "--server", "--sender", *_OPTIONS]
+    if checksum:
+        argv.append("--checksum")
+    argv += [_CAPABILITIES, "--ignore-missing-args", "--files-from=-", ".", "."]
     with subprocess.Popen(argv, stdin=stdin, stdout=stdout, stderr=subprocess.DEVNULL):
         os.close(stdin)
         os.close(stdout)

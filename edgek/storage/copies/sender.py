@@ -8,6 +8,7 @@ import os
 import stat
 import time
 from contextlib import suppress
+from typing import NamedTuple
 
 from edgek.storage.copies import attributes, blocks, host, listing, rsync
 from edgek.storage.copies import wire as frames
@@ -15,19 +16,26 @@ from edgek.storage.copies.attributes import Extended
 from edgek.storage.copies.blocks import Sums
 from edgek.storage.copies.wire import Wire
 
-_File = tuple[os.stat_result, Extended, int | None]  # A regular file has a descriptor.
 _REPLACED = FileNotFoundError(errno.ENOENT, "it has become another kind of file")
+
+
+class _File(NamedTuple):
+    status: os.stat_result
+    extended: Extended
+    fd: int | None  # Only a regular file has a descriptor.
 
 
 def send(wire: Wire, source: str, only: str = "") -> None:
     """Answer the receiver's requests about the volume at `source`, until the stream ends."""
     host.confine(data=source)
     os.chdir(host.SCRATCH)
-    taken_at, reader = 0.0, _Reader(wire)
+    taken_at = 0.0
+    reader = _Reader(wire)
     while True:
         message = wire.receive()
         if message["do"] == "list":
-            taken_at, reader = time.time(), _Reader(wire)
+            taken_at = time.time()
+            reader = _Reader(wire)
             listing.write(listing.walk(only=os.fsencode(only)), wire)
             wire.end()
         elif message["do"] == "fetch":
@@ -58,7 +66,7 @@ class _Reader:
                     if blocks.may_clone(fd):
                         clone = os.open(os.path.dirname(path), os.O_TMPFILE | os.O_RDWR)
                         if blocks.clone(fd, clone) and not _has_changed(fd, status):
-                            self._held[path] = status, extended, clone
+                            self._held[path] = _File(status, extended, clone)
                             return True
                         os.close(clone)
         return False
@@ -66,8 +74,9 @@ class _Reader:
     def answer(self, request: bytes) -> None:
         """Send the reply for each path of a `fetch` request."""
         for path, sums in json.loads(request).items():
+            by_offset = None if sums is None else {int(at): sums[at] for at in sums}
             try:
-                self._send(path.encode("latin-1"), sums and {int(at): sums[at] for at in sums})
+                self._send(path.encode("latin-1"), by_offset)
             except OSError as error:
                 error.filename = path.encode("latin-1")
                 raise
@@ -76,7 +85,8 @@ class _Reader:
 
     def _send(self, path: bytes, sums: Sums | None) -> None:
         """Queue a file's attributes, and the content that a version with these sums lacks."""
-        queue, is_held = self._wire.queue, path in self._held
+        queue = self._wire.queue
+        is_held = path in self._held
         try:
             status, extended, fd = self._held.pop(path) if is_held else _open(path)
             target = _target(path) if stat.S_ISLNK(status.st_mode) else b"%d" % status.st_rdev
@@ -84,11 +94,10 @@ class _Reader:
             if listing.is_gone(error) or error.errno == errno.ENXIO:  # It has become a socket.
                 return
             raise
-        entry, key = (
-            listing.entry(target, status),
-            (status.st_dev, status.st_ino, status.st_ctime_ns),
-        )
-        if entry.linked and (first := self._first_names.setdefault(key, path)) != path:
+        entry = listing.entry(target, status)
+        key = (status.st_dev, status.st_ino, status.st_ctime_ns)
+        first = self._first_names.setdefault(key, path) if entry.linked else path
+        if first != path:
             queue(frames.LINK + listing.pack(entry._replace(path=first)))
         else:
             for name, value in extended.items():
@@ -106,16 +115,18 @@ class _Reader:
 def _open(path: bytes) -> _File:
     """Read a file's status and extended attributes, and open it if it is a regular file."""
     listing.check(path)
-    if not stat.S_ISREG((status := os.lstat(path)).st_mode):
-        return status, attributes.extended(path), None
+    status = os.lstat(path)
+    if not stat.S_ISREG(status.st_mode):
+        return _File(status, attributes.extended(path), None)
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK)  # It may be a FIFO by now.
     except BlockingIOError:  # A file server has a lease on it, and gives that up.
         fd = os.open(path, os.O_RDONLY | os.O_NOCTTY)
-    if not stat.S_ISREG((status := os.fstat(fd)).st_mode):
+    status = os.fstat(fd)
+    if not stat.S_ISREG(status.st_mode):
         os.close(fd)
         raise _REPLACED
-    return status, attributes.extended(fd), fd
+    return _File(status, attributes.extended(fd), fd)
 
 
 def _target(path: bytes) -> bytes:
@@ -123,7 +134,9 @@ def _target(path: bytes) -> bytes:
     try:
         return os.readlink(path)
     except OSError as error:
-        raise _REPLACED if error.errno == errno.EINVAL else error from None
+        if error.errno == errno.EINVAL:
+            raise _REPLACED from None
+        raise
 
 
 def _has_changed(fd: int, status: os.stat_result) -> bool:

@@ -58,8 +58,11 @@ class Snapshots:
         prepare_folder: Prepare,
         carry_over: CarryOver,
     ) -> None:
-        self._context, self._volumes, self._copies = context, volumes, copies
-        self._prepare_folder, self._carry_over = prepare_folder, carry_over
+        self._context = context
+        self._volumes = volumes
+        self._copies = copies
+        self._prepare_folder = prepare_folder
+        self._carry_over = carry_over
         self._noted = volumes.state.snapshots
         self._busy = list[str]()  # copies, directories and uids of claims that are in use
         self._removing = set[str]()
@@ -67,7 +70,8 @@ class Snapshots:
 
     async def _by_name(self, uid: str) -> dict[str, Copy]:
         """Return the snapshots of a claim, including temporary ones."""
-        prefix, me = _copy_name(uid, ""), self._context.config.node_name
+        prefix = _copy_name(uid, "")
+        me = self._context.config.node_name
         copies = [copy for copy in await self._copies.list() if copy.node == me]
         return {c.name.removeprefix(prefix): c for c in copies if c.name.startswith(prefix)}
 
@@ -91,9 +95,11 @@ class Snapshots:
 
         Without a name, the snapshot is temporary. With `limit_s` 0, nothing is frozen.
         """
-        uid, copies = volume.claim_uid(), self._copies
+        uid = volume.claim_uid()
+        copies = self._copies
         name = name or TEMPORARY + os.urandom(4).hex()
-        key, temporary = _copy_name(uid, name), name.startswith(TEMPORARY)
+        key = _copy_name(uid, name)
+        temporary = name.startswith(TEMPORARY)
         if key in self._busy:
             raise Conflict(f"the snapshot {name} already exists", hint="choose another name")
         with self._using(key):
@@ -101,7 +107,7 @@ class Snapshots:
                 raise Conflict(f"the snapshot {name} already exists", hint="choose another name")
             await self._volumes.ensure(volume)
             await self.note(key, "")
-            freezes = limit_s and not volume.is_shared()
+            freezes = bool(limit_s) and not volume.is_shared()
             pause = partial(copies.freeze, volume, limit_s) if freezes else None
             me = self._context.config.node_name
             try:
@@ -134,7 +140,8 @@ class Snapshots:
             else:
                 for volume in volumes:
                     data = Path(await self._volumes.data_of(volume))
-                    place, what = self._volumes.directory_for(volume), "keep room for a rollback"
+                    place = self._volumes.directory_for(volume)
+                    what = "keep room for a rollback"
                     await room.require(self._volumes, place, data, what, trashes=True)
                 record()
                 await stop()
@@ -182,9 +189,11 @@ class Snapshots:
 
         def forget() -> Sequence[Write]:
             """Return the writes that take the snapshot out of its volume's update annotations."""
-            own = (v for v in self._volumes.here() if v.claim_uid() == uid)
-            pairs = ((v, with_annotations(v, update_marks.without(v, name))) for v in own)
-            writes = [write for old, new in pairs for write in edit(old, new, expected=True)]
+            writes = list[Write]()
+            for volume in self._volumes.here():
+                if volume.claim_uid() == uid:
+                    new = with_annotations(volume, update_marks.without(volume, name))
+                    writes += edit(volume, new, expected=True)
             return () if key in self._busy else writes
 
         with suppress(EdgekError):  # A full disk may take no commit yet.
@@ -209,13 +218,16 @@ class Snapshots:
         volumes = self._volumes
         shared = volumes.directories().get(directory, False)
         inspection = await volumes.inspect_directory(directory, shared)
-        if problem := checks.provisioning(inspection, shared=shared, user=volumes.user):
+        problem = checks.provisioning(inspection, shared=shared, user=volumes.user)
+        if problem:
             raise Unavailable(problem)
         if not inspection.marked:
             volumes.state.directories[directory] = await volumes.disks.change("prepare", directory)
         volumes.state.directories.setdefault(directory, {})
-        await self.discard_unused(prefix := f"{directory}/{MARKER}/import-")
-        async with self.temporary(path := prefix + os.urandom(8).hex()):
+        prefix = f"{directory}/{MARKER}/import-"
+        await self.discard_unused(prefix)
+        path = prefix + os.urandom(8).hex()
+        async with self.temporary(path):
             yield Path(path)
 
     async def discard_unused(self, prefix: str) -> None:
@@ -259,7 +271,8 @@ class Snapshots:
 
     def check_replaceable(self, volume: PersistentVolume) -> None:
         """Raise an error if edgek may not replace the volume's data, or not at present."""
-        name, marks = volume.metadata.name, volume.metadata.annotations
+        name = volume.metadata.name
+        marks = volume.metadata.annotations
         problem = folders.why_fixed(volume, self._context.snapshot)
         if not (directory_of(volume) or volume.is_folder()) or volume.is_shared() or problem:
             raise BadRequest(
@@ -286,7 +299,8 @@ class Snapshots:
     ) -> None:
         """Replace the data of all the volumes or of none, as `replace` does for one volume.
         `finish` returns the commit that switches to the successors."""
-        me, snapshot = self._context.config.node_name, self._context.snapshot
+        me = self._context.config.node_name
+        snapshot = self._context.snapshot
         async with self._holding(volumes, HOLD_REASON) as stop:
             successors = [_with_unique_name(switch.successor(v, me, snapshot)) for v in volumes]
             try:
@@ -313,9 +327,12 @@ class Snapshots:
         snapshot = self._context.snapshot
         with self._context.cache.changes((PersistentVolume,)) as changes:
             for name in names:
-                while (new := snapshot.get(PersistentVolume, "", name)) and (
-                    INTO_FOLDER in new.metadata.annotations and claims.claim_of(new, snapshot)
-                ):
+                while True:
+                    new = snapshot.get(PersistentVolume, "", name)
+                    if new is None or INTO_FOLDER not in new.metadata.annotations:
+                        break
+                    if not claims.claim_of(new, snapshot):
+                        break
                     text, is_stalled = move.state(new, snapshot)
                     if is_stalled:
                         raise Unavailable(f"the claim's pods wait, because {text}")
@@ -370,11 +387,13 @@ class Snapshots:
 
     async def commit(self, plan: Callable[[], Sequence[Write]]) -> None:
         """Commit what `plan` makes of the newest objects, and wait until the cache has it."""
-        store, cache = self._context.store, self._context.cache
+        store = self._context.store
+        cache = self._context.cache
         with trio.CancelScope(shield=True):
             for left in reversed(range(COMMITS_MAX)):
                 await cache.wait_revision(store.revision())
-                if not (writes := plan()):
+                writes = plan()
+                if not writes:
                     return
                 try:
                     await store.commit(writes)
@@ -389,14 +408,16 @@ class Snapshots:
 
     async def sweep(self) -> None:
         """End holds that a crash has left, and remove what no claim or command needs any more."""
-        snapshot, now = self._context.snapshot, trio.current_time()
+        snapshot = self._context.snapshot
+        now = trio.current_time()
         for volume in self._volumes.here():
             if _is_held(volume) and volume.claim_uid() not in self._busy:
                 await self._release([volume])
         live = {claim.metadata.uid for claim in snapshot.list(PersistentVolumeClaim)}
         volumes = snapshot.list(PersistentVolume)
         live |= {moving.id for moving in map(move.move_of, volumes) if moving}
-        live |= {RESTORE} & set(map(self._noted.get, self._busy))  # A restore may take days.
+        if any(self._noted.get(key) == RESTORE for key in self._busy):
+            live.add(RESTORE)  # A restore may take days.
         arriving = {volume.metadata.annotations.get(FROM_COPY) for volume in volumes}
         for key in list(self._noted):
             uid = self._noted.get(key)
@@ -431,7 +452,10 @@ class Snapshots:
         else:
             self._removing.add(key)
             try:
-                await (self._copies.discard if trash else self._copies.remove)(key)
+                if trash:
+                    await self._copies.discard(key)
+                else:
+                    await self._copies.remove(key)
             finally:
                 self._removing.discard(key)
         self._noted.pop(key, None)
@@ -446,7 +470,8 @@ class Snapshots:
 
     async def _find(self, uid: str, name: str) -> Copy:
         """Return a claim's snapshot by name. Raises NotFound."""
-        if (copy := (await self._by_name(uid)).get(name)) is None:
+        copy = (await self._by_name(uid)).get(name)
+        if copy is None:
             node = self._context.config.node_name
             hint = "`edgek volume snapshots` lists them"
             raise NotFound(f"the claim has no snapshot {name} on node {node}", hint=hint)

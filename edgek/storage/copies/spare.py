@@ -27,18 +27,18 @@ FREE_SHARE, FREE_BYTES = 0.2, 2 << 30  # With less than both free, no versions a
 
 def mirror(generation: int) -> None:
     """Make the spare tree equal to a generation. This writes to no file, only to directories."""
-    ours, theirs = os.fsencode(f"{PLACE}/{generation}/"), os.fsencode(f"{TREE}/")
+    ours = os.fsencode(f"{PLACE}/{generation}/")
+    theirs = os.fsencode(f"{TREE}/")
     os.makedirs(theirs + listing.ROOT, exist_ok=True)
     os.makedirs(VERSIONS, exist_ok=True)
     waiting = [listing.ROOT]
     while waiting:
         directory = waiting.pop()
-        models, present = _children(ours, directory), _children(theirs, directory)
+        models = _children(ours, directory)
+        present = _children(theirs, directory)
         for path, _ in present.items() - models.items():
-            if (
-                stat.S_ISREG((status := os.lstat(theirs + path)).st_mode)
-                and status.st_size >= LARGE
-            ):
+            status = os.lstat(theirs + path)
+            if stat.S_ISREG(status.st_mode) and status.st_size >= LARGE:
                 os.rename(theirs + path, _version(path))
             listing.delete(theirs + path)
         for path, inode in models.items() - present.items():
@@ -77,7 +77,8 @@ def prune(large: Iterable[bytes]) -> None:
 
 def take(path: bytes) -> bool:
     """Move the older version of a file to its path, if there is one that has no other name."""
-    status = listing.lstat(version := _version(path))
+    version = _version(path)
+    status = listing.lstat(version)
     if status is None or status.st_nlink > 1:
         return False
     os.rename(version, path)

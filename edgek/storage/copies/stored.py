@@ -27,7 +27,8 @@ from edgek.storage.layout.on_disk import COPIES, COPY_RECORD
 def lock(directory: str, name: str) -> str:
     """Create a copy's directory, lock it until this process ends, and return its path."""
     on_disk.make_directories(f"{directory}/{COPIES}", 0o700)
-    on_disk.make_directories(place := f"{directory}/{COPIES}/{name}", 0o700)
+    place = f"{directory}/{COPIES}/{name}"
+    on_disk.make_directories(place, 0o700)
     fd = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
     fcntl.flock(fd, fcntl.LOCK_EX)
     on_disk.trash_replaced(directory, name)
@@ -48,7 +49,8 @@ def remove(directory: str, name: str) -> None:
 def discard(directory: str, name: str, owner: Mapping[str, Any]) -> None:
     """Move the copy into the trash if it is complete, and remove the rest."""
     place = lock(directory, name)
-    if (copy := on_disk.read_copy(place)) is not None:
+    copy = on_disk.read_copy(place)
+    if copy is not None:
         keep_only(place, copy["generation"])
         on_disk.trash_copy(directory, trash_record(copy, owner))
     _remove(place)
@@ -82,10 +84,12 @@ def activate(
     directory: str, name: str, target: str, record: Mapping[str, Any], keep: bool, in_use: bool
 ) -> None:
     """Make the copy the volume at `target`. `in_use` says that a PersistentVolume names that."""
-    place, (home, volume) = lock(directory, name), os.path.split(target)
+    place = lock(directory, name)
+    home, volume = os.path.split(target)
     copy = on_disk.read_copy(place)
-    # It shows, after a crash, that the target is a duplicate of this very copy.
-    mark = f"{place}/activated-{volume}-{copy and copy['taken_at']}"
+    taken_at = copy["taken_at"] if copy is not None else None
+    # The mark shows, after a crash, that the target is a duplicate of this very copy.
+    mark = f"{place}/activated-{volume}-{taken_at}"
     if copy is not None and not (os.path.lexists(target) and os.path.exists(mark)):
         if os.path.lexists(target):
             if in_use:

@@ -124,9 +124,11 @@ class Wire:
 
     def _read(self, is_message: bool) -> bytes:
         """Return the next frame's data. Raises Failed if it is incomplete or of the wrong kind."""
-        if len(head := sys.stdin.buffer.read(HEAD.size)) == HEAD.size:
+        head = sys.stdin.buffer.read(HEAD.size)
+        if len(head) == HEAD.size:
             kind, length = HEAD.unpack(head)
-            fits = kind == is_message and length <= FRAME_BYTES_MAX
-            if fits and len(data := sys.stdin.buffer.read(length)) == length:
-                return data
+            if kind == is_message and length <= FRAME_BYTES_MAX:
+                data = sys.stdin.buffer.read(length)
+                if len(data) == length:
+                    return data
         raise Failed("the stream from the other side broke off", "try again")

@@ -25,7 +25,8 @@ QUERIES: dict[str, Callable[..., object]] = {
 
 def main() -> None:
     """Do the job in the program's argument, and report a failure with its hint."""
-    job, wire = json.loads(sys.argv[1]), Wire()
+    job = json.loads(sys.argv[1])
+    wire = Wire()
     do = job.pop("do")
     os.umask(0o077)
     host.widen(0)
@@ -50,7 +51,8 @@ def main() -> None:
     except (Failed, OSError) as error:
         if isinstance(error, OSError):
             place = f"{os.fsdecode(error.filename)!r}: " if error.filename else ""
-            message, hint = f"{place}{error.strerror or error}", ""
+            message = f"{place}{error.strerror or error}"
+            hint = ""
             if do in QUERIES and isinstance(error, PermissionError):
                 hint = in_place.DENIED
         else:

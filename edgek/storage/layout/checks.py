@@ -51,50 +51,50 @@ class Inspection:
         return mount or HostMount("/", "", "", ())
 
 
-def class_directory(found: Inspection, *, used_before: bool, shared: bool, user: str) -> str:
+def class_directory(facts: Inspection, *, used_before: bool, shared: bool, user: str) -> str:
     """Check that this is the real directory of a StorageClass. `user` is the agent's."""
-    path = found.path
-    if problem := disk(found):
+    path = facts.path
+    if problem := disk(facts):
         return problem
-    if found.marked:
+    if facts.marked:
         return ""
     if used_before:
         return (
             f"{path} lacks its marker {MARKER}, so its disk is probably not mounted. Mount it. If "
             f"the disk was replaced, run `{_install(user, path, f'{path}/{MARKER}')}`"
         )
-    if found.mode is None and shared:
+    if facts.mode is None and shared:
         return (
             f"the shared directory {path} does not exist. Mount its file system with "
             "`sudo edgek host share` or through /etc/fstab, and create the directory there"
         )
-    if found.mode is not None and not stat.S_ISDIR(found.mode):
+    if facts.mode is not None and not stat.S_ISDIR(facts.mode):
         return f"{path} is not a directory"
     return ""
 
 
-def provisioning(found: Inspection, *, shared: bool, user: str) -> str:
+def provisioning(facts: Inspection, *, shared: bool, user: str) -> str:
     """Check that a new volume can be created in a class's directory."""
-    if found.read_only or found.writable:
-        return writing(found)
+    if facts.read_only or facts.writable:
+        return writing(facts)
     if shared:
-        return f"the user {user} may not write to {found.path}. Allow it on the file server"
-    if found.mode is not None and not found.marked:  # Its owner must not lose it.
-        own = _install(user, f"{found.path.rstrip('/')}/edgek")
-        return f"edgek may not write to {found.path}. Run `{own}`, and make that the class's path"
-    return f"edgek may not write to {found.path}. Run `{_install(user, found.path)}`"
+        return f"the user {user} may not write to {facts.path}. Allow it on the file server"
+    if facts.mode is not None and not facts.marked:  # Its owner must not lose it.
+        own = _install(user, f"{facts.path.rstrip('/')}/edgek")
+        return f"edgek may not write to {facts.path}. Run `{own}`, and make that the class's path"
+    return f"edgek may not write to {facts.path}. Run `{_install(user, facts.path)}`"
 
 
-def writing(found: Inspection) -> str:
+def writing(facts: Inspection) -> str:
     """Check for problems that make writes fail, but do not keep a pod from starting."""
-    if found.read_only:
+    if facts.read_only:
         return (
-            f"the file system of {found.path} is read-only. Look for disk errors with `sudo "
-            f"dmesg`, then run `sudo mount -o remount,rw {quote(found.mount.point)}`"
+            f"the file system of {facts.path} is read-only. Look for disk errors with `sudo "
+            f"dmesg`, then run `sudo mount -o remount,rw {quote(facts.mount.point)}`"
         )
-    if found.size and found.free < FULL_BYTES:
+    if facts.size and facts.free < FULL_BYTES:
         return (
-            f"the disk of {found.path} is full. Remove files with `edgek volume rm CLAIM:PATH`, or "
+            f"the disk of {facts.path} is full. Remove files with `edgek volume rm CLAIM:PATH`, or "
             "an entry of its trash with `edgek volume purge ENTRY`"
         )
     return ""
@@ -117,46 +117,47 @@ def not_restored(path: str, accept: str) -> str:
 
 
 def static_path(
-    found: Inspection, type_: str, mount_point: str | None, user: str, path: str = ""
+    facts: Inspection, type_: str, mount_point: str | None, user: str, path: str = ""
 ) -> str:
     """Check the path of a static volume. `type_` is a hostPath type, and `mount_point` is that of
     the volume's disk when it was first used. Until then, a path that can be created may be missing.
     `path` is the one that people know, if it was inspected through a grant.
     """
-    path = path or found.path
-    if problem := disk(found):
+    path = path or facts.path
+    if problem := disk(facts):
         return problem
-    if mount_point is not None and not is_mounted(found.tables.host, mount_point):
+    if mount_point is not None and not is_mounted(facts.tables.host, mount_point):
         return (
             f"{path} was on a disk mounted at {mount_point}, which is not mounted now. Mount it. "
             "If the data has moved, delete the PersistentVolume and create it again"
         )
-    if found.mode is not None:
-        fits = HOST_PATH_TYPES.get(type_, stat.S_ISDIR)(found.mode)
+    if facts.mode is not None:
+        fits = HOST_PATH_TYPES.get(type_, stat.S_ISDIR)(facts.mode)
         return "" if fits else f"{path} is not a {type_.removesuffix('OrCreate')}"
     if mount_point is not None:
         make = f"`sudo mkdir -p {shlex.quote(path)}`"
         empty = f", or to start empty, run {make}" if type_.startswith("Directory") else ""
         return f"{path} {MISSING}. Put it back{empty}"
-    if type_ in ("", "DirectoryOrCreate", "FileOrCreate") and found.writable:
+    if type_ in ("", "DirectoryOrCreate", "FileOrCreate") and facts.writable:
         return ""
-    if type_ in ("", "DirectoryOrCreate", "Directory") and not found.mount.is_remote:
+    if type_ in ("", "DirectoryOrCreate", "Directory") and not facts.mount.is_remote:
         return f"{path} does not exist. Mount its disk, or run `{_install(user, path, mode=777)}`"
     return f"{path} does not exist"
 
 
-def disk(found: Inspection) -> str:
+def disk(facts: Inspection) -> str:
     """Check that the path is on the disk that it is meant to be on."""
-    if not found.propagated:
+    if not facts.propagated:
         return (
-            f"the host and Podman see different disks at {found.path}, because a mount above it is "
+            f"the host and Podman see different disks at {facts.path}, because a mount above it is "
             "private. Check with `findmnt -o TARGET,PROPAGATION`, make it shared, and reboot"
         )
-    if point := unmounted(found.tables, found.path, found.resolved):
+    point = unmounted(facts.tables, facts.path, facts.resolved)
+    if point:
         if share.name_at(point):
             return f"the share at {point} is not mounted. Run `sudo systemctl start {point}`"
         return (
-            f"{found.path} is on {point}, which /etc/fstab names but which is not mounted. "
+            f"{facts.path} is on {point}, which /etc/fstab names but which is not mounted. "
             f"Run `sudo mount {quote(point)}`"
         )
     return ""

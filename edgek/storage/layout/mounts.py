@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
+from typing import NamedTuple
 
 from edgek.api import share
 from edgek.api.grant import Grant
@@ -38,35 +39,52 @@ class MountTables:
     fstab: Sequence[HostMount]  # with the shares that were granted
 
 
+class _Candidate(NamedTuple):
+    """A mount through which an NFS export can be reached."""
+
+    mount: HostMount
+    part: PurePosixPath  # the export's path below the mount point
+
+    def rank(self) -> tuple[bool, int]:
+        """Return the sort key that puts writable mounts first, and then the closest."""
+        return "ro" in self.mount.options, len(self.part.parts)
+
+
 def parse_mountinfo(text: str) -> list[HostMount]:
-    found = []
+    mounts = []
     for line in text.splitlines():
         head, _, tail = line.partition(" - ")
-        first, last = head.split(" "), tail.split(" ")
+        first = head.split(" ")
+        last = tail.split(" ")
         if len(first) >= 6 and len(last) >= 3:
-            point, source, options = _unescape(first[4]), _unescape(last[1]), last[2].split(",")
-            found.append(HostMount(point, last[0], source, tuple(options), first[2]))
-    return found
+            point = _unescape(first[4])
+            source = _unescape(last[1])
+            options = last[2].split(",")
+            mounts.append(HostMount(point, last[0], source, tuple(options), first[2]))
+    return mounts
 
 
 def parse_fstab(text: str) -> list[HostMount]:
-    rows = (line.split() for line in text.splitlines())
-    return [
-        HostMount(
-            str(PurePosixPath(_unescape(row[1]))),
-            row[2],
-            _unescape(row[0]),
-            tuple({"noauto"}.intersection("".join(row[3:4]).split(","))),
-        )
-        for row in rows
-        if len(row) >= 3 and not row[0].startswith("#") and row[1].startswith("/")
-        if row[2] != "swap"
-    ]
+    """Return the file systems that an fstab names. Of their options, only `noauto` is kept."""
+    mounts = []
+    for line in text.splitlines():
+        row = line.split()
+        if len(row) < 3:
+            continue
+        source, point, type_ = row[:3]
+        if source.startswith("#") or not point.startswith("/") or type_ == "swap":
+            continue
+        is_manual = len(row) > 3 and "noauto" in row[3].split(",")
+        options = ("noauto",) if is_manual else ()
+        point = str(PurePosixPath(_unescape(point)))
+        mounts.append(HostMount(point, type_, _unescape(source), options))
+    return mounts
 
 
 def of_share(grant: Grant) -> HostMount:
     """Return the mount that the grant of an NFS or SMB share asks for."""
-    source, options = grant.options.get("source", ""), grant.options.get("options", "").split(",")
+    source = grant.options.get("source", "")
+    options = grant.options.get("options", "").split(",")
     type_ = "cifs" if share.is_smb(source) else "nfs"
     return HostMount(share.point(grant.name), type_, source, tuple(options))
 
@@ -104,7 +122,8 @@ def nfs_path(tables: MountTables, nfs: NFSVolumeSource) -> str:
 
 def _exports(mounts: Sequence[HostMount], nfs: NFSVolumeSource) -> Iterator[tuple[HostMount, str]]:
     """Yield the mounts that contain the export, the closest first, with its path in each."""
-    wanted, found = share.host_name(nfs.server), []
+    wanted = share.host_name(nfs.server)
+    candidates = []
     for mount in mounts:
         server, _, rest = mount.source.partition(":/")
         export = PurePosixPath("/", rest)
@@ -112,8 +131,8 @@ def _exports(mounts: Sequence[HostMount], nfs: NFSVolumeSource) -> Iterator[tupl
         if mount.type in _NFS and same and _is_within(nfs.path, str(export)):
             part = PurePosixPath(nfs.path).relative_to(export)
             if ".." not in part.parts:
-                found.append(("ro" in mount.options, len(part.parts), mount, part))
-    for _, _, mount, part in sorted(found, key=lambda each: each[:2]):
+                candidates.append(_Candidate(mount, part))
+    for mount, part in sorted(candidates, key=_Candidate.rank):
         yield mount, str(mount.point / part)
 
 

@@ -81,7 +81,8 @@ def copies(path: str) -> dict[str, Any]:
     """Return the record of each copy in a class directory, or None if it is not complete."""
     records = {}
     for name in _directories(f"{path}/{COPIES}"):
-        if to_trash(place := f"{path}/{COPIES}/{name}"):  # A crash has interrupted its worker.
+        place = f"{path}/{COPIES}/{name}"
+        if to_trash(place):  # A crash has interrupted its worker.
             with contextlib.suppress(OSError):
                 fd = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
                 try:
@@ -102,7 +103,8 @@ def to_trash(place: str) -> list[str]:
 def trash_replaced(path: str, name: str) -> None:
     """Move a copy's replaced generations into the trash, if they are marked for it. The caller has
     the copy's lock."""
-    current = read_copy(place := f"{path}/{COPIES}/{name}")
+    place = f"{path}/{COPIES}/{name}"
+    current = read_copy(place)
     for generation in to_trash(place):
         if current is None or generation != str(current["generation"]):
             with open(f"{place}/{generation}/{TO_TRASH}", "rb") as file:
@@ -177,7 +179,8 @@ def trash(path: str, name: str, record: Mapping[str, Any]) -> bool:
 def _move_to_trash(path: str, source: str, name: str, record: Mapping[str, Any]) -> None:
     """Move a directory into the trash with its record, and number the name if that is taken."""
     make_directories(f"{path}/{TRASH}", _shared_mode(path))
-    entry, count = name, 1
+    entry = name
+    count = 1
     while os.path.lexists(f"{path}/{TRASH}/{entry}"):
         count += 1
         entry = f"{name}-{count}"
@@ -187,7 +190,8 @@ def _move_to_trash(path: str, source: str, name: str, record: Mapping[str, Any])
 
 def restore(path: str, entry: str, trashed: bool, name: str, record: Mapping[str, Any]) -> None:
     """Make a trashed or orphaned directory the volume `name`. This never replaces any file."""
-    source, target = f"{path}/{TRASH}/{entry}" if trashed else f"{path}/{entry}", f"{path}/{name}"
+    source = f"{path}/{TRASH}/{entry}" if trashed else f"{path}/{entry}"
+    target = f"{path}/{name}"
     if source != target and os.path.lexists(target) and os.listdir(target):
         raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY), target)
     write_record(path, name, record)

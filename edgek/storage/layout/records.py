@@ -48,32 +48,37 @@ class Entry:
     @property
     def claim_namespace(self) -> str:
         ref = self.volume.spec.claim_ref if self.volume is not None else None
-        return ref.namespace or "" if ref is not None else ""
+        if ref is None:
+            return ""
+        return ref.namespace or ""
 
     @property
     def claim_name(self) -> str:
         ref = self.volume.spec.claim_ref if self.volume is not None else None
-        return ref.name or "" if ref is not None else ""
+        if ref is None:
+            return ""
+        return ref.name or ""
 
 
 def record(volume: PersistentVolume, claim: PersistentVolumeClaim | None) -> dict[str, Any]:
     """Return the record to store for a volume and its claim. It leaves out what changes without a
     user's edit, so that records are rarely written."""
-    return {"volume": _document(volume), "claim": claim and _document(claim)}
+    return {"volume": _document(volume), "claim": _document(claim) if claim else None}
 
 
 def of_copy(former: Any, directory: str, node: str, epoch: int) -> dict[str, Any]:
     """Return the record that a copy gets in the trash, from that of the volume that it was taken
     from. It goes to a worker as an argument, so it leaves out annotations, which can be long."""
-    volume, claim = volume_in(former) or PersistentVolume(), claim_in(former)
+    volume = volume_in(former) or PersistentVolume()
+    claim = claim_in(former)
     name = volume.metadata.name
     marks = {NODE: node, PROVISIONED_BY: PROVISIONER, EPOCH: str(epoch)}
     source = HostPathVolumeSource(path=f"{directory}/{name}")
     spec = evolve(volume.spec, host_path=source, local=None, nfs=None, node_affinity=None)
-    return record(
-        PersistentVolume(metadata=ObjectMeta(name=name, annotations=marks), spec=spec),
-        claim and evolve(claim, metadata=evolve(claim.metadata, annotations={})),
-    )
+    trashed = PersistentVolume(metadata=ObjectMeta(name=name, annotations=marks), spec=spec)
+    if claim is not None:
+        claim = evolve(claim, metadata=evolve(claim.metadata, annotations={}))
+    return record(trashed, claim)
 
 
 def entry(directory: str, path: str, stored: Any) -> Entry:
@@ -81,8 +86,15 @@ def entry(directory: str, path: str, stored: Any) -> Entry:
 
     The record of a former copy also has that copy's own record, under the key "copy".
     """
-    volume, copy, name = volume_in(stored), copy_in(stored), Path(path).name
-    kind = SNAPSHOT if name.startswith("pvc-snapshot-") else VOLUME
+    volume = volume_in(stored)
+    copy = copy_in(stored)
+    name = Path(path).name
+    if name.startswith(("pvc-replica-", "pvc-move-")):
+        kind = REPLICA
+    elif name.startswith("pvc-snapshot-"):
+        kind = SNAPSHOT
+    else:
+        kind = VOLUME
     about = stored if isinstance(stored, Mapping) else {}
     return Entry(
         name=name,
@@ -92,7 +104,7 @@ def entry(directory: str, path: str, stored: Any) -> Entry:
         claim=claim_in(stored),
         time=about.get("time", copy.get("taken_at")),
         folder=about.get("folder", ""),
-        kind=REPLICA if name.startswith(("pvc-replica-", "pvc-move-")) else kind,
+        kind=kind,
         epoch=copy.get("epoch", volume.epoch() if volume is not None else 0),
     )
 

@@ -45,7 +45,8 @@ class Saved(NamedTuple):
 
     def get(self, name: str) -> str:
         """Return the value of the first tag of the form `name=VALUE`, or ""."""
-        return "".join(self.all(name)[:1])
+        values = self.all(name)
+        return values[0] if values else ""
 
 
 class Point(NamedTuple):
@@ -94,12 +95,14 @@ def other_notes(notes: Sequence[str], volumes: Collection[str]) -> list[str]:
 
 def points(saved: Sequence[Saved]) -> list[Point]:
     """Return the points in time among the snapshots, each with its parts."""
-    by_id, found = {each.id: each for each in saved}, []
-    for point in (each for each in saved if POINT in each.tags):
+    by_id = {snapshot.id: snapshot for snapshot in saved}
+    all_points = []
+    for point in (snapshot for snapshot in saved if POINT in snapshot.tags):
         named = point.all("part")
         parts = tuple(by_id[id_] for id_ in named if id_ in by_id)
-        found.append(Point(point, parts, len(parts) == len(named) and PARTIAL not in point.tags))
-    return found
+        is_complete = len(parts) == len(named) and PARTIAL not in point.tags
+        all_points.append(Point(point, parts, is_complete))
+    return all_points
 
 
 def expired(
@@ -111,9 +114,9 @@ def expired(
     `new`, and it takes no other's place."""
     all_points = points(saved)
     counted = [point for point in all_points if point.saved.time <= new.time]
-    kept = (
-        all_points[len(counted) :] + [point for point in counted if point.complete][-keep["last"] :]
-    )
+    later = all_points[len(counted) :]
+    complete = [point for point in counted if point.complete]
+    kept = later + complete[-keep["last"] :]
     for name, form in _PERIODS.items():
         ranked = sorted(counted, key=lambda point: point.complete)
         best = {f"{datetime.fromtimestamp(p.saved.time, UTC):{form}}": p for p in ranked}

@@ -21,17 +21,19 @@ async def fetch(
     start: Start, access: Access, local: NodeVolumes, snapshot: str, volume: str, directory: str
 ) -> str:
     """Stage a snapshot's files for `restoring.taken`, and return their name. Raises Unavailable."""
-    restic, name = partial(sender.run, start, access), restoring.name_of(volume, snapshot)
+    restic = partial(sender.run, start, access)
+    name = restoring.name_of(volume, snapshot)
 
     async def fill(data: Path) -> None:
         """Check the room, have restic restore the snapshot into `data`, and sync the files."""
         size = json.loads(await restic("stats", "--json", "--no-lock", snapshot))["total_size"]
         help_text = await restic("restore", "--help")
-        options = ["--sparse"] * (b"--sparse" in help_text)  # since 0.15
+        options = ["--sparse"] if b"--sparse" in help_text else []  # since 0.15
         if b"--overwrite" not in help_text:  # Since 0.17, it fetches only what the files lack.
             await local.disks.remove(data)
         elif await restoring.is_begun(local, directory, name):
-            size = max(0, size - (await local.disks.size(data, background=False) or 0))
+            fetched = await local.disks.size(data, background=False) or 0
+            size = max(0, size - fetched)
             options.append("--verify")
         await room.require(local, directory, size, "restore the volume")
         await restic("restore", "--no-lock", *options, f"--target={data.parent}", snapshot)

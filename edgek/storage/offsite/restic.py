@@ -73,12 +73,16 @@ _CAUSES = (
 class Failure(Exception):
     def __init__(self, message: str, reason: str = "Failed") -> None:
         super().__init__(message)
-        self.message, self.reason = message, reason
+        self.message = message
+        self.reason = reason
 
 
 class Restic:
     def __init__(self, name: str, argv: list[str], env: dict[str, str], ssh_log: Path) -> None:
-        self._name, self._argv, self._env, self._ssh_log = name, argv, env, ssh_log
+        self._name = name
+        self._argv = argv
+        self._env = env
+        self._ssh_log = ssh_log
 
     def run(self, *args: str, limit_s: float | None = None, stdout: int = subprocess.PIPE) -> bytes:
         """Run a restic command, and return its output. Raises Failure."""
@@ -96,7 +100,9 @@ class Restic:
 
         Raises Failure unless the exit code is 0 or `allowed`.
         """
-        argv = [each.replace(_SFTP, _SFTP + _ANY_STATUS * ("init" in args)) for each in self._argv]
+        argv = self._argv
+        if "init" in args:
+            argv = [word.replace(_SFTP, _SFTP + _ANY_STATUS) for word in argv]
         try:
             done = subprocess.run(
                 [*argv, *args],
@@ -162,9 +168,11 @@ def opened(
     `at` is where this process sees a repository on a disk, if not at its own path.
     """
     is_sftp = repository.startswith("sftp:")
-    for one in (packages.RESTIC, *[packages.SSH] * is_sftp):
-        if not packages.locate(one):
-            raise Failure(f"{one.apt} is not installed; run `{packages.install_command([one])}`")
+    needed = [packages.RESTIC, packages.SSH] if is_sftp else [packages.RESTIC]
+    for package in needed:
+        if not packages.locate(package):
+            install = packages.install_command([package])
+            raise Failure(f"{package.apt} is not installed; run `{install}`")
     # The values come from files, which are read as restic reads its --password-file.
     secret = {name: text.removeprefix("\ufeff").strip() for name, text in secret.items()}
     env = {name: secret.get(name, "") for name in (*_HIDDEN, "AWS_DEFAULT_REGION")}
@@ -175,12 +183,14 @@ def opened(
         raise Failure("the credentials need AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", "Denied")
     argv = ["restic", "--quiet", f"--repo={at or repository}"]
     argv += [f"--cache-dir={cache}", "--cleanup-cache"] if cache else ["--no-cache"]
-    argv += [f"--limit-{way}load={-(-bytes_per_s // 1024)}" for way in ("up", "down")]
+    kib_per_s = (bytes_per_s + 1023) // 1024
+    argv += [f"--limit-upload={kib_per_s}", f"--limit-download={kib_per_s}"]
     with ExitStack() as stack:
 
         def file(name: str) -> str:
             """Put the Secret's value `name` into a file in memory, and return that file's path."""
-            stack.callback(os.close, descriptor := os.memfd_create(name))
+            descriptor = os.memfd_create(name)
+            stack.callback(os.close, descriptor)
             os.fchmod(descriptor, 0o600)
             os.write(descriptor, secret.get(name, "").replace("\r\n", "\n").encode() + b"\n")
             return f"{os.path.realpath('/proc/self')}/fd/{descriptor}"

@@ -46,8 +46,10 @@ class Access:
     @classmethod
     def of(cls, schedule: BackupSchedule, snapshot: Snapshot, cache: str = "") -> Access:
         """Return the access to a schedule's repository. Raises Unavailable without its Secret."""
-        spec, key = schedule.spec, schedule.spec.secret()
-        if (secret := snapshot.get(Secret, key.namespace, key.name)) is None:
+        spec = schedule.spec
+        key = schedule.spec.secret()
+        secret = snapshot.get(Secret, key.namespace, key.name)
+        if secret is None:
             raise Unavailable(f"there is no Secret {key.name} in {key.namespace}")
         data = {k: base64.b64decode(v).decode(errors="replace") for k, v in secret.data.items()}
         cache = "" if spec.repository.startswith("/") else cache
@@ -111,8 +113,10 @@ async def send_volume(
 
     restic reads the volume itself. If that was written to meanwhile, a last pass sends the changes
     while its containers are frozen. Only if that would take too long is a copy made and sent."""
-    source, copies = await local.ensure(volume), local.copies
-    source = Path(await local.as_pods_see(str(source))) if volume.is_folder() else source
+    source = await local.ensure(volume)
+    copies = local.copies
+    if volume.is_folder():
+        source = Path(await local.as_pods_see(str(source)))
     freeze = partial(copies.freeze, volume, limit_s)
     outside_writer = Unavailable(
         "its files changed while its containers were frozen",
@@ -124,7 +128,8 @@ async def send_volume(
         parent = str(result["snapshot"])
         if not (result["changed"] or result["unstable"]):
             return parent
-        if is_short := trio.current_time() - began <= limit_s / 2:
+        is_short = trio.current_time() - began <= limit_s / 2
+        if is_short:
             break
     if is_short or not await _has_room(local, volume, source):
         async with freeze():
@@ -132,16 +137,20 @@ async def send_volume(
         if result["changed"]:
             raise outside_writer
         return str(result["snapshot"])
-    async with local.snapshots.temporary(name := f"offsite-{parent}"):
-        if not (await copies.send(volume, volume.node(), name, pause=freeze)).atomic:
+    name = f"offsite-{parent}"
+    async with local.snapshots.temporary(name):
+        copy = await copies.send(volume, volume.node(), name, pause=freeze)
+        if not copy.atomic:
             raise outside_writer
-        return str((await save(await copies.path(name), parent))["snapshot"])
+        result = await save(await copies.path(name), parent)
+        return str(result["snapshot"])
 
 
 async def _has_room(local: NodeVolumes, volume: PersistentVolume, source: Path) -> bool:
     """Return whether the disk has room for a temporary copy of the volume."""
     with suppress(Unavailable):  # `trashes` keeps the copy from making the disk short of space.
-        home, data = local.directory_for(volume), source / volume.only()
+        home = local.directory_for(volume)
+        data = source / volume.only()
         await room.require(local, home, data, "copy it", trashes=True)
         return True
     return False

@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from edgek.storage.copies import host, listing
 from edgek.storage.copies.wire import Failed
@@ -29,13 +29,23 @@ _ONLY_ATIME = struct.pack("4l", 0, (1 << 30) - 1, 0, (1 << 30) - 2)  # UTIME_NOW
 _BEFORE = f"{host.SCRATCH}/listing"
 
 
+class _Backup(NamedTuple):
+    snapshot: str  # its id
+    lost_files: bool  # whether files vanished while they were read
+
+
 def main() -> None:
     """Read a job from stdin and do it: run a restic command, or back up a volume or a path."""
-    data, size = bytearray(), int(sys.argv[1])
-    while len(data) < size and (more := os.read(0, size - len(data))):
+    data = bytearray()
+    size = int(sys.argv[1])
+    while len(data) < size:
+        more = os.read(0, size - len(data))
+        if not more:
+            break
         data += more
     job = json.loads(data)
-    do, access = job.pop("do"), job.pop("access")
+    do = job.pop("do")
+    access = job.pop("access")
     place = access["repository"]
     os.umask(0o077)
     try:
@@ -51,7 +61,8 @@ def main() -> None:
             if do == "run":
                 program.run(*job["args"], limit_s=job["limit_s"], stdout=1)
             else:
-                print(json.dumps((_volume if do == "volume" else _path)(program, **job)))
+                back_up = _volume if do == "volume" else _path
+                print(json.dumps(back_up(program, **job)))
     except (Failure, Failed) as error:
         sys.exit("; ".join(filter(None, error.args)))
     except OSError as error:
@@ -63,15 +74,19 @@ def _confine(source: str, access: dict[str, Any]) -> None:
 
     SCRATCH then holds restic's temporary files in memory, and hides what the host has there.
     """
-    trees, cache, repository = {layout.DATA: source}, access["cache"], access["repository"]
+    trees = {layout.DATA: source}
+    cache = access["cache"]
+    repository = access["repository"]
     if cache:
         os.makedirs(cache, exist_ok=True)
-        trees["cache"], access["cache"] = cache, f"{host.SCRATCH}/cache"
+        trees["cache"] = cache
+        access["cache"] = f"{host.SCRATCH}/cache"
     if repository.startswith("/"):
         if not os.path.isfile(f"{repository}/config"):
             hint = "every host must reach it, so use SFTP for a disk that only one host has"
             raise Failed(f"{repository} {restic.MISSING} on this host", hint)
-        trees["repository"], access["at"] = repository, f"{host.SCRATCH}/repository"
+        trees["repository"] = repository
+        access["at"] = f"{host.SCRATCH}/repository"
     host.confine(**trees)
     os.chdir(host.SCRATCH)
 
@@ -86,26 +101,35 @@ def _volume(program: Restic, args: Sequence[str], had_files: bool, only: str) ->
     def walk() -> Iterator[listing.Entry]:
         """List the files to back up. The directory of a single file is left out, because it changes
         with its other files."""
-        return islice(listing.walk(only=os.fsencode(only)), bool(only), None)
+        entries = listing.walk(only=os.fsencode(only))
+        return islice(entries, 1, None) if only else entries
 
     listing.write(walk(), _BEFORE)
     has_files = any(not stat.S_ISDIR(entry.mode) for entry in listing.read(_BEFORE))
     source = f"{layout.DATA}/{only}" if only else layout.DATA
     snapshot, gone = _save(program, args, source, has_files, had_files)
-    changed, unstable, doubtful = gone, False, []
+    changed = gone
+    unstable = False
+    doubtful = []
     for old, new in listing.pairs(listing.read(_BEFORE), walk()):
-        differs = old is None or new is None or old[:8] != new[:8]
+        differs = old is None or new is None or not old.is_same_version(new)
         unsure = any(entry is not None and entry.unstable for entry in (old, new))
-        changed, unstable = changed or differs, unstable or unsure
+        changed = changed or differs
+        unstable = unstable or unsure
         if new is not None and stat.S_ISREG(new.mode) and (differs or unsure):
             doubtful.append(new.path)
+    _renew_ctimes(doubtful)  # not during the walk, in which a file's other names would seem changed
+    return {"snapshot": snapshot, "changed": changed, "unstable": unstable}
+
+
+def _renew_ctimes(paths: Sequence[bytes]) -> None:
+    """Give each file that still exists a new ctime, by setting its access time."""
     libc = ctypes.CDLL(None, use_errno=True)  # os.utime would also set the mtime.
-    for path in doubtful:  # not during the walk, in which a file's other names would seem changed
+    for path in paths:
         if libc.utimensat(_AT_FDCWD, path, _ONLY_ATIME, _AT_SYMLINK_NOFOLLOW):
             error = OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), path)
             if not listing.is_gone(error):
                 raise error
-    return {"snapshot": snapshot, "changed": changed, "unstable": unstable}
 
 
 def _path(
@@ -114,25 +138,27 @@ def _path(
     """Back up a path of the host without the `excluded` paths, and return the snapshot's id."""
     has_files = os.path.isfile(source) or any(files for _, _, files in os.walk(source))
     patterns = ["--exclude=" + re.sub(r"[\\*?[]", r"\\\g<0>", path) for path in excluded]
-    return {"snapshot": _save(program, [*args, *patterns], source, has_files, had_files)[0]}
+    return {"snapshot": _save(program, [*args, *patterns], source, has_files, had_files).snapshot}
 
 
 def _save(
     program: Restic, args: Sequence[str], source: str, has_files: bool, had_files: bool
-) -> tuple[str, bool]:
+) -> _Backup:
     """Run `restic backup`. Return the snapshot's id, and whether files vanished meanwhile."""
     if had_files and not has_files:
         hint = "mount its disk or restore it; if it is meant to be empty, create any file in it"
         raise Failed("it has no files, but had some in its last backup", hint)
-    args = [*args, *[f"--tag={layout.EMPTY}"] * (not has_files)]
+    if not has_files:
+        args = [*args, f"--tag={layout.EMPTY}"]
     # restic 0.14 reports a file that it sends again after a repair like one that it cannot read.
     for _ in range(1 if "--force" in args else 2):
         began = time.time()
         done = program.call("backup", "--json", *args, "--", source, allowed=restic.UNREAD)
         errors = (e for e in done.stderr.splitlines() if e.startswith(b'{"message_type":"error"'))
         paths = filter(None, (json.loads(error).get("item") for error in errors))
-        if not (path := next((each for each in paths if not _was_replaced(each, began)), "")):
-            return layout.new_id(done.stdout), bool(done.returncode)
+        path = next((item for item in paths if not _was_replaced(item, began)), "")
+        if not path:
+            return _Backup(layout.new_id(done.stdout), lost_files=bool(done.returncode))
     path = path.removeprefix(f"{host.SCRATCH}/{source}/")
     raise Failed(f"{path} cannot be read", "check its disk, and that edgek may read it")
 
