@@ -180,8 +180,9 @@ async def _agent(config: Config, who: Identity) -> None:
                     await agent.start_pods(workers, store, zygote)
                 await workers.start(disk.run, config.state_dir, agent.cache, agent.health)
                 await workers.start(agent.devices.run, agent.health.nudge)
+                images = None if config.witness else agent.images
                 agent.report.filedrop = await workers.start(
-                    filedrop.run, agent.config, store, agent.cache, agent.health
+                    filedrop.run, agent.config, store, agent.cache, agent.health, images
                 )
                 workers.start_soon(agent.monitor.run)
                 if not config.witness:
@@ -314,7 +315,7 @@ class _Agent:
         if not config.witness:
             context = evolve(
                 context,
-                images=self._images,
+                images=self.images,
                 volumes=self._volumes,
                 autoscaling=self._loops,
                 tags=self.tags.get,
@@ -460,8 +461,10 @@ class _Agent:
         await self.cache.wait_for_any((KINDS.by_name["GitSource"].cls,))
         from edgek.gitsource.repository import Repositories
         from edgek.gitsource.task import Sources
+        from edgek.sources.cluster import Cluster
 
-        await Sources(self.config, store, self.cache, Repositories(self.config), time.time).run()
+        repositories = Repositories(self.config, Cluster(store, self.images))
+        await Sources(self.config, store, self.cache, repositories, time.time).run()
 
     async def run_tag_checks(self) -> None:
         with self.cache.changes((WorkloadPolicy,)) as changes:
@@ -507,7 +510,7 @@ class _Agent:
         return Loops(self, store, self.peers.open_api, time.time)
 
     async def _loops(self) -> Loops:
-        """This node's autoscaling loops. It waits, as `_images` does."""
+        """This node's autoscaling loops. It waits, as `images` does."""
         await self.pods_started.wait()
         return self.autoscaling.get()
 
@@ -528,14 +531,14 @@ class _Agent:
         assert self.report.pods is not None
         return self.report.pods.images.runtime
 
-    async def _images(self) -> ImageStore:
+    async def images(self) -> ImageStore:
         """This node's images. It waits, because the API starts before the pod manager."""
         await self.pods_started.wait()
         assert self.report.pods is not None
         return self.report.pods.images
 
     async def _volumes(self) -> NodeVolumes:
-        """This node's persistent volumes. It waits, as `_images` does, and for a join to end."""
+        """This node's persistent volumes. It waits, as `images` does, and for a join to end."""
         await self.cache.wait_joined()
         await self.pods_started.wait()
         assert self.report.pods is not None

@@ -10,7 +10,7 @@ from typing import Any, cast
 from edgek.api.files.places import Place, Spot
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.classes import Factory, define, frozen
-from edgek.compose.host import Host
+from edgek.compose.host import Host, Ungranted
 from edgek.compose.project import Tree
 from edgek.document import Doc
 from edgek.errors import FieldError
@@ -92,6 +92,8 @@ class Draft:
     units: dict[str, Unit] = Factory(dict)
     claims: dict[str, Doc] = Factory(dict)
     claimed: set[tuple[str, str]] = Factory(set)  # (service, target) of bind mounts to make claims
+    copied: set[tuple[str, str]] = Factory(set)  # likewise, of those that stay ConfigMaps
+    ungranted: Ungranted = Factory(Ungranted)
     # By service and target, the claim and the sub-path of each bind mount that is data.
     folders: dict[tuple[str, str], tuple[str, str]] = Factory(dict)
     links: dict[tuple[str, str], str] = Factory(dict)  # by service and target, where a source leads

@@ -56,7 +56,7 @@ def choose(draft: Draft) -> None:
     files = [b for b in binds if _is_closed_file(draft, b)]
     _note_grants(draft, [b for b in (*wanted.values(), *files) if not _is_held(draft, b)])
     for bind in binds if draft.site.node else ():
-        if lacked := [top for top in draft.site.host.lacking if _holds(top, bind.path)]:
+        if lacked := [top for top in draft.ungranted.lacking if storage.holds(top, bind.path)]:
             marks = bind.unit.workload["metadata"].setdefault("annotations", {})
             lacked += marks.get(COMPOSE_UNGRANTED, "").splitlines()
             marks[COMPOSE_UNGRANTED] = "\n".join(sorted({*lacked}))
@@ -66,7 +66,7 @@ def _binds(draft: Draft, unit: Unit) -> Iterator[_Bind]:
     site, answers = draft.site, extension.answers(unit)
     for at in unit.node["volumes"].each():
         target, written = at["target"].value, storage.host_source(draft, at)
-        if not written or (unit.key, target) in draft.claimed:
+        if not written or (unit.key, target) in draft.claimed | draft.copied:
             continue
         source = posixpath.normpath(written)
         if storage.ON_EVERY_HOST.match(source):
@@ -103,13 +103,7 @@ def _node(draft: Draft, unit: Unit) -> str:
 
 def _is_below(bind: _Bind, top: str) -> bool:
     """A sub-path cannot follow a symbolic link out of its volume."""
-    return bind.source == top or (not bind.is_linked and _holds(top, bind.source))
-
-
-def _holds(top: str, source: str) -> bool:
-    if top == ".":
-        return source.partition("/")[0] not in ("", "..")
-    return f"{source}/".startswith(f"{top}/")
+    return bind.source == top or (not bind.is_linked and storage.holds(top, bind.source))
 
 
 def _is_held(draft: Draft, bind: _Bind) -> bool:
@@ -123,7 +117,7 @@ def _may_be_claim(draft: Draft, bind: _Bind) -> bool:
     if not node or not bind.path.startswith("/") or bind.path == "/":
         return False
     kind = site.host.kind(bind.path) if node == site.node else UNSEEN
-    is_own = kind != UNSEEN and _holds(".", bind.source) and not bind.is_linked
+    is_own = kind != UNSEEN and storage.holds(".", bind.source) and not bind.is_linked
     return kind != SPECIAL and (bind.is_data or is_own)
 
 
@@ -159,7 +153,7 @@ def _add(draft: Draft, bind: _Bind, claim: Held, *, is_top: bool) -> None:
     if claim.node != _node(draft, bind.unit) or (is_top and claim.path != bind.path):
         message = f"the files here are not used: the data is {claim.where()}"
         hint = "see Data in `edgek help compose`"
-        if not draft.site.node and claim.path == claim.folder:  # This may be that very folder.
+        if not draft.site.host_dir and claim.path == claim.folder:  # It may be that very folder.
             message = f"the data is {claim.where()}, and files anywhere else are not used"
         elif claim.volume and claim.path == claim.folder:  # So a deletion keeps its files.
             delete = f"edgek delete -n {draft.namespace}"
@@ -177,7 +171,7 @@ def _refuse_stale(draft: Draft, bind: _Bind, binds: list[_Bind], made: dict[str,
     beside = [b for b in binds if b.unit.owner == bind.unit.owner]
     for top, claim in held.items():
         is_away = (claim.node, claim.path) != (node, claim.folder)
-        if is_away and (_is_below(bind, top) or _holds(bind.source, top)):
+        if is_away and (_is_below(bind, top) or storage.holds(bind.source, top)):
             hint = "keep the mount as it was, or see Data in `edgek help compose`"
             draft.refuse(bind.at, f"it would get stale files: {top} is {claim.where()}", hint)
         elif (
@@ -197,9 +191,9 @@ def _note_grants(draft: Draft, binds: list[_Bind]) -> None:
     for bind in sorted(binds, key=lambda bind: bind.path):
         path = posixpath.dirname(bind.path) if host.kind(bind.path) == FILE else bind.path
         if not host.keeps_owners(bind.path) and (is_one or path != root):
-            host.note_lacking(root if is_one and bind.path in inside else path)
+            draft.ungranted.add_folder(root if is_one and bind.path in inside else path)
     for bind in (b for b in binds if _is_closed_file(draft, b) and not host.keeps_owners(b.path)):
-        if not any(_holds(top, bind.path) for top in host.lacking):
-            host.closed.append(bind.path)
+        if not any(storage.holds(top, bind.path) for top in draft.ungranted.lacking):
+            draft.ungranted.closed.append(bind.path)
             message = f"edgek may be unable to read {bind.path}, and its folder cannot be granted"
             draft.warn(bind.at, message, "move the file into a folder of its own")

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import posixpath
 import stat
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from attrs import Factory, define
+from attrs import Factory, define, frozen
 
 from edgek.mounts.folders import is_personal
 
@@ -31,7 +32,46 @@ class Held(NamedTuple):
         return f"in the claim {self.name}, at {self.path} on node {self.node}"
 
 
+class Mounted(NamedTuple):
+    """A mount that a service has in the cluster now."""
+
+    service: str
+    target: str  # the path in the container
+    volume: str  # its name in the pod
+    claim: str
+    sub_path: str
+    host_path: str
+    is_copy: bool  # It is a ConfigMap or a Secret.
+    node: str  # where the service runs, if that is known
+    is_pinned: bool  # The pod template names that node.
+
+
+class Unkept(NamedTuple):
+    """A VOLUME of a running container at which nothing is mounted."""
+
+    service: str
+    image: str
+    path: str
+
+
 @define
+class Ungranted:
+    """The paths that a translation has found edgek to have no grant for."""
+
+    lacking: list[str] = Factory(list)  # the folders that need a grant
+    closed: list[str] = Factory(list)  # the files that no grant would open
+
+    def add_folder(self, path: str) -> None:
+        """Record a folder, unless it cannot be granted or is inside a recorded folder."""
+        if is_personal(Path(path)) and not any(map(Path(path).is_relative_to, self.lacking)):
+            self.lacking.append(path)
+
+
+def _unknown_volumes(_image: str, _pull: bool) -> None:
+    """Stand in for `Host.volumes_of` where no image can be inspected."""
+
+
+@frozen
 class Host:
     """The defaults know nothing, so bind mounts stay what they were before feature level 4."""
 
@@ -42,21 +82,24 @@ class Host:
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE
     claims: Collection[str] = ()  # the names of all in the project's namespace
     runs: bool = False  # That namespace has pods.
-    lacking: list[str] = Factory(list)  # the folders that the translation found to need a grant
-    closed: list[str] = Factory(list)  # the files that no grant would open
+    mounted: Sequence[Mounted] = ()
+    images: Collection[str] = ()  # those that the project's workloads have
     # Takes an image, and whether it may be pulled. Returns its VOLUMEs, or None if it is not there.
-    volumes_of: Callable[[str, bool], Sequence[str] | None] = lambda _image, _pull: None
-    image_claims: dict[str, list[str]] = Factory(dict)  # by service, the VOLUMEs that have claims
-    unkept: Collection[tuple[str, str, str]] = ()  # service, image and VOLUME of running containers
+    volumes_of: Callable[[str, bool], Sequence[str] | None] = _unknown_volumes
+    image_claims: Mapping[str, Sequence[str]] = Factory(dict)  # by service, VOLUMEs with claims
+    unkept: Collection[Unkept] = ()
+
+    def mount_at(self, service: str, target: str) -> Mounted | None:
+        """Return what a service has mounted now at a path in its container."""
+        target = posixpath.normpath(posixpath.join("/", target))
+        return next((m for m in self.mounted if m.service == service and m.target == target), None)
 
     def keeps_owners(self, path: str) -> bool:
+        """Return whether a path is in a folder that was granted with `--keep-owners`."""
         return any(map(Path(path).is_relative_to, self.granted))
 
-    def note_lacking(self, path: str) -> None:
-        if is_personal(Path(path)) and not any(map(Path(path).is_relative_to, self.lacking)):
-            self.lacking.append(path)
-
     def resolve(self, path: str) -> str:
+        """Return the path with its symbolic links resolved."""
         return path if "\0" in path else os.path.realpath(path)
 
     def is_private(self, path: str) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from edgek.compose import networks
+from edgek.compose import networks, storage
 from edgek.compose.draft import SERVICE, Draft, Unit
 from edgek.document import Doc
 
@@ -23,18 +23,39 @@ def place(draft: Draft) -> None:
 
 def _pin_host_data(draft: Draft) -> None:
     """Pin the pods that have data on the host, and all that share a claim with them."""
-    node, units = draft.site.node, draft.units.values()
+    units = draft.units.values()
     pinned = [u for u in units if u.host_data is not None and "nodeName" not in u.pod]
+    nodes = {unit: _node_for_host_paths(draft, unit) for unit in pinned}
     for unit in pinned:
-        if node:
+        if node := nodes[unit]:
             unit.pod["nodeName"] = node
             linked = (u for u in units if u.owner == unit.owner or {*u.claims} & {*unit.claims})
-            pinned += [other for other in linked if other not in pinned]
+            for other in linked:
+                if not nodes.get(other):
+                    nodes[other] = node
+                    pinned.append(other)
         elif unit.host_data is not None:
             hint = "among several hosts, choose one with `x-edgek` or use a named volume"
             draft.warn(
                 unit.host_data, "the service may run on any host, with that host's path", hint
             )
+
+
+def _node_for_host_paths(draft: Draft, unit: Unit) -> str:
+    """Return the node to pin a service with host paths to, or "".
+
+    A source without a node keeps the service's pin. A source on another node is refused."""
+    for mount in unit.container["volumeMounts"]:
+        current = draft.site.host.mount_at(unit.name, mount["mountPath"])
+        if not current or not current.host_path or storage.ON_EVERY_HOST.match(current.host_path):
+            continue
+        if not draft.site.node:
+            return current.node if current.is_pinned else ""
+        if current.node not in ("", draft.site.node):
+            message = f"{draft.namespace}/{unit.name} has its files on {current.node}"
+            hint = "apply the file there; to move it, copy them and run `edgek delete -f` first"
+            draft.refuse(unit.node["volumes"], message, hint)
+    return draft.site.node
 
 
 def _keep_ports_here(draft: Draft, unit: Unit) -> None:

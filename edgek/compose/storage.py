@@ -7,7 +7,7 @@ import posixpath
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE
 from edgek.api.machinery.data import DATA_BYTES_MAX
@@ -26,6 +26,50 @@ ON_EVERY_HOST = re.compile(
 _SECRET_FILE = re.compile(r"(?i)\.(env|key|pem|p12|pfx)$|secret|passw|token|credential|id_(rsa|e)")
 _DATABASE = re.compile(r"/(var/lib/(postgresql|mysql)|data/db)(/|$)")
 _NOT_CONTENT = (".git", ".gitkeep", ".gitignore", ".keep")
+
+
+class BindClaim(NamedTuple):
+    """The claim that stands in for a bind mount's folder."""
+
+    name: str
+    origin: str  # what the name is made from
+    sub_path: str
+
+
+def bind_claim(path: str) -> BindClaim:
+    """Return the `bind-` claim for a path.
+
+    All paths below one folder share its claim, so that adding a mount never hides data."""
+    top, sub_path = re.findall(r"(?s)^((?:\.\./)*[^/]+|/.*)/?(.*)", path)[0]
+    return BindClaim(dns_name(f"bind/{top}"), f"bind/{top}", sub_path)
+
+
+def host_volume_name(path: str) -> str:
+    """Return the name of the pod's volume for a host path, as the Compose file writes it."""
+    return dns_name(path if path.strip("./") else "host")
+
+
+def holds(top: str, path: str) -> bool:
+    """Return whether `path` is `top` or lies below it."""
+    if top == ".":
+        return path.partition("/")[0] not in ("", "..")
+    return f"{path}/".startswith(f"{top}/")
+
+
+def has_files(draft: Draft, path: str) -> bool:
+    """Return whether the source has a file at or below a relative path, or cannot tell."""
+    tree = draft.site.tree
+    paths = [posixpath.normpath(posixpath.join(draft.folder, path))]
+    with suppress(OSError):
+        for place in paths:
+            names = tree.names(place)
+            if names is None:
+                return len(paths) > 1 or tree.read(place) is not None
+            paths += [posixpath.join(place, name) for name in names if name not in _NOT_CONTENT]
+            if len(paths) > FILES_MAX:
+                return True
+        return False
+    return True
 
 
 def mount(draft: Draft, unit: Unit) -> None:
@@ -163,7 +207,7 @@ def _host_path(draft: Draft, at: Node, path: str, leads_to: str | None) -> tuple
     if not path.startswith("/") and draft.site.host_dir is None:
         draft.refuse(at, "the project has no lasting folder here", "write an absolute path")
     whole = leads_to or posixpath.normpath(posixpath.join(draft.site.host_dir or "/", path))
-    return dns_name(path if path.strip("./") else "host"), {"hostPath": {"path": whole}}
+    return host_volume_name(path), {"hostPath": {"path": whole}}
 
 
 def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
@@ -186,9 +230,8 @@ def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     except OSError as error:
         hint = "mount data from a named volume, or from an absolute path"
         draft.refuse(at, f"read {path}: {error.strerror or error}", hint)
-    # All paths below one folder share its claim, so that adding a mount never hides data.
-    top, part = re.findall(r"(?s)^((?:\.\./)*[^/]+|/.*)/?(.*)", path)[0]
-    return *claim(draft, f"bind/{top}", at), part
+    shared = bind_claim(path)
+    return *claim(draft, shared.origin, at), shared.sub_path
 
 
 def _files(draft: Draft, top: str) -> Iterator[tuple[str, tuple[bytes, bool]]]:

@@ -1,6 +1,6 @@
 """Translates a Compose project into objects that keep its meaning. Pure.
 
-The same project always gives the same objects, and each field has the place in the Compose file
+The same project and `Site` give the same objects, and each field has the place in the Compose file
 that it came from. The objects are not validated here.
 """
 
@@ -15,6 +15,7 @@ from edgek.api.podspec import options
 from edgek.api.restarts import CONFIG_HASH
 from edgek.compose import (
     containers,
+    existing_data,
     extension,
     folders,
     following,
@@ -25,6 +26,7 @@ from edgek.compose import (
     storage,
 )
 from edgek.compose.draft import SERVICE, Draft, Node, Site, Unit, dns_name
+from edgek.compose.host import Ungranted
 from edgek.compose.project import Project
 from edgek.document import Doc
 from edgek.errors import FieldError
@@ -34,15 +36,22 @@ _COMPLETED = "service_completed_successfully"
 _CONDITIONS = {"service_started": "started", "service_healthy": "healthy", _COMPLETED: "completed"}
 
 
-def translate(project: Project, site: Site, warnings: list[FieldError]) -> list[Written]:
-    """Raises Invalid with everything that cannot be translated."""
+def translate(
+    project: Project, site: Site, warnings: list[FieldError], ungranted: Ungranted | None = None
+) -> list[Written]:
+    """Return the objects of a project, and add its findings to `warnings` and `ungranted`.
+
+    Raises Invalid with everything that cannot be translated."""
     root = Node(project.doc, project.place)
     draft = Draft(dns_name(project.name), project.folder, site, root, warnings, project.passwords)
     draft.name = project.name
+    if ungranted is not None:
+        draft.ungranted = ungranted
     del draft.add("v1", "Namespace", draft.namespace, root)["metadata"]["namespace"]
     extension.prepare(draft)
     for key, _ in root["services"].items():
         _unit(draft, key)
+    existing_data.keep(draft)
     folders.choose(draft)
     for unit in draft.units.values():
         for step in (

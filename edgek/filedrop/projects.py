@@ -25,6 +25,7 @@ from edgek.filedrop import upgrade, watching
 from edgek.filedrop.core import ManifestFile
 from edgek.filedrop.reading import ERRORS_SHOWN_MAX, KUSTOMIZATIONS, Read, explain, shown
 from edgek.sources import process
+from edgek.sources.cluster import Cluster
 from edgek.sources.tree import Stamp, stamp
 
 log = logging.getLogger(__name__)
@@ -50,7 +51,9 @@ class Projects:
         wall: Callable[[], float],
         applied: Callable[[str], ManifestFile | None],
         has_level_4: Callable[[], bool],
+        cluster: Cluster,
     ) -> None:
+        self._cluster = cluster
         self._applied, self._has_level_4 = applied, has_level_4
         self._config = config
         self._watcher = watcher
@@ -170,6 +173,7 @@ class Projects:
             bytes_max=self._config.body_bytes_max,
             recursive=False,
             dialect=dialect,
+            cluster=None if file.name in KUSTOMIZATIONS else self._cluster,
         )
         for warning in built.warnings[:ERRORS_SHOWN_MAX]:
             log.warning("filedrop.warning file=%s %s", shown(head), shown(str(warning)))

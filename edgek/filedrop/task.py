@@ -45,6 +45,7 @@ from edgek.util.humanize import counted
 
 if TYPE_CHECKING:
     from edgek.filedrop.projects import Projects
+    from edgek.sources.cluster import Images
 
 log = logging.getLogger(__name__)
 
@@ -68,6 +69,7 @@ class FileDrop:
         store: Store,
         cache: Cache,
         registry: HealthRegistry | None = None,
+        images: Images | None = None,
         *,
         wall: Callable[[], float] = time.time,
         mono: Callable[[], float] = trio.current_time,
@@ -76,6 +78,7 @@ class FileDrop:
         self._store = store
         self._cache = cache
         self._registry = registry
+        self._images = images
         self._wall = wall
         self._mono = mono
         self._committer = Committer(config, store, cache)
@@ -229,6 +232,7 @@ class FileDrop:
             return Read(ManifestFile("", error=message, mentions=None))
         if found.head and self._projects is None:
             from edgek.filedrop.projects import Projects
+            from edgek.sources.cluster import Cluster
 
             self._projects = Projects(
                 self._config,
@@ -236,6 +240,7 @@ class FileDrop:
                 self._wall,
                 self._as_applied,
                 self._committer.has_level_4,
+                Cluster(self._store, self._images),
             )
         if self._projects is not None:
             applied = name in self._index
@@ -526,8 +531,9 @@ async def run(
     store: Store,
     cache: Cache,
     registry: HealthRegistry | None = None,
+    images: Images | None = None,
     *,
     task_status: trio.TaskStatus[FileDrop] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Runs until cancelled."""
-    await FileDrop(config, store, cache, registry).run(task_status=task_status)
+    await FileDrop(config, store, cache, registry, images).run(task_status=task_status)

@@ -13,6 +13,7 @@ from edgek.config import Config
 from edgek.errors import Invalid, Unavailable
 from edgek.gitsource import git
 from edgek.sources import process
+from edgek.sources.cluster import Cluster
 
 
 class Repositories:
@@ -20,7 +21,8 @@ class Repositories:
 
     head = staticmethod(git.remote_commit)
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, cluster: Cluster | None = None) -> None:
+        self._cluster = cluster
         self._config, self._turn = config, trio.Lock()
 
     async def read(
@@ -45,6 +47,7 @@ class Repositories:
                     bytes_max=self._config.body_bytes_max,
                     variables={name: v.decode(errors="replace") for name, v in variables.items()},
                     dialect=dialect,
+                    cluster=self._cluster,
                 )
             except OSError as error:
                 raise Unavailable(f"check out the repository: {error.strerror}") from error

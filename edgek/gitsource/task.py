@@ -217,6 +217,7 @@ class _Follower:
                 parts = repr((id_, spec.path, spec.namespace, version, request)).encode()
                 parts += b"4" if dialect.as_docker else b""
                 parts += b"s" if dialect.selects else b""
+                parts += b"c" if dialect.surveys else b""
                 return blake2b(parts, digest_size=16).hexdigest()
 
             # The applied commit is read as it was then, so that an upgrade changes no project.

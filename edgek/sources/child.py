@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-import json
 import os
 import pickle
 import resource
 import sys
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from attrs import evolve
 
 from edgek.api.files.documents import Written
 from edgek.api.machinery.limits import text_bytes
 from edgek.api.manifest import Manifest, load_written
+from edgek.compose.host import Host
 from edgek.errors import FieldError, Invalid
 from edgek.sources import find, objects
 from edgek.sources.tree import Tree, refusal
@@ -20,7 +24,11 @@ MEMORY_BYTES_MAX = 256 << 20
 
 
 def main() -> None:
-    root, path, options, namespace, bytes_max, recursive, seconds = json.load(sys.stdin)
+    root, path, options, namespace, bytes_max, recursive, seconds = pickle.load(sys.stdin.buffer)
+    hosts, volumes = pickle.load(sys.stdin.buffer)
+    images: dict[str, bool] = {}
+    if hosts is not None:
+        options["survey"] = partial(_host, hosts, volumes, images, options["as_docker"])
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     resource.setrlimit(resource.RLIMIT_CPU, (seconds, seconds))  # in case the agent dies
     tree, warnings = Tree(root), list[FieldError]()
@@ -44,7 +52,28 @@ def main() -> None:
         errors = error.errors or (FieldError("", error.message, error.hint),)
     except OSError as error:
         errors = refusal(error.filename or path, str(error.strerror)).errors
-    pickle.dump((tuple(manifests), errors, tuple(warnings), tree.inputs, units), sys.stdout.buffer)
+    pickle.dump(
+        (tuple(manifests), errors, tuple(warnings), tree.inputs, units, images), sys.stdout.buffer
+    )
+
+
+def _host(
+    hosts: Mapping[str, Host],
+    volumes: Mapping[str, Sequence[str]],
+    asked: dict[str, bool],
+    as_docker: bool,
+    project: str,
+) -> Host:
+    """Return a project's state as the agent sent it. The images that it needs go into `asked`."""
+    host = hosts.get(project, Host())
+
+    def volumes_of(image: str, may_pull: bool) -> Sequence[str] | None:
+        # A project is read again at each start of the agent, which must not wait for a registry.
+        is_wanted = may_pull and image not in host.images
+        asked[image] = asked.get(image, False) or is_wanted
+        return volumes.get(image)
+
+    return evolve(host, as_docker=as_docker, volumes_of=volumes_of)
 
 
 def _read(

@@ -14,7 +14,7 @@ from edgek.sources import find
 from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in
 
 if TYPE_CHECKING:
-    from edgek.compose.host import Host
+    from edgek.compose.host import Host, Ungranted
     from edgek.compose.project import Project
 
 
@@ -90,10 +90,15 @@ def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Pro
 
 
 def translated(
-    project: Project, tree: Tree, warnings: list[FieldError], options: Options
+    project: Project,
+    tree: Tree,
+    warnings: list[FieldError],
+    options: Options,
+    ungranted: dict[str, Ungranted] | None = None,
 ) -> list[Written]:
+    """Return a loaded project's objects. `ungranted` gets an entry for its namespace."""
     from edgek.compose.draft import Site, dns_name
-    from edgek.compose.host import Host
+    from edgek.compose.host import Host, Ungranted
     from edgek.compose.translate import translate
 
     warnings += project.warnings
@@ -101,4 +106,7 @@ def translated(
     host = survey(dns_name(project.name))
     folder = os.path.abspath(project.folder) if options.host_paths else None
     site = Site(tree, folder, options.node, host)
-    return translate(project, site, warnings if options.warns else [])
+    paths = Ungranted()
+    if ungranted is not None:
+        ungranted[dns_name(project.name)] = paths
+    return translate(project, site, warnings if options.warns else [], paths)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import pickle
 import posixpath
@@ -17,6 +16,7 @@ import trio
 
 from edgek.api.manifest import Manifest
 from edgek.errors import FieldError
+from edgek.sources.cluster import Cluster
 
 TIME_LIMIT_S = 120
 _START = "import sys; sys.path[:] = sys.argv[1:]; from edgek.sources.child import main; main()"
@@ -31,6 +31,7 @@ class Built(NamedTuple):
     warnings: tuple[FieldError, ...] = ()
     inputs: Mapping[str, tuple[int, ...]] = {}  # as `Tree.inputs`
     units: Mapping[str, list[str]] = {}  # what was read of a tree, with a kustomization's parts
+    images: Mapping[str, bool] = {}  # those whose VOLUMEs matter, and whether each may be pulled
 
 
 class Dialect(NamedTuple):
@@ -38,14 +39,17 @@ class Dialect(NamedTuple):
 
     as_docker: bool = True  # Both are as in `objects.Options`.
     selects: bool = True
+    surveys: bool = True  # What the project has in the cluster counts, and so do images' VOLUMEs.
 
 
 NEWEST = Dialect()
 DIALECTS = (
     NEWEST,
+    Dialect(surveys=False),
+    Dialect(selects=False, surveys=False),
     Dialect(as_docker=False),
-    Dialect(selects=False),
-    Dialect(as_docker=False, selects=False),
+    Dialect(as_docker=False, surveys=False),
+    Dialect(as_docker=False, selects=False, surveys=False),
 )
 
 
@@ -64,6 +68,7 @@ async def build(
     variables: Mapping[str, str] | None = None,
     node: str = "",
     dialect: Dialect = NEWEST,
+    cluster: Cluster | None = None,
 ) -> Built:
     """Reads a file or a tree, and nothing outside `root`. An empty result is an error.
 
@@ -74,12 +79,26 @@ async def build(
     question = [
         os.path.join(os.getcwd(), root),
         path,
-        {**options, **dialect._asdict()},
+        {**options, "as_docker": dialect.as_docker, "selects": dialect.selects},
         namespace,
         bytes_max,
         recursive,
         TIME_LIMIT_S,
     ]
+    request = pickle.dumps(question)
+    if cluster is None or not dialect.surveys:
+        return await _ask_child(path, request + pickle.dumps((None, {})))
+    built = await _ask_child(path, request + pickle.dumps((await cluster.survey(), {})))
+    if built.errors:
+        return built
+    volumes = await cluster.image_volumes(built.images)
+    if not any(volumes.values()):
+        return built
+    return await _ask_child(path, request + pickle.dumps((await cluster.survey(), volumes)))
+
+
+async def _ask_child(path: str, request: bytes) -> Built:
+    """Run the child process once, and return its answer or the reason why it gave none."""
     paths = [entry for entry in sys.path if entry not in ("", os.getcwd())]
     turn = _TURN.get(trio.Lock())
     _TURN.set(turn)
@@ -89,7 +108,7 @@ async def build(
             try:
                 done = await trio.run_process(
                     [sys.executable, "-P", "-c", _START, *paths, __file__.rsplit("/", 3)[0]],
-                    stdin=json.dumps(question).encode(),
+                    stdin=request,
                     capture_stdout=True,
                     capture_stderr=True,
                     env={"PATH": os.environ.get("PATH", os.defpath), "PYTHONUTF8": "1"},

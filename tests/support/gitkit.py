@@ -47,7 +47,7 @@ class FakeGit:
         return (await self._tip(spec))[0]
 
     async def read(self, source, secret, variables, dialect):
-        self.as_docker, self.selects = dialect
+        self.as_docker, self.selects, self.surveys = dialect
         commit, text = await self._tip(source.spec)
         self.fetches, self.secrets = self.fetches + 1, (secret, variables)
         file = "apps/web.yaml"

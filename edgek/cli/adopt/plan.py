@@ -13,7 +13,7 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from attrs import Factory, define
+from attrs import Factory, define, evolve
 
 from edgek.api.digests import FIRST
 from edgek.api.grant import host_command
@@ -24,7 +24,7 @@ from edgek.cli.adopt.record import IN_DOCKER, Record
 from edgek.cli.failure import Failure
 from edgek.cli.manifests.compose import local_node
 from edgek.compose.draft import Site, dns_name
-from edgek.compose.host import FILE, SPECIAL, Host
+from edgek.compose.host import FILE, SPECIAL, Host, Ungranted
 from edgek.compose.translate import translate
 from edgek.document import Doc
 from edgek.errors import FieldError, Invalid
@@ -69,12 +69,19 @@ class Plan:
     notes: list[str] = Factory(list)
     doubts: list[str] = Factory(list)  # A person has to accept these.
 
-    def objects(self, host: Host, warnings: list[FieldError] | None = None) -> list[Doc]:
+    def objects(
+        self,
+        host: Host,
+        warnings: list[FieldError] | None = None,
+        ungranted: Ungranted | None = None,
+    ) -> list[Doc]:
+        """Translate the project, with its images pinned to those that Docker runs."""
         project, ran = self.source.project, {dns_name(s): i for s, i in self.images.items()}
         declared = {image.written: image.volumes for image in ran.values()}
-        host.volumes_of = lambda image, _pull: declared[image]
+        host = evolve(host, volumes_of=lambda image, _pull: declared[image])
         site = Site(Tree(), project.folder, local_node(), host)
-        docs = [it.value for it in translate(project, site, [] if warnings is None else warnings)]
+        written = translate(project, site, [] if warnings is None else warnings, ungranted)
+        docs = [it.value for it in written]
         for doc in docs:
             own = (ran[container["name"]] for container, _ in cluster.containers_of([doc]))
             pinned = (i for i in own if i.name != i.written and "@" not in i.written)
@@ -204,20 +211,21 @@ def _find_grants(plan: Plan) -> list[Doc]:
     from edgek.install.grants import ledger  # It loads only on Linux.
 
     host, warnings = cluster.host(plan.record.namespace), [*plan.source.project.warnings]
-    lacks = cluster.apply(plan.objects(host), dryRun=True, plan=True)["lacks"]
-    needed = list(host.lacking)
+    ungranted = Ungranted()
+    lacks = cluster.apply(plan.objects(host, ungranted=ungranted), dryRun=True, plan=True)["lacks"]
+    needed = list(ungranted.lacking)
     for path, writes in sorted(_binds(plan)):
         if host.kind(path) == SPECIAL or not os.path.exists(path):
             continue
         top = os.path.dirname(path) if host.kind(path) == FILE else path
         is_open = not writes and os.stat(path).st_mode & stat.S_IROTH and not host.is_private(path)
         if not is_open and not host.keeps_owners(path):
-            host.note_lacking(top)
+            ungranted.add_folder(top)
         if folders.is_personal(Path(top)) or (writes and top == path):
             plan.folders[path] = _size(path, MEASURE_S)
         if writes and top == path and not folders.is_personal(Path(top)):
             plan.notes.append(f"{path} cannot be granted, so edgek may be unable to write there.")
-    for top in host.lacking:
+    for top in ungranted.lacking:
         _add_folder_grant(plan, Path(top), is_needed=top in needed)
     if ledger.lacks_docker():
         plan.grants.append(host_command("docker"))
@@ -226,8 +234,9 @@ def _find_grants(plan: Plan) -> list[Doc]:
             plan.grants.append(lack["command"])
         elif lack["blocks"] and " host folder " not in lack["command"]:
             raise Failure(f"it needs {lack['what']}", f"run this first: {lack['command']}")
-    host.claims = {*host.claims, *_external(plan)}
-    host.granted, host.lacking = (*host.granted, *host.lacking), []
+    host = evolve(
+        host, claims={*host.claims, *_external(plan)}, granted=(*host.granted, *ungranted.lacking)
+    )
     docs = plan.objects(host, warnings)
     plan.notes += dict.fromkeys(map(str, warnings))
     return docs

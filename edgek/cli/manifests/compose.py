@@ -22,7 +22,7 @@ from edgek.sources import find, objects
 from edgek.sources.tree import Tree
 
 if TYPE_CHECKING:
-    from edgek.compose.host import Host
+    from edgek.compose.host import Host, Ungranted
 
 # The node that these verbs assume. What `validate` makes is not shown, so any name will do.
 _WITHOUT_AGENT = {"validate": "this-host", "render": "", "convert": ""}
@@ -101,7 +101,7 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
     )
     try:
         project = objects.load(files, tree, options, file if os.path.isdir(file) else "")
-        found = objects.translated(project, tree, warnings, options)
+        found = objects.translated(project, tree, warnings, options, ungranted())
     except Invalid:
         consent.settle()  # An error may quote a file.
         raise
@@ -149,6 +149,12 @@ def surveyed() -> dict[str, Host]:
     """What this command has learned about each project that it read."""
     found: dict[str, Host] = click.get_current_context().meta.setdefault("edgek.hosts", {})
     return found
+
+
+def ungranted() -> dict[str, Ungranted]:
+    """Return the paths that lack a grant, for each project that this command has read."""
+    paths: dict[str, Ungranted] = click.get_current_context().meta.setdefault("edgek.ungranted", {})
+    return paths
 
 
 def _name(ctx: click.Context) -> str:

@@ -67,7 +67,7 @@ def _with_grants(lacks: list[Any], loaded: Sequence[manifests.Loaded]) -> list[A
         return lacks
     from edgek.cli.manifests import compose, survey
 
-    return survey.with_grants(lacks, compose.surveyed())
+    return survey.with_grants(lacks, compose.ungranted())
 
 
 def _send(

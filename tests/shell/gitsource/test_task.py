@@ -485,7 +485,9 @@ async def test_the_wait_for_a_home_node_is_as_old_as_its_absence():
 
 async def test_a_commit_from_before_compose_file_was_followed_is_read_as_it_was(monkeypatch):
     with monkeypatch.context() as older:
-        older.setattr("edgek.gitsource.task.Dialect", lambda _: Dialect(selects=False))
+        older.setattr(
+            "edgek.gitsource.task.Dialect", lambda _: Dialect(selects=False, surveys=False)
+        )
         async with following(maps("a")) as it:
             assert not it.git.selects
     before = it.store.revision()

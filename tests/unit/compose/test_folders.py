@@ -4,6 +4,7 @@ import os
 
 import pytest
 import yaml
+from attrs import evolve
 
 from edgek.api import manifest
 from edgek.api.kinds.persistentvolume import ONLY
@@ -24,9 +25,11 @@ class Applied(Result):
         keys = {k: v if isinstance(v, dict) else {"volumes": v} for k, v in services.items()}
         doc = {"name": "blog", "services": {k: {"image": "x", **v} for k, v in keys.items()}}
         (root / "compose.yaml").write_text(yaml.safe_dump(doc))
-        self.warnings, self.host = [], host
+        self.warnings, ungranted = [], {}
         options = objects.Options(host_paths=bool(node), node=node, survey=lambda _: host)
-        written = objects.compose([str(root / "compose.yaml")], Tree(), self.warnings, options)
+        project = objects.load([str(root / "compose.yaml")], Tree(), options, "")
+        written = objects.translated(project, Tree(), self.warnings, options, ungranted)
+        self.ungranted = ungranted["blog"]
         self.docs = {f"{w.value['kind']}/{w.value['metadata']['name']}": w.value for w in written}
         manifest.load_written(written, "compose.yaml")
 
@@ -75,7 +78,7 @@ def test_each_top_mount_is_a_claim_and_the_others_are_sub_paths(root):
     assert not {"nodeName", "affinity"} & result.pod().keys()
     assert result.spec("Deployment/db")["strategy"] == {"type": "Recreate"}
     assert not result.warnings
-    assert not result.host.lacking
+    assert not result.ungranted.lacking
 
 
 def test_the_whole_folder_holds_its_parts_but_not_its_neighbours(root):
@@ -93,7 +96,7 @@ def test_without_the_grant_or_the_level_host_paths_stay(root, has_grant):
     result = Applied(root, host, web=WEB)
     assert result.mounts()["/up"] == path(root / "data/up")
     assert not result.named("PersistentVolumeClaim")
-    assert host.lacking == ([] if has_grant else [str(root)])
+    assert result.ungranted.lacking == ([] if has_grant else [str(root)])
 
 
 def test_a_workload_records_the_grants_that_it_lacks_outside_its_template(root):
@@ -114,8 +117,8 @@ def test_a_workload_records_the_grants_that_it_lacks_outside_its_template(root):
 
 def test_a_folder_that_cannot_be_granted_lacks_a_grant_for_each_directory(root, monkeypatch):
     monkeypatch.setattr("edgek.compose.folders.is_personal", lambda path: path != root)
-    host = Applied(root, Host(), web=WEB, db=["./data:/db", "./logs:/logs"]).host
-    assert host.lacking == [f"{root}/data", f"{root}/logs"]
+    result = Applied(root, Host(), web=WEB, db=["./data:/db", "./logs:/logs"])
+    assert result.ungranted.lacking == [f"{root}/data", f"{root}/logs"]
 
 
 def test_a_file_directly_in_a_home_gets_a_remedy_in_place_of_a_grant(root, monkeypatch):
@@ -123,7 +126,9 @@ def test_a_file_directly_in_a_home_gets_a_remedy_in_place_of_a_grant(root, monke
     root.chmod(0o700)
     result = Applied(root, Host(), web=WEB)
     assert [w.hint for w in result.warnings] == ["move the file into a folder of its own"]
-    lacks = survey.with_grants([{"command": command(root / "nginx.conf")}], {"blog": result.host})
+    lacks = survey.with_grants(
+        [{"command": command(root / "nginx.conf")}], {"blog": result.ungranted}
+    )
     assert [lack["command"] for lack in lacks] == [command(root / "data/up", keep_owners=True)]
 
 
@@ -172,7 +177,7 @@ def test_a_path_is_private_below_a_closed_directory(root):
 def test_similar_paths_get_claims_of_their_own(root):
     first = Applied(root, granted(root), web=["./a.b:/1"])
     host = first.held()
-    host.granted, host.has_folder_claims = (str(root),), True
+    host = evolve(host, granted=(str(root),), has_folder_claims=True)
     mounts = Applied(root, host, web=["./a-b:/2", "./a.b:/1"]).mounts()
     assert mounts["/1"] == first.mounts()["/1"] != mounts["/2"]
 
@@ -186,7 +191,7 @@ def test_the_person_says_what_is_data(root):
     assert result.marks("folder-mnt-photos")[FOLDER] == "/mnt/photos"
     waived = result.spec("WorkloadPolicy/web-unprotected")["unprotected"]
     assert set(waived) == {f"{root}/cache", "web-kept", "/of/image"}
-    assert result.host.lacking == ["/mnt/photos"]
+    assert result.ungranted.lacking == ["/mnt/photos"]
 
 
 @pytest.mark.parametrize("node", ["pi", "other", ""])
@@ -197,7 +202,7 @@ def test_claims_that_exist_are_used_from_any_machine(root, node):
     assert again.docs == first.docs
     assert f"at {root}/data on node pi" in str(again.warnings)
     assert ("the files here are not used" in str(again.warnings)) == bool(node)
-    assert not again.host.lacking
+    assert not again.ungranted.lacking
 
 
 @pytest.mark.parametrize("moved", [{}, {"path": "/volumes/x"}])

@@ -1,0 +1,61 @@
+"""A project on ./data keeps its pod and its data while git and the manifests folder take over."""
+
+import pytest
+
+from tests.installed.host import eventually
+
+pytestmark = pytest.mark.long
+
+COMPOSE = """
+name: diary
+services:
+  app:
+    image: localhost/edgek-hello:1
+    user: "0"
+    entrypoint: [sleep, "3600"]
+    stop_grace_period: 0s
+    volumes: ["./pages:/pages"]
+"""
+SOURCE = """
+apiVersion: edgek.dev/v1
+kind: GitSource
+metadata: {name: diary}
+spec: {url: "file:///srv/repository", branch: main}
+"""
+COMMIT = """
+    git init -qb main /srv/repository; cd /srv/repository; cp ../diary/compose.yaml .; git add .
+    git -c user.name=Test -c user.email=test@example.org commit -qm Start; chown -R edgek .
+"""
+APPLY = "edgek apply -f /srv/diary --wait"
+
+
+def test_every_source_keeps_the_data(boot):
+    host = boot("three-sources")
+    host.fetch_wheel()
+    host.run("v/bin/edgek install --sample")
+    host.run(f"mkdir -p /srv/diary/pages; echo '{COMPOSE}' > /srv/diary/compose.yaml")
+    host.run("edgek host folder /srv/diary --keep-owners --trust-edgek")
+    eventually(lambda: "/srv/diary" in host.attempt("edgek get node -o json").stdout, "the grant")
+    host.run(APPLY)
+
+    def names(kinds: str) -> str:
+        return host.run(f"edgek get {kinds} -n diary -o name")
+
+    def append(word: str) -> None:
+        host.run(f"edgek exec -n diary deploy/app -- sh -c 'echo {word} >> /pages/log'")
+
+    before = names("pod,pvc")
+    append("apply")
+    host.run(COMMIT)
+    host.run(f"echo '{SOURCE}' | edgek apply -f - && edgek sync diary --wait")
+    append("git")
+    host.run("edgek delete gitsource diary && ln -s /srv/diary /etc/edgek/diary")
+    eventually(lambda: "diary/compose.yaml: " in host.run("edgek get events -A"), "the link")
+    host.settle()
+    append("folder")
+    assert names("pod,pvc") == before
+    host.run("rm /etc/edgek/diary")
+    eventually(lambda: not names("pod").strip(), "the pruning")
+    host.run(APPLY)
+    append("again")
+    assert host.run("cat /srv/diary/pages/log").split() == ["apply", "git", "folder", "again"]
