@@ -20,6 +20,7 @@ from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
+from edgek.api.project_record import ProjectRecord
 from edgek.cache.cache import Cache
 from edgek.config import Config
 from edgek.controllers.lifecycle.namespace import content_kinds
@@ -63,6 +64,7 @@ class Committer:
         manifests: tuple[Manifest, ...],
         deletes: Keyed,
         held: Keyed,
+        own_files: Collection[ProjectRecord] = (),
     ) -> tuple[Applied, tuple[ObjectKey, ...]]:
         """Applies a file. Returns its record and the keys of the objects that changed. The stored
         record lacks the uids of new objects until `complete` is called.
@@ -77,11 +79,23 @@ class Committer:
         # Deletions come first, so that a renamed Service can reuse its address and ports.
         going = self.deletes(deletes)
         writes = [*going, *admitted, self._record(applied)]
+        writes += self.project_records(f"{shown(name)} on {self._node}", own_files)
         done = await gate.commit(self._store, self._cache, writes)
         now = dict(zip(keys, done[len(going) :], strict=False))
         complete = {key: uid or now[key].doc["metadata"]["uid"] for key, uid in objects.items()}
         changed = tuple(key for key, written in now.items() if written.changed)
         return evolve(applied, objects=complete), changed
+
+    def project_records(self, author: str, own_files: Collection[ProjectRecord]) -> list[Write]:
+        """Return the writes that record Compose projects' own files, and log what is left out."""
+        if not own_files:
+            return []
+        from edgek.admission.project_records import Recorder
+
+        def warn(message: str) -> None:
+            log.warning("filedrop.warning file=%s %s", author, message)
+
+        return Recorder(self._cache.snapshot, self._config, author, warn).writes(own_files)
 
     async def remove(self, before: Applied, removal: core.Delete) -> Applied | None:
         """Deletes a file's objects. Returns what remains of its record, if anything."""

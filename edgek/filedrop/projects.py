@@ -18,6 +18,7 @@ import trio
 from attrs import define
 
 from edgek.api.manifest import Manifest
+from edgek.api.project_record import ProjectRecord
 from edgek.compose.names import VARIABLE_PREFIX, files_in
 from edgek.config import Config
 from edgek.errors import Invalid
@@ -41,6 +42,7 @@ class _Project:
     uses: frozenset[str]  # the real paths of `inputs`
     dialect: process.Dialect
     unfollowed: str  # the warnings about variables such as COMPOSE_FILE
+    records: tuple[ProjectRecord, ...]  # of its own files, only until they are applied
 
 
 class Projects:
@@ -115,9 +117,15 @@ class Projects:
             return list(inputs)
         return [path for path in inputs if path.endswith(("/.env", ".yaml", ".yml"))]
 
+    def records(self, head: str, digest: str) -> tuple[ProjectRecord, ...]:
+        """Return the record of a Compose project's files, if they gave objects with this hash."""
+        project = self._built.get(head)
+        return project.records if project and project.seen.hash == digest else ()
+
     def release(self) -> None:
         for name in self._built.keys() - self._watcher.due():
             self._built[name].manifests = ()
+            self._built[name].records = ()
 
     async def _current(self, head: str, *, parse: bool) -> _Project | None:
         """The project as its files are now, or None while they are changing."""
@@ -200,7 +208,9 @@ class Projects:
             unfollowed = (
                 shown(str(w)) for w in built.warnings if w.path.startswith(VARIABLE_PREFIX)
             )
-            return _Project(seen, built.manifests, inputs, uses, dialect, "; ".join(unfollowed))
+            return _Project(
+                seen, built.manifests, inputs, uses, dialect, "; ".join(unfollowed), built.records
+            )
 
         return await trio.to_thread.run_sync(made)
 

@@ -24,6 +24,7 @@ from edgek.api.core import Namespace, Node, Service
 from edgek.api.kinds.node import MANIFEST_PENDING, MANIFESTS_APPLIED
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey, get_condition
+from edgek.api.project_record import ProjectRecord
 from edgek.api.registry import KINDS
 from edgek.cache.cache import Cache
 from edgek.cache.node_liveness import BACK_S
@@ -389,17 +390,32 @@ class FileDrop:
             self._report_applied(name, len(left.listed) if left else 0, 0, len(action.deletes))
             return []
         manifests = await self._manifests(name)
+        own_files = await self._own_files(name)
         before = self._index.get(name)
         there = {m.key for m in manifests if m.key in self._elsewhere and self._store.get(m.key)}
         location = core.location(name, identity, self._watching.listing.linked)
         applied, changed = await self._committer.apply(
-            name, self._hash(name), location, manifests, action.deletes, action.held
+            name, self._hash(name), location, manifests, action.deletes, action.held, own_files
         )
         self._index[name] = applied
         self._again.discard(name)
         self._report_applied(name, len(manifests), len(changed), len(action.deletes))
         self._report_contested(name, [k for k in changed if k in there])
         return [applied] if before is None or applied.objects != before.objects else []
+
+    async def _own_files(self, name: str) -> tuple[ProjectRecord, ...]:
+        """Return the record of a Compose project's files, unless a pod may have written them.
+
+        `_guarded` does not stop an edit that leaves the project's objects as they are."""
+        if self._projects is None:
+            return ()
+        own_files = self._projects.records(name, self._hash(name))
+        if not own_files:
+            return ()
+        from edgek.filedrop import exposure
+
+        writer = await exposure.writer(self._config, self._store, self._projects.definitions(name))
+        return () if writer else own_files
 
     async def _manifests(self, name: str) -> tuple[Manifest, ...]:
         parsed = self._parsed.pop(name, None)

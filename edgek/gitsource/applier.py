@@ -18,6 +18,7 @@ from edgek.api.codec import unstructure_part
 from edgek.api.kinds.gitsource import CREATOR, GitSource
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
+from edgek.api.project_record import ProjectRecord
 from edgek.cache.cache import Cache
 from edgek.classes import evolve, frozen
 from edgek.config import Config
@@ -47,6 +48,7 @@ class Commit:
     warnings: tuple[str, ...]
     path: str  # as in the spec
     units: Mapping[str, list[str]]  # as in `Built`
+    own_files: tuple[ProjectRecord, ...] = ()  # of its Compose projects
 
 
 class Applier:
@@ -125,6 +127,9 @@ class Applier:
         key = records.key_of(me, f"{before.directory} {commit.digest} {sorted(self._records)}")
         writes = [*self._committer.deletes(action.deletes, replaced), *admitted]
         writes += [*map(Delete, self._records), self._record(key, after, commit)]
+        if only is None:  # A repair records nothing, since it may follow a mere upgrade.
+            own_files = [evolve(record, folder="") for record in commit.own_files]
+            writes += self._committer.project_records(before.file, own_files)
         await gate.commit(self._store, self._cache, writes)
         if new:
             after = evolve(after, objects=objects | {k: self._uid(k) for k in new})

@@ -235,7 +235,9 @@ class _Follower:
                 objects = {m.key: m for m in built.manifests}
                 warnings = _listed([self._hidden(str(warning)) for warning in built.warnings])
                 path = spec.path or ""
-                commit = Commit(id_, digest(id_, dialect), objects, warnings, path, built.units)
+                commit = Commit(
+                    id_, digest(id_, dialect), objects, warnings, path, built.units, built.records
+                )
                 self._read = (id_, self._inputs), commit
         if isinstance(found := self._read[1], EdgekError):
             raise found.with_traceback(None)

@@ -14,6 +14,7 @@ from attrs import evolve
 from edgek.api.files.documents import Written
 from edgek.api.machinery.limits import text_bytes
 from edgek.api.manifest import Manifest, load_written
+from edgek.api.project_record import ProjectRecord
 from edgek.compose.host import Host
 from edgek.errors import FieldError, Invalid
 from edgek.sources import find, objects
@@ -34,12 +35,13 @@ def main() -> None:
     tree, warnings = Tree(root), list[FieldError]()
     manifests: list[Manifest] = []
     errors: tuple[FieldError, ...] = ()
+    records: list[ProjectRecord] = []
     units: dict[str, list[str]] = {}
     try:
         os.chdir(root)
         tree.check(path)
         whole = recursive and os.path.isdir(path)
-        how, names = objects.Options(**options), [path]
+        how, names = objects.Options(**options, on_record=records.append), [path]
         if whole:
             environment = find.Environment(how.variables, selects=how.selects)
             names = find.units(path, tree, warnings, recursive=True, environment=environment)
@@ -53,7 +55,8 @@ def main() -> None:
     except OSError as error:
         errors = refusal(error.filename or path, str(error.strerror)).errors
     pickle.dump(
-        (tuple(manifests), errors, tuple(warnings), tree.inputs, units, images), sys.stdout.buffer
+        (tuple(manifests), errors, tuple(warnings), tree.inputs, units, images, tuple(records)),
+        sys.stdout.buffer,
     )
 
 

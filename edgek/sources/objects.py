@@ -14,6 +14,7 @@ from edgek.sources import find
 from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in
 
 if TYPE_CHECKING:
+    from edgek.api.project_record import ProjectRecord
     from edgek.compose.host import Host, Ungranted
     from edgek.compose.project import Project
 
@@ -33,6 +34,7 @@ class Options(NamedTuple):
     as_docker: bool = True  # as in Host, if there is no `survey`
     selects: bool = True  # Variables such as COMPOSE_FILE choose files.
     on_definition: Callable[[str], None] | None = None  # as in `Inputs`
+    on_record: Callable[[ProjectRecord], None] | None = None  # It gets the project's own files.
     warns: bool = True  # of how the services would run, and not only of how the files are read
 
 
@@ -72,9 +74,9 @@ def compose(
 
 def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Project:
     """Load a Compose project. If its `folder` was named, `files` are the usual ones in that."""
-    from edgek.compose import loading
+    from edgek.compose import loading, own_files
 
-    return loading.load(
+    project = loading.load(
         files,
         tree,
         options.variables,
@@ -87,6 +89,9 @@ def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Pro
         selects=options.selects,
         on_definition=options.on_definition,
     )
+    if options.on_record:
+        options.on_record(own_files.collect(project, tree))
+    return project
 
 
 def translated(

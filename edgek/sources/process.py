@@ -15,6 +15,7 @@ from typing import NamedTuple
 import trio
 
 from edgek.api.manifest import Manifest
+from edgek.api.project_record import ProjectRecord
 from edgek.errors import FieldError
 from edgek.sources.cluster import Cluster
 
@@ -32,6 +33,7 @@ class Built(NamedTuple):
     inputs: Mapping[str, tuple[int, ...]] = {}  # as `Tree.inputs`
     units: Mapping[str, list[str]] = {}  # what was read of a tree, with a kustomization's parts
     images: Mapping[str, bool] = {}  # those whose VOLUMEs matter, and whether each may be pulled
+    records: tuple[ProjectRecord, ...] = ()  # of its Compose projects' own files
 
 
 class Dialect(NamedTuple):

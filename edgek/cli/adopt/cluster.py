@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 
+from edgek.api import project_record
+from edgek.api.project_record import ProjectRecord
 from edgek.cli.adopt.record import TOKEN, Record
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
@@ -54,8 +56,11 @@ def host(namespace: str) -> Host:
         return survey.host(client, local_node(), namespace, pulls=False)
 
 
-def apply(docs: Sequence[Doc], **how: bool) -> Doc:
-    body = json.dumps({"items": docs, **how, "source": "edgek adopt"}).encode()
+def apply(docs: Sequence[Doc], *own_files: ProjectRecord, **how: bool) -> Doc:
+    records = list(map(project_record.encode, own_files))
+    body = json.dumps(
+        {"items": docs, "projectFiles": records, **how, "source": "edgek adopt"}
+    ).encode()
     with closing(Client()) as client:
         return client.request("POST", APPLY, body).json()
 

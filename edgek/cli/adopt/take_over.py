@@ -22,8 +22,10 @@ from edgek.cli.manifests.compose import local_node
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import session, snapshots
 from edgek.cli.volumes.places import Place
+from edgek.compose import own_files
 from edgek.document import Doc
 from edgek.runtime import image_names
+from edgek.sources.tree import Tree
 from edgek.storage import archive
 
 GRANT_S = 30.0  # for the agent to publish a grant
@@ -107,7 +109,7 @@ def switch(plan: Plan, docs: list[Doc], say: Say) -> None:
     record.save(ADOPTING)
     say("starting it in edgek")
     docs[0]["metadata"]["annotations"] = {TOKEN: record.token}
-    cluster.apply(docs)
+    cluster.apply(docs, own_files.collect(plan.source.project, Tree()))
 
 
 def _stopped(record: Record) -> dict[str, str]:

@@ -22,6 +22,7 @@ from edgek.sources import find, objects
 from edgek.sources.tree import Tree
 
 if TYPE_CHECKING:
+    from edgek.api.project_record import ProjectRecord
     from edgek.compose.host import Host, Ungranted
 
 # The node that these verbs assume. What `validate` makes is not shown, so any name will do.
@@ -98,6 +99,7 @@ def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError])
         survey=partial(_survey, node) if asks else None,
         warns=verb != "delete",
         on_definition=consent.guard.note_definition,
+        on_record=_note_record if verb == "apply" else None,
     )
     try:
         project = objects.load(files, tree, options, file if os.path.isdir(file) else "")
@@ -155,6 +157,19 @@ def ungranted() -> dict[str, Ungranted]:
     """Return the paths that lack a grant, for each project that this command has read."""
     paths: dict[str, Ungranted] = click.get_current_context().meta.setdefault("edgek.ungranted", {})
     return paths
+
+
+def records() -> dict[str, dict[str, str]]:
+    """Return the encoded record of the own files of each project that this apply has read."""
+    meta = click.get_current_context().meta
+    encoded: dict[str, dict[str, str]] = meta.setdefault("edgek.project_records", {})
+    return encoded
+
+
+def _note_record(record: ProjectRecord) -> None:
+    from edgek.api import project_record
+
+    records()[record.project] = project_record.encode(record)
 
 
 def _name(ctx: click.Context) -> str:

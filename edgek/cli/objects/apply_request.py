@@ -79,7 +79,11 @@ def _send(
     **how: bool,
 ) -> dict[str, Any]:
     source = ", ".join(dict.fromkeys(it.file for it in loaded))
-    body = {"items": docs, **how, "source": source[:1000]}
+    body: dict[str, Any] = {"items": docs, **how, "source": source[:1000]}
+    if not how.get("dryRun") and any(it.project for it in loaded):
+        from edgek.cli.manifests import compose
+
+        body["projectFiles"] = list(compose.records().values())  # An older agent ignores the key.
     data = json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
     headers = {"content-type": "application/json", "accept": "application/json"}
     answer = client.send("POST", PATH, data, headers)

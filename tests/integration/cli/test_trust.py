@@ -56,7 +56,8 @@ class Site:
         write(self.folder, files)
 
     def records(self):
-        return names(self.edgek, "Secret", "kube-system")
+        secrets = names(self.edgek, "Secret", "kube-system")
+        return [name for name in secrets if name.startswith("folder-trust-")]
 
 
 @pytest.fixture

@@ -3,10 +3,11 @@
 import pytest
 from attrs import evolve
 
+from edgek.api import project_record
 from edgek.api.meta import ObjectKey
 from edgek.filedrop import upgrade
 from edgek.filedrop.commits import Committer
-from edgek.store.api import Create
+from edgek.store.api import Create, Delete
 from tests.shell.filedrop.test_folder import busy, world  # noqa: F401
 from tests.shell.filedrop.test_task import directory, key, manifest, quick  # noqa: F401
 from tests.support.clients import needs, on_path  # noqa: F401
@@ -171,6 +172,10 @@ async def test_a_compose_project_follows_its_files_and_is_named_after_its_link(w
         await world.rest()
         states = [(s.file, s.state) for s in world.drop.status()]
         assert states == [("blog/a.yaml", "Applied"), ("blog/compose.yaml", "Applied")]
+        record = project_record.decode(world.store.get(project_record.key_of("blog"))["data"])
+        assert record.root_names == (".env", "compose.override.yaml", "compose.yaml")
+        assert (record.files[".env"], record.folder) == (b"TAG=2", str(release))
+    await world.store.commit([Delete(project_record.key_of("blog"))])  # as before an upgrade
     revision = world.store.list("ConfigMap").revision
     async with world.agent(DEADLINE_S):
         await world.state_is("blog/compose.yaml", "Applied")

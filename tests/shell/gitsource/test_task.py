@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from edgek.admission.batch import Batch
+from edgek.api import project_record
 from edgek.api.kinds.gateway import SERVE
 from edgek.api.kinds.gitsource import SYNC, GitSource
 from edgek.api.manifest import load
@@ -496,3 +497,25 @@ async def test_a_commit_from_before_compose_file_was_followed_is_read_as_it_was(
         assert (it.git.selects, it.store.revision()) == (False, before)
         await it.push(maps("b"))
         assert it.git.selects
+
+
+async def test_a_commit_records_a_projects_files_but_an_upgrade_does_not():
+    world, record_key = World(), project_record.key_of("shop")
+    files = {"compose.yaml": b"services: {}"}
+    own_files = project_record.ProjectRecord("shop", "/checkout", files, {}, (), {}, {})
+    read = world.git.read
+
+    async def read_with_record(*arguments):
+        commit, built = await read(*arguments)
+        return commit, built._replace(records=(own_files,))
+
+    world.git.push(SHOP)
+    async with world.agent():
+        await world.apply(gitsource())
+    world.git.read = read_with_record
+    async with world.agent():
+        await trio.sleep(POLL_S)
+        assert world.store.get(record_key) is None
+        await world.push(SHOP)
+        stored = project_record.read(world.cache.snapshot.find(record_key))
+        assert (stored.files, stored.folder, stored.author) == (files, "", str(SITE))
