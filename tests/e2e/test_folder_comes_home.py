@@ -20,6 +20,7 @@ services:
     image: localhost/edgek-hello:1
     entrypoint: [sh, -c, "trap exit TERM; while :; do sleep 0.2; done"]
     restart: always
+    env_file: app.env
     volumes: ["./data:/data", "./app.env:/app.env:ro"]
     x-edgek: {data: {/data: true, /app.env: true}}
 """
