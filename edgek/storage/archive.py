@@ -70,28 +70,34 @@ def pack(root: str) -> Iterator[bytes]:
     while pending:
         name = pending.pop()
         path = os.path.join(root, name)
-        found = os.lstat(path)
-        if stat.S_IFMT(found.st_mode) not in _TYPES or (
-            stat.S_ISCHR(found.st_mode) and found.st_rdev
-        ):
+        status = os.lstat(path)
+        is_device = stat.S_ISCHR(status.st_mode) and status.st_rdev != 0
+        if is_device or stat.S_IFMT(status.st_mode) not in _TYPES:
             continue
-        info = _describe(path, name, found)
+        info = _describe(path, name, status)
         if info.isdir():
             pending += (f"{name}/{child}" for child in sorted(os.listdir(path), reverse=True))
-        elif found.st_nlink > 1 and (first := linked.setdefault(found.st_ino, name)) != name:
-            info.type, info.linkname = tarfile.LNKTYPE, first
+        elif status.st_nlink > 1:
+            first = linked.setdefault(status.st_ino, name)
+            if first != name:
+                info.type = tarfile.LNKTYPE
+                info.linkname = first
         if info.isreg():
-            yield from _pack_file(path, info, found.st_size)
+            yield from _pack_file(path, info, status.st_size)
         else:
             yield info.tobuf(tarfile.PAX_FORMAT, "utf-8")
     yield bytes(2 * BLOCK)
 
 
-def _describe(path: str, name: str, found: os.stat_result) -> tarfile.TarInfo:
+def _describe(path: str, name: str, status: os.stat_result) -> tarfile.TarInfo:
+    """Return a file's tar header, with its owner, mode, time and extended attributes."""
     info = tarfile.TarInfo(name)
-    info.type, info.mode = _TYPES[stat.S_IFMT(found.st_mode)], stat.S_IMODE(found.st_mode)
-    info.uid, info.gid, info.mtime = found.st_uid, found.st_gid, int(found.st_mtime)
-    headers = {"mtime": f"{Decimal(found.st_mtime_ns).scaleb(-9):f}"}
+    info.type = _TYPES[stat.S_IFMT(status.st_mode)]
+    info.mode = stat.S_IMODE(status.st_mode)
+    info.uid = status.st_uid
+    info.gid = status.st_gid
+    info.mtime = int(status.st_mtime)
+    headers = {"mtime": f"{Decimal(status.st_mtime_ns).scaleb(-9):f}"}
     if info.issym():
         info.linkname = os.readlink(path)
     else:
@@ -107,11 +113,13 @@ def _describe(path: str, name: str, found: os.stat_result) -> tarfile.TarInfo:
 
 
 def _pack_file(path: str, info: tarfile.TarInfo, size: int) -> Iterator[bytes]:
+    """Yield a regular file's header and data, leaving out its holes."""
     with open(path, "rb", buffering=0) as file:
-        extents, table = _extents(file.fileno(), size), b""
+        extents = _extents(file.fileno(), size)
+        table = b""
         stored = sum(length for _, length in extents)
         if stored < size:  # GNU tar's sparse format 1.0
-            numbers = (len(extents) + 1, *(n for each in extents for n in each), size, 0)
+            numbers = (len(extents) + 1, *(n for extent in extents for n in extent), size, 0)
             table = "".join(f"{n}\n" for n in numbers).encode()
             table += bytes(-len(table) % BLOCK)
             sparse = {"major": "1", "minor": "0", "name": info.name, "realsize": str(size)}
@@ -129,7 +137,9 @@ def _pack_file(path: str, info: tarfile.TarInfo, size: int) -> Iterator[bytes]:
 
 
 def _extents(fd: int, size: int) -> Extents:
-    extents, end = Extents(), 0
+    """Return the parts of an open file that are not holes."""
+    extents = Extents()
+    end = 0
     while end < size:
         try:
             start = os.lseek(fd, end, os.SEEK_DATA)
@@ -143,8 +153,10 @@ def _extents(fd: int, size: int) -> Extents:
 
 
 def _read(file: Any, length: int, problem: str) -> Iterator[bytes]:
+    """Yield `length` bytes in chunks. Raises Refused with `problem` if the file ends early."""
     while length > 0:
-        if not (data := file.read(min(length, CHUNK_BYTES))):
+        data = file.read(min(length, CHUNK_BYTES))
+        if not data:
             raise Refused(problem)
         length -= len(data)
         yield data
@@ -172,7 +184,7 @@ def unpack(
         with tarfile.open(
             fileobj=_decompressed(source), mode="r|", tarinfo=_StrictInfo, encoding="utf-8"
         ) as tar:
-            while (member := tar.next()) is not None:
+            for member in iter(tar.next, None):
                 tree.add(tar, member)
                 tar.members.clear()  # type: ignore[attr-defined]
             assert tar.fileobj is not None
@@ -197,6 +209,7 @@ class _StrictInfo(tarfile.TarInfo):
 
     @classmethod
     def fromtarfile(cls, tar: tarfile.TarFile) -> Any:
+        """Read the next header. Raises Refused if it is missing or damaged."""
         try:
             return super().fromtarfile(tar)
         except tarfile.HeaderError as error:
@@ -214,13 +227,15 @@ class _Rewound(io.RawIOBase):
     """A stream whose first bytes have been read already."""
 
     def __init__(self, start: bytes, rest: IO[bytes]) -> None:
-        self._start, self._rest = io.BytesIO(start), rest
+        self._start = io.BytesIO(start)
+        self._rest = rest
 
     def read(self, size: int = -1) -> bytes:
         return self._start.read(size) or self._rest.read(size)
 
 
 def _decompressed(source: IO[bytes]) -> Any:
+    """Return a stream of the plain archive, recognising compression by the first bytes."""
     start = source.read(16)
     if not start:
         raise Refused("the archive is empty")
@@ -228,16 +243,24 @@ def _decompressed(source: IO[bytes]) -> Any:
         if start.startswith(magic):
             raise Refused(problem)
     whole = _Rewound(start, source)
-    return next((f(whole) for magic, f in _DECOMPRESSORS.items() if start.startswith(magic)), whole)
+    for magic, decompress in _DECOMPRESSORS.items():
+        if start.startswith(magic):
+            return decompress(whole)
+    return whole
 
 
 class _Tree:
-    """Symbolic links are created last, so that no file can be written through one."""
+    """The directory that an archive is unpacked into.
+
+    Symbolic links are created last, so that no file can be written through one.
+    """
 
     def __init__(
         self, root: str | None, owner: tuple[int, int] | None, bytes_max: int | None, resume: bool
     ) -> None:
-        self._root, self._owner, self._bytes_max = root, owner, bytes_max
+        self._root = root
+        self._owner = owner
+        self._bytes_max = bytes_max
         self._resumes = resume and root is not None and os.path.exists(root)
         self._directories: dict[str, tarfile.TarInfo | None] = {"": None}
         self._links: dict[str, tarfile.TarInfo] = {}
@@ -248,13 +271,11 @@ class _Tree:
             _remove_special_files(root)
 
     def add(self, tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
+        """Check one member of the archive and unpack it. A symbolic link is only noted."""
         if member.type == b"V":  # a label
             return
         name = _relative(member.name)
-        if member.isblk() or (member.ischr() and (member.devmajor or member.devminor)):
-            raise Refused(f"the archive contains the device {member.name!r}")
-        if not (member.isreg() or member.isdir() or member.islnk() or member.type in b"236"):
-            raise Refused(f"{member.name!r} in the archive has the unknown type {member.type!r}")
+        _check_type(member)
         for end in (index for index, character in enumerate(name) if character == "/"):
             self._directory(name[:end], name)
         if member.isdir():
@@ -276,6 +297,12 @@ class _Tree:
             self._links[name] = self._links.get(target, member)
             return
         self._files.add(name)
+        self._create(tar, member, name, target)
+
+    def _create(
+        self, tar: tarfile.TarFile, member: tarfile.TarInfo, name: str, target: str
+    ) -> None:
+        """Create a regular file, a hard link to `target`, a FIFO or a whiteout."""
         path = None if self._root is None else f"{self._root}/{name}"
         if member.isreg():
             self._write(tar, member, path)
@@ -289,6 +316,7 @@ class _Tree:
             self._set_attributes(path, member)
 
     def finish(self) -> None:
+        """Create the symbolic links, and set the attributes of the directories."""
         if self._root is None:
             return
         for name, link in self._links.items():
@@ -304,6 +332,8 @@ class _Tree:
             os.chmod(path, 0o755 if name else 0o777)  # A new volume is writable by every user.
 
     def _directory(self, name: str, inside: str) -> None:
+        """Create the directory `name` on the way to `inside`. Refuse a file or link in its
+        place."""
         if name in self._directories:
             return
         if name in self._links or name in self._files:
@@ -314,6 +344,7 @@ class _Tree:
             os.makedirs(f"{self._root}/{name}", 0o700, exist_ok=self._resumes)
 
     def _write(self, tar: Any, member: tarfile.TarInfo, path: str | None) -> None:
+        """Write a regular file's data to `path`, keeping its holes. With None, only read it."""
         sparse: Any = member.sparse
         size = int(member.pax_headers.get("GNU.sparse.realsize", member.size))
         extents: Extents = [(0, size)] if sparse is None else sparse
@@ -326,7 +357,13 @@ class _Tree:
         tar.offset = member.offset_data + stored + -stored % BLOCK
         tar.fileobj.seek(member.offset_data)
         is_begun = self._resumes and os.path.exists(path or "")
-        with open(path or os.devnull, "r+b" if is_begun else "xb" if path else "wb") as file:
+        if is_begun:
+            mode = "r+b"
+        elif path:
+            mode = "xb"
+        else:
+            mode = "wb"
+        with open(path or os.devnull, mode) as file:
             for offset, length in extents:
                 file.seek(offset)
                 for data in _read(tar.fileobj, length, _TRUNCATED):
@@ -339,6 +376,7 @@ class _Tree:
         self.data_bytes += stored
 
     def _set_attributes(self, path: str, member: tarfile.TarInfo) -> None:
+        """Give a file the member's owner, mode, extended attributes and time."""
         uid, gid = self._owner or (member.uid, member.gid)
         try:
             os.chown(path, uid, gid, follow_symlinks=False)
@@ -359,6 +397,15 @@ class _Tree:
         os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
 
 
+def _check_type(member: tarfile.TarInfo) -> None:
+    """Raise Refused if the member is a device other than a whiteout, or of an unknown type."""
+    if member.isblk() or (member.ischr() and (member.devmajor or member.devminor)):
+        raise Refused(f"the archive contains the device {member.name!r}")
+    is_special = member.issym() or member.ischr() or member.isfifo()
+    if not (member.isreg() or member.isdir() or member.islnk() or is_special):
+        raise Refused(f"{member.name!r} in the archive has the unknown type {member.type!r}")
+
+
 def _remove_special_files(directory: str) -> None:
     """Leave only directories and regular files, so that nothing is written through a link."""
     for entry in list(os.scandir(directory)):
@@ -369,6 +416,7 @@ def _remove_special_files(directory: str) -> None:
 
 
 def _set_xattr(path: str, key: str, value: bytes) -> None:
+    """Set an extended attribute, unless the file system has none."""
     try:
         os.setxattr(path, key, value)
     except OSError as error:
@@ -377,6 +425,7 @@ def _set_xattr(path: str, key: str, value: bytes) -> None:
 
 
 def _relative(name: str) -> str:
+    """Return a member's normalised path. Raises Refused if it leaves the tree or is too deep."""
     parts = [part for part in name.split("/") if part not in ("", ".")]
     if name.startswith("/"):
         raise Refused(f"the archive contains the absolute path {name!r}")
@@ -388,6 +437,7 @@ def _relative(name: str) -> str:
 
 
 def main(verb: str, root: str | None = None, *numbers: str) -> None:
+    """Carry out the verb of the command line, and exit with a message if it fails."""
     try:
         if verb == "pack":
             assert root is not None

@@ -78,4 +78,5 @@ class Context:
         return self.cache.snapshot
 
     def shares(self) -> tuple[Grant, ...]:
+        """Return the file shares that are granted on this node."""
         return self.grants.of("share") if self.grants is not None else ()

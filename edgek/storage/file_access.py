@@ -83,11 +83,13 @@ class Records:
         self.on_skipped: Callable[[Record], None] = lambda _record: None
 
     def send(self, op: str, **fields: Any) -> None:
+        """Write one record."""
         if op == "skipped":
             self.on_skipped(fields)
         self._sink.write(json.dumps({"op": op, **fields}).encode() + b"\n")
 
     def send_data(self, data: bytes) -> None:
+        """Write a "data" record, followed by its bytes."""
         self.send("data", size=len(data))
         self._sink.write(data)
         self.on_data(len(data))
@@ -96,7 +98,7 @@ class Records:
         self._sink.flush()
 
     def receive(self) -> Record:
-        """Raises Refused for an "error" record, and if the stream ends."""
+        """Read the next record. Raises Refused for an "error" record, and if the stream ends."""
         line = self._source.readline(RECORD_BYTES_MAX)
         if not line.endswith(b"\n"):
             raise Refused("the transfer was interrupted")
@@ -108,7 +110,11 @@ class Records:
         return record
 
     def until(self, op: str) -> Iterator[Record]:
-        while (record := self.receive())["op"] != op:
+        """Yield the records before the next one of type `op`, which is consumed."""
+        while True:
+            record = self.receive()
+            if record["op"] == op:
+                return
             yield record
 
     def receive_data(self) -> Iterator[bytes]:
@@ -126,6 +132,7 @@ class Records:
 
 @contextmanager
 def opened(name: str, flags: int, directory: int | None = None) -> Iterator[int]:
+    """Yield a descriptor of the file `name` in `directory`, and close it afterwards."""
     fd = os.open(name, flags, dir_fd=directory)
     try:
         yield fd
@@ -142,7 +149,9 @@ def located(root: str, path: str, *, follow: bool = True) -> Iterator[tuple[int,
     """
     with ExitStack() as stack:
         parents = [stack.enter_context(opened(root, os.O_PATH | os.O_DIRECTORY))]
-        parts, name, links = _parts(path), ".", 0
+        parts = _parts(path)
+        name = "."
+        links = 0
         while parts:
             part = parts.pop(0)
             if part == "..":
@@ -159,7 +168,8 @@ def located(root: str, path: str, *, follow: bool = True) -> Iterator[tuple[int,
             if stat.S_ISDIR(mode):
                 parents.append(fd)
             elif stat.S_ISLNK(mode):
-                target, links = os.readlink("", dir_fd=fd), links + 1
+                target = os.readlink("", dir_fd=fd)
+                links = links + 1
                 if not follow:
                     raise Refused(f"{path}: {part} is a symbolic link to {target}")
                 if target.startswith("/"):
@@ -179,7 +189,7 @@ class _Level(NamedTuple):
 
     name: str
     path: str
-    found: os.stat_result
+    file_stat: os.stat_result
     children: Iterator[str]
 
 
@@ -207,27 +217,32 @@ def walk(
                     if not levels:
                         raise
                 else:
-                    found = os.fstat(fd)
-                    is_directory = stat.S_ISDIR(found.st_mode)
-                    is_mount = is_directory and levels and found.st_dev != levels[0].found.st_dev
+                    file_stat = os.fstat(fd)
+                    is_directory = stat.S_ISDIR(file_stat.st_mode)
+                    is_mount = (
+                        is_directory and levels and file_stat.st_dev != levels[0].file_stat.st_dev
+                    )
                     if not is_mount:
-                        yield fd, found, path
+                        yield fd, file_stat, path
                     if is_mount or not is_directory:
-                        leave(fds[-1], name, path, found)
+                        leave(fds[-1], name, path, file_stat)
                     else:
-                        levels.append(_Level(name, path, found, iter(_children(fd, path))))
+                        levels.append(_Level(name, path, file_stat, iter(_children(fd, path))))
                         fds.append(os.dup(fd))
                         if len(levels) > DEPTH_MAX + 1:
                             os.close(fds.pop(-2))
-            while levels and not (name := next(levels[-1].children, "")):
+            while levels:
+                name = next(levels[-1].children, "")
+                if name:
+                    break
                 done = levels.pop()
                 with _naming(done.path):
                     if len(levels) > DEPTH_MAX:
                         fds.insert(-1, os.open("..", os.O_PATH, dir_fd=fds[-1]))
-                        if not os.path.samestat(os.fstat(fds[-2]), levels[-1].found):
+                        if not os.path.samestat(os.fstat(fds[-2]), levels[-1].file_stat):
                             raise Refused(f"{done.path} was moved meanwhile; try again")
                     os.close(fds.pop())
-                    leave(fds[-1], done.name, done.path, done.found)
+                    leave(fds[-1], done.name, done.path, done.file_stat)
             if not levels:
                 return
             is_deep = len(levels) > DEPTH_MAX + 1
@@ -250,14 +265,17 @@ def is_system(real_path: str) -> bool:
 
 
 def _parts(path: str) -> list[str]:
+    """Split a path into its names, leaving out "" and "."."""
     return [part for part in path.split("/") if part not in ("", ".")]
 
 
 def _join(path: str, name: str) -> str:
+    """Append a name to a path, without a leading "./"."""
     return name if path in ("", ".") else os.path.join(path, name)
 
 
 def _stat(directory: int, name: str) -> os.stat_result | None:
+    """Return a file's status without following a link, or None if it does not exist."""
     try:
         return os.stat(name, dir_fd=directory, follow_symlinks=False)
     except FileNotFoundError:
@@ -265,6 +283,7 @@ def _stat(directory: int, name: str) -> os.stat_result | None:
 
 
 def _children(directory: int, path: str, depth: int = 0) -> list[str]:
+    """Return the sorted names in a directory. Raises Refused if it is nested too deep."""
     _check_depth(path, depth)
     with opened(".", os.O_RDONLY | os.O_DIRECTORY, directory) as fd:
         return sorted(os.listdir(fd))
@@ -281,6 +300,7 @@ class FileError(OSError):
 
 @contextmanager
 def _naming(path: str) -> Iterator[None]:
+    """Turn an OSError into a FileError that names `path`."""
     try:
         yield
     except FileError:
@@ -302,9 +322,9 @@ def send_tree(records: Records, directory: int, name: str, path: str, depth: int
                 raise
             records.send("skipped", path=path, reason="it was removed during the copy")
             return
-        found = os.fstat(fd)
-        kind = _TYPES[stat.S_IFMT(found.st_mode)]
-        about = {"name": name, "mode": found.st_mode & 0o777, "mtime": found.st_mtime_ns}
+        file_stat = os.fstat(fd)
+        kind = _TYPES[stat.S_IFMT(file_stat.st_mode)]
+        about = {"name": name, "mode": file_stat.st_mode & 0o777, "mtime": file_stat.st_mtime_ns}
         if kind == "link":
             records.send(kind, target=os.readlink("", dir_fd=fd), **about)
         elif kind == "directory":
@@ -315,7 +335,7 @@ def send_tree(records: Records, directory: int, name: str, path: str, depth: int
         elif kind == "file":
             file = stack.enter_context(opened(f"/proc/self/fd/{fd}", os.O_RDONLY | os.O_NONBLOCK))
             records.send(kind, **about)
-            left = found.st_size  # A file that keeps growing must not make the copy endless.
+            left = file_stat.st_size  # A file that keeps growing must not make the copy endless.
             while data := os.read(file, min(left, CHUNK_BYTES)):
                 records.send_data(data)
                 left -= len(data)
@@ -346,13 +366,15 @@ class Receiver:
         into it as `source_name`, or is merged into it if `source_name` is empty."""
         first = self._records.receive()
         if name == "." and source_name:
-            name, path = _checked(source_name), _join(path, source_name)
+            name = _checked(source_name)
+            path = _join(path, source_name)
         elif first["op"] != "directory" and path.endswith("/"):
             raise Refused(f"{path}: no such directory")
         self._tree(first, directory, name, path, 0)
         self._sync(directory, path)
 
     def _tree(self, record: Record, directory: int, name: str, path: str, depth: int) -> None:
+        """Receive the file, link or directory that `record` begins, and write it as `name`."""
         _check_depth(path, depth)
         with _naming(path):
             old = _stat(directory, name)
@@ -386,6 +408,7 @@ class Receiver:
         new_owner: Owner | None,
         mode: int,
     ) -> None:
+        """Receive a directory's contents. With `new_owner`, create the directory first."""
         if new_owner:
             os.mkdir(name, 0o700, dir_fd=parent)
         with opened(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, parent) as fd:
@@ -404,15 +427,20 @@ class Receiver:
     def _file(
         self, record: Record, directory: int, name: str, owner: Owner, mode: int, *, replaces: bool
     ) -> None:
-        """Where the file system allows, the file has no name until it is complete, so that even a
-        killed process leaves nothing behind."""
+        """Receive a file's data, and write it as `name` with its owner, mode and time.
+
+        Where the file system allows, the file has no name until it is complete, so that even a
+        killed process leaves nothing behind.
+        """
         try:
-            fd, unnamed = os.open(".", os.O_TMPFILE | os.O_WRONLY, 0o600, dir_fd=directory), True
+            fd = os.open(".", os.O_TMPFILE | os.O_WRONLY, 0o600, dir_fd=directory)
+            unnamed = True
         except OSError as error:
             if error.errno != errno.EOPNOTSUPP:
                 raise
             flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY
-            fd, unnamed = os.open(name, flags, 0o600, dir_fd=directory), False
+            fd = os.open(name, flags, 0o600, dir_fd=directory)
+            unnamed = False
         with open(fd, "wb") as file:
             file.writelines(self._records.receive_data())
             file.flush()
@@ -427,10 +455,12 @@ class Receiver:
     def _attributes(
         self, record: Record, parent: os.stat_result, old: os.stat_result | None
     ) -> tuple[Owner, int]:
+        """Return the owner and the mode that a received file is to get."""
         mode = record["mode"] & 0o777 & ~self._umask
         owner = (parent.st_uid, parent.st_gid) if self._in_volume else (-1, -1)
         if old is not None and stat.S_ISREG(old.st_mode):
-            owner, mode = (old.st_uid, old.st_gid), old.st_mode & 0o777
+            owner = (old.st_uid, old.st_gid)
+            mode = old.st_mode & 0o777
         elif self._in_volume and self._owner is None:
             # In a fresh volume, or one with an fsGroup, pods have access without being the owner.
             if parent.st_mode & stat.S_IWGRP:
@@ -440,11 +470,17 @@ class Receiver:
         if record["op"] == "directory":
             mode |= parent.st_mode & stat.S_ISGID
         if self._owner is not None:
-            owner = self._owner[0], owner[1] if self._owner[1] == -1 else self._owner[1]
+            uid, gid = self._owner
+            if gid == -1:
+                _, gid = owner
+            owner = (uid, gid)
         return owner, mode
 
     def _chown(self, file: int | str, owner: Owner, **options: Any) -> None:
-        """Only an owner that the user asked for is required. NFS and FAT may refuse any other."""
+        """Change a file's owner.
+
+        Only an owner that the user asked for is required. NFS and FAT may refuse any other.
+        """
         try:
             os.chown(file, *owner, **options)
         except OSError as error:
@@ -452,17 +488,20 @@ class Receiver:
                 raise
 
     def _sync(self, directory: int, path: str) -> None:
+        """Sync a directory to the disk, if it is in a volume."""
         if self._in_volume:
             with _naming(path), opened(".", os.O_RDONLY | os.O_DIRECTORY, directory) as fd:
                 os.fsync(fd)
 
 
 def _chmod(fd: int, mode: int) -> None:
+    """Change a file's mode, where the file system allows that."""
     with suppress(PermissionError):  # FAT has no modes.
         os.chmod(fd, mode)
 
 
 def _checked(name: str) -> str:
+    """Return `name`. Raises Refused unless it is a single, valid file name."""
     if name in ("", ".", "..") or "/" in name or "\0" in name:
         raise Refused(f"{name!r} is not a valid file name")
     return name
@@ -475,17 +514,22 @@ def remove_tree(directory: int, name: str, path: str) -> None:
     """Remove a file, a link or a directory with its contents. It enters no other file system."""
     device = os.fstat(directory).st_dev
 
-    def check(place: str, found: os.stat_result) -> None:
-        if stat.S_ISDIR(found.st_mode) and found.st_dev != device:
+    def check(place: str, file_stat: os.stat_result) -> None:
+        """Raise Refused for a directory on another file system."""
+        if stat.S_ISDIR(file_stat.st_mode) and file_stat.st_dev != device:
             raise Refused(f"{place} is another file system, so it is not removed")
 
-    def remove(parent: int, child: str, place: str, found: os.stat_result) -> None:
-        check(place, found)
+    def remove(parent: int, child: str, place: str, file_stat: os.stat_result) -> None:
+        """Remove one file, link or emptied directory."""
+        check(place, file_stat)
         with suppress(FileNotFoundError):  # A pod has just removed it.
-            (os.rmdir if stat.S_ISDIR(found.st_mode) else os.unlink)(child, dir_fd=parent)
+            if stat.S_ISDIR(file_stat.st_mode):
+                os.rmdir(child, dir_fd=parent)
+            else:
+                os.unlink(child, dir_fd=parent)
 
-    for _, found, place in walk(directory, name, path, remove):
-        check(place, found)
+    for _, file_stat, place in walk(directory, name, path, remove):
+        check(place, file_stat)
 
 
 # --- changing owners ----------------------------------------------------------------------------
@@ -494,8 +538,8 @@ def remove_tree(directory: int, name: str, path: str) -> None:
 def chown_tree(directory: int, name: str, path: str, owner: Owner) -> int:
     """Change the owner of a tree, except for its devices. Return the number of files."""
     count = 0
-    for fd, found, place in walk(directory, name, path):
-        if _TYPES[stat.S_IFMT(found.st_mode)] != "device":
+    for fd, file_stat, place in walk(directory, name, path):
+        if _TYPES[stat.S_IFMT(file_stat.st_mode)] != "device":
             with _naming(place):
                 os.chown(f"/proc/self/fd/{fd}", *owner)  # For a link, this changes the link itself.
             count += 1
@@ -515,10 +559,13 @@ def located_on_host(path: str) -> Iterator[tuple[int, str]]:
 
 def _check_changeable(directory: int, name: str, path: str) -> None:
     """Raises FileError if a file belongs to an id of the host that containers do not have."""
-    for fd, found, place in walk(directory, name, path):
-        if UNMAPPED_ID in (found.st_uid, found.st_gid):  # That is also a valid id in a container.
+    for fd, file_stat, place in walk(directory, name, path):
+        if UNMAPPED_ID in (
+            file_stat.st_uid,
+            file_stat.st_gid,
+        ):  # That is also a valid id in a container.
             with _naming(place):
-                os.chown(f"/proc/self/fd/{fd}", found.st_uid, found.st_gid)
+                os.chown(f"/proc/self/fd/{fd}", file_stat.st_uid, file_stat.st_gid)
 
 
 def _on_host(owner: Owner) -> list[int]:
@@ -539,12 +586,13 @@ def _on_host(owner: Owner) -> list[int]:
 
 
 def _ls(records: Records, job: Record, request: Record) -> None:
+    """Send an entry for each file of the requested directory, or for the requested file."""
     path = request["path"]
     with located(job["root"], path) as (directory, name), _naming(path):
         for child in _children(directory, path) if name == "." else [name]:
             try:
-                found = os.stat(child, dir_fd=directory, follow_symlinks=False)
-                is_link = stat.S_ISLNK(found.st_mode)
+                file_stat = os.stat(child, dir_fd=directory, follow_symlinks=False)
+                is_link = stat.S_ISLNK(file_stat.st_mode)
                 link = {"target": os.readlink(child, dir_fd=directory)} if is_link else {}
             except FileNotFoundError:
                 if name == ".":
@@ -553,37 +601,40 @@ def _ls(records: Records, job: Record, request: Record) -> None:
             records.send(
                 "entry",
                 name=child,
-                type=_TYPES[stat.S_IFMT(found.st_mode)],
-                mode=stat.filemode(found.st_mode),
-                uid=found.st_uid,
-                gid=found.st_gid,
-                sizeBytes=found.st_size,
-                modified=int(found.st_mtime),
+                type=_TYPES[stat.S_IFMT(file_stat.st_mode)],
+                mode=stat.filemode(file_stat.st_mode),
+                uid=file_stat.st_uid,
+                gid=file_stat.st_gid,
+                sizeBytes=file_stat.st_size,
+                modified=int(file_stat.st_mtime),
                 **link,
             )
 
 
 def _du(records: Records, job: Record, request: Record) -> None:
-    """Send an entry for each child of the path, and then one for the path itself."""
+    """Send the disk usage of each child of the path, and then of the path itself."""
     path = request["path"].strip("/") or "."
     linked: set[int] = set()
     children: list[Record] = []
     total = {"path": path, "usedBytes": 0, "files": 0}
     with located(job["root"], path) as (directory, name):
-        for _, found, place in walk(directory, name, path):
+        for _, file_stat, place in walk(directory, name, path):
             if place != path and os.path.dirname(place) == _join(path, "").rstrip("/"):
                 children.append({"path": place, "usedBytes": 0, "files": 0})
-            is_file = not stat.S_ISDIR(found.st_mode)
+            is_file = not stat.S_ISDIR(file_stat.st_mode)
             for entry in (total, *children[-1:]):
-                entry["usedBytes"] += 0 if found.st_ino in linked else found.st_blocks * 512
-                entry["files"] += is_file
-            if is_file and found.st_nlink > 1:
-                linked.add(found.st_ino)
+                if file_stat.st_ino not in linked:
+                    entry["usedBytes"] += file_stat.st_blocks * 512
+                if is_file:
+                    entry["files"] += 1
+            if is_file and file_stat.st_nlink > 1:
+                linked.add(file_stat.st_ino)
     for entry in (*children, total):
         records.send("entry", **entry)
 
 
 def _download(records: Records, job: Record, request: Record) -> None:
+    """Send the requested tree to the client, after its total size if that is asked for."""
     path = request["path"]
     with located(job["root"], path) as (directory, name):
         if request.get("measure"):
@@ -592,7 +643,9 @@ def _download(records: Records, job: Record, request: Record) -> None:
 
 
 def _upload(records: Records, job: Record, request: Record) -> None:
-    path, owner = request["path"], request.get("owner")
+    """Receive a tree from the client, and write it at the requested path."""
+    path = request["path"]
+    owner = request.get("owner")
     if owner:
         _on_host(owner)
     with located(job["root"], path) as (directory, name):
@@ -601,7 +654,10 @@ def _upload(records: Records, job: Record, request: Record) -> None:
 
 
 def _rm(records: Records, job: Record, request: Record) -> None:
-    """It needs no free space. Like rm, it removes a link itself and refuses "." and ".."."""
+    """Remove the requested file or directory.
+
+    It needs no free space. Like rm, it removes a link itself and refuses "." and "..".
+    """
     path = request["path"]
     parent, _, name = path.rstrip("/").rpartition("/")
     if not _parts(path):
@@ -622,8 +678,12 @@ def _rm(records: Records, job: Record, request: Record) -> None:
 
 
 def _chown(records: Records, job: Record, request: Record) -> None:
-    """If the host's root is needed, say what it must do. Nothing is changed in that case."""
-    path, owner = request["path"], request["owner"]
+    """Change the owner of the requested tree in a volume or a hostPath.
+
+    If the host's root is needed, say what it must do. Nothing is changed in that case.
+    """
+    path = request["path"]
+    owner = request["owner"]
     host_owner = _on_host(owner)
     if job.get("provisioned"):
         with located(job["root"], path, follow=False) as (directory, name):
@@ -657,6 +717,7 @@ VERBS = {"ls": _ls, "du": _du, "download": _download, "upload": _upload, "rm": _
 
 
 def main() -> None:
+    """Carry out the job's verb, and end the answer with "done" or "error"."""
     job = json.loads(sys.argv[1])
     records = Records(sys.stdin.buffer, sys.stdout.buffer)
     try:

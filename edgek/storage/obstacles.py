@@ -36,16 +36,23 @@ def are_rivals(one: Pod, other: Pod) -> bool:
 
 
 def find(pod: Pod, rivals: Iterable[Pod], snapshot: Snapshot, node: str) -> Obstacle:
-    """`rivals` are other pods on this node whose containers run, or may yet be started."""
+    """Return what keeps the pod's containers from running on this node.
+
+    `rivals` are other pods on this node whose containers run, or may yet be started.
+    """
     stop = why_stopped(pod, snapshot, node)
-    if why := _why_arriving(pod, snapshot, node) or stop:
+    why = _why_arriving(pod, snapshot, node) or stop
+    if why:
         return Obstacle(message=why, switching=True, stop=stop)
     return Obstacle(message=_why_blocked(pod, rivals, snapshot, node))
 
 
 def _why_blocked(pod: Pod, rivals: Iterable[Pod], snapshot: Snapshot, node: str) -> str:
+    """Return why the pod cannot mount a claim or must wait for a rival pod, or ""."""
     for volume in pod.spec.volumes:
-        if pod.claim_name(volume) and (why := _unmountable(pod, volume, snapshot, node)):
+        if not pod.claim_name(volume):
+            continue
+        if why := _why_unmountable(pod, volume, snapshot, node):
             return f'cannot mount volume "{volume.name}": {why}'
     for rival in rivals:
         if rival.key == pod.key:
@@ -59,6 +66,7 @@ def _why_blocked(pod: Pod, rivals: Iterable[Pod], snapshot: Snapshot, node: str)
 
 
 def _why_arriving(pod: Pod, snapshot: Snapshot, node: str) -> str:
+    """Return a message if the data of one of the pod's claims is being put in place, or ""."""
     for name, claim in claims.claims_of(pod, snapshot).items():
         volume = claims.volume_of(claim, snapshot) if claim is not None else None
         if volume and volume.node() == node and FROM_COPY in volume.metadata.annotations:
@@ -71,7 +79,8 @@ def why_stopped(pod: Pod, snapshot: Snapshot, node: str) -> str:
     for name, claim in claims.claims_of(pod, snapshot).items():
         volumes = claims.volumes_of(claim, snapshot) if claim is not None else ()
         for volume in volumes:
-            if volume.node() == node and (reason := volume.metadata.annotations.get(HOLD)):
+            reason = volume.metadata.annotations.get(HOLD)
+            if reason and volume.node() == node:
                 return f"the claim {name} is on hold: {reason}"
         if volumes and all(v.epoch() > 1 and v.node() not in ("", node) for v in volumes):
             return f"the claim {name} has been switched to node {volumes[0].node()}"
@@ -80,7 +89,8 @@ def why_stopped(pod: Pod, snapshot: Snapshot, node: str) -> str:
     return ""
 
 
-def _unmountable(pod: Pod, source: Volume, snapshot: Snapshot, node: str) -> str:
+def _why_unmountable(pod: Pod, source: Volume, snapshot: Snapshot, node: str) -> str:
+    """Return why the pod cannot mount the claim of `source` on this node, or ""."""
     name = pod.claim_name(source)
     claim = snapshot.get(PersistentVolumeClaim, pod.metadata.namespace or "", name)
     if claim is None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 import trio
 
@@ -19,6 +19,12 @@ Send = Callable[[bytes], Awaitable[None]]
 Source = Callable[[Send], Awaitable[None]]  # It writes a program's input.
 
 
+class Result(NamedTuple):
+    code: int
+    output: bytes
+    errors: str
+
+
 async def run(
     start: Start,
     argv: Sequence[str],
@@ -26,11 +32,15 @@ async def run(
     output: Send | None = None,
     *,
     errors_max: int = 2048,
-) -> tuple[int, bytes, str]:
-    """Return the exit code, the output unless `output` takes it, and the end of the errors."""
-    kept, errors, left = bytearray(), b"", False
+) -> Result:
+    """Run a program to its end, with input from `source`. Return its exit code, its output unless
+    `output` takes that, and the end of its error output."""
+    kept = bytearray()
+    errors = b""
+    client_left = False
 
     async def feed() -> None:
+        """Write the program's input, and close it."""
         with suppress(trio.BrokenResourceError):  # The program has failed, and says why.
             if source is not None:
                 await source(session.send_stdin)
@@ -38,17 +48,21 @@ async def run(
 
     async with await start(argv) as session, tasks() as nursery:
         nursery.start_soon(feed)
-        while not left and (message := await session.receive()) is not None:
-            if message[0] != _STDOUT:
-                errors = (errors + message[1])[-errors_max:]
+        while not client_left:
+            message = await session.receive()
+            if message is None:
+                break
+            channel, data = message
+            if channel != _STDOUT:
+                errors = (errors + data)[-errors_max:]
             elif output is None:
-                kept += message[1]
+                kept += data
             else:
                 try:
-                    await output(message[1])
+                    await output(data)
                 except trio.BrokenResourceError:
-                    left = True
-        code = 0 if left else await session.wait()
-    if left:
+                    client_left = True
+        code = 0 if client_left else await session.wait()
+    if client_left:
         raise trio.BrokenResourceError("the client left")
-    return code, bytes(kept), errors.decode(errors="replace").strip()
+    return Result(code, bytes(kept), errors.decode(errors="replace").strip())

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 
 class Storage:
-    """It implements `edgek.pods.dependencies.Claims`, which documents those methods."""
+    """This node's storage. It implements `edgek.pods.dependencies.Claims`."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -55,16 +55,18 @@ class Storage:
         self._started = False
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """It has started once `obstacle` is right."""
+        """Run each part of storage from its first use. Report the start once `obstacle` is
+        right."""
         context = self._context
         own = context.snapshot.indexed(PersistentVolume, "node", context.config.node_name)
         has_stop = any(STOPPED in volume.metadata.annotations for volume in own)
-        if has_stop or self._has_file(REPLICAS_FILE) or context.snapshot.list(VolumeReplica):
+        if has_stop or self._has_state_file(REPLICAS_FILE) or context.snapshot.list(VolumeReplica):
             self.replicas.get()
         self._started = True
         context.cache.observe(self._look_for_group)
-        for workload in (w for cls in WORKLOADS.values() for w in context.snapshot.list(cls)):
-            self._look_for_group(workload)
+        for cls in WORKLOADS.values():
+            for workload in context.snapshot.list(cls):
+                self._look_for_group(workload)
         if context.grants is not None:
             context.grants.listen(self._use_shares)
             self._use_shares()
@@ -77,36 +79,43 @@ class Storage:
             await replicas.run()
 
     def obstacle(self, pod: Pod, rivals: Iterable[Pod]) -> Obstacle:
-        context, replicas = self._context, self.replicas.built
-        found = obstacles.find(pod, rivals, context.snapshot, context.config.node_name)
-        found = found if replicas is None else replicas.boot.obstacle(pod, found)
-        urgent = found.stop
+        """Return what keeps the pod from running: its claims, a rival, a replica or an update."""
+        context = self._context
+        replicas = self.replicas.built
+        obstacle = obstacles.find(pod, rivals, context.snapshot, context.config.node_name)
+        if replicas is not None:
+            obstacle = replicas.boot.obstacle(pod, obstacle)
+        urgent = obstacle.stop
         if self._groups.built:
-            found = self._groups.built.obstacle(pod, self._topmost(pod), found)
+            obstacle = self._groups.built.obstacle(pod, self._topmost(pod), obstacle)
         if self._has_updates(pod):
-            found = self._updates.get().obstacle(pod, found)
+            obstacle = self._updates.get().obstacle(pod, obstacle)
         # An update in replayed history stops nothing. A promotion does.
-        return evolve(found, stop=urgent) if context.snapshot.presence.behind else found
+        return evolve(obstacle, stop=urgent) if context.snapshot.presence.behind else obstacle
 
     def _look_for_group(self, obj: Object, _: Object | None = None) -> None:
+        """Start the task for group updates if the object belongs to a group."""
         if not self._groups.built and group_of(obj):
             self._groups.get()
 
     def _has_updates(self, pod: Pod) -> bool:
         """Return whether a snapshot or a restore might be due before the pod may run."""
         snapshot = self._context.snapshot
-        found = [claim for claim in claims.claims_of(pod, snapshot).values() if claim]
-        policies = snapshot.list(WorkloadPolicy, pod.key.namespace) if found else ()
-        volumes = (volume for claim in found for volume in claims.volumes_of(claim, snapshot))
+        pod_claims = [claim for claim in claims.claims_of(pod, snapshot).values() if claim]
+        policies = snapshot.list(WorkloadPolicy, pod.key.namespace) if pod_claims else ()
+        volumes = (volume for claim in pod_claims for volume in claims.volumes_of(claim, snapshot))
         asked = any(p.spec.rollback and p.spec.rollback.data == RESTORE for p in policies)
-        if asked or (found and self._may_be_updated(pod)):
+        if asked or (pod_claims and self._may_be_updated(pod)):
             return True
         return any(
             name.startswith(UPDATES_PREFIX) for v in volumes for name in v.metadata.annotations
         )
 
     def _may_be_updated(self, pod: Pod) -> bool:
-        """An update of images needs no policy. A stamped pod can arrive before its record."""
+        """Return whether the pod's workload may have an update of its images.
+
+        An update of images needs no policy. A stamped pod can arrive before its record.
+        """
         top = self._topmost(pod)
         is_tracked = update_of(top) is not None or digests.has_record(top)
         return is_tracked or digests.STAMP in pod.metadata.annotations
@@ -114,8 +123,10 @@ class Storage:
     async def sources(
         self, pod: Pod, protected: Callable[[], Awaitable[Protected]], *, first: bool
     ) -> Mapping[str, Source | str]:
-        found: dict[str, Source | str] = {}
-        if first and RESTORED_WITHOUT in (owner := self._topmost(pod)).metadata.annotations:
+        """Prepare the pod's claims and shares. Return each volume's source or problem, by name."""
+        by_name: dict[str, Source | str] = {}
+        owner = self._topmost(pod)
+        if first and RESTORED_WITHOUT in owner.metadata.annotations:
             from edgek.storage.volumes import restored
 
             await restored.check(pod, owner, self.volumes.get(), self._context.snapshot)
@@ -123,17 +134,19 @@ class Storage:
             from edgek.storage.volumes import shares
 
             granted = self._context.shares()
-            found = await shares.sources(pod, granted, lambda: self.volumes.get().disks)
+            by_name = await shares.sources(pod, granted, lambda: self.volumes.get().disks)
         if not pod.claim_names():
-            return found
+            return by_name
         from edgek.storage.volumes import mounting
 
-        volumes, snapshot = self.volumes.get(), self._context.snapshot
+        volumes = self.volumes.get()
+        snapshot = self._context.snapshot
         if first:
             await mounting.check_static(pod, volumes, snapshot, protected)
-        return found | await mounting.sources(pod, volumes, snapshot, first=first)
+        return by_name | await mounting.sources(pod, volumes, snapshot, first=first)
 
     def _topmost(self, obj: Object) -> Object:
+        """Return the object's topmost controller, such as a pod's Deployment, or the object."""
         for _ in range(2):  # A ReplicaSet and its Deployment, or a Job and its CronJob
             if ref := obj.metadata.controller_ref():
                 key = ObjectKey(ref.kind, obj.key.namespace, ref.name)
@@ -141,19 +154,28 @@ class Storage:
         return obj
 
     async def give(self, places: Iterable[Mount], uid: int) -> None:
+        """Make `uid` the owner of each of these directories that no other user has begun to
+        fill."""
         for mount in places:
             await self.volumes.get().disks.change("give", str(mount.source), uid=uid)
 
     def starting(self, pod: Pod) -> AbstractAsyncContextManager[None]:
-        kind, namespace = PersistentVolumeClaim.KIND, pod.key.namespace
+        """Return the context in which the pod's containers start. It waits while one of the pod's
+        volumes is frozen."""
+        kind = PersistentVolumeClaim.KIND
+        namespace = pod.key.namespace
         return self._context.gates.passing(ObjectKey(kind, namespace, n) for n in pod.claim_names())
 
     def _use_shares(self) -> None:
-        """The monitor's first look at a share mounts it."""
+        """Have the monitor check the granted shares.
+
+        The monitor's first look at a share mounts it.
+        """
         if self._context.shares() or self.volumes.built is not None:
             self.volumes.get().recheck()
 
     async def _run_volumes(self) -> None:
+        """Run the volume monitor, once volumes are used."""
         volumes = await self.volumes.wait(self._until_used)
         from edgek.storage.volumes.monitor import Monitor
 
@@ -162,19 +184,24 @@ class Storage:
         await monitor.run()
 
     async def _run_updates(self) -> None:
-        await (await self._updates.wait(trio.sleep_forever)).run()
+        """Run the task that takes and restores the snapshots of updates, once it is needed."""
+        updates = await self._updates.wait(trio.sleep_forever)
+        await updates.run()
 
     async def _run_groups(self) -> None:
-        await (await self._groups.wait(trio.sleep_forever)).run()
+        """Run the task for group updates, once it is needed."""
+        groups = await self._groups.wait(trio.sleep_forever)
+        await groups.run()
 
     async def _until_used(self) -> None:
+        """Wait until volumes are used. If they are not yet, report the built-in classes first."""
         context = self._context
-        if not self._has_file(VOLUMES_FILE) and not any(map(context.snapshot.list, KINDS)):
+        if not self._has_state_file(VOLUMES_FILE) and not any(map(context.snapshot.list, KINDS)):
             with suppress(OSError):
                 context.health.report_storage(_built_in(context), ())
             await context.cache.wait_for_any(KINDS)
 
-    def _has_file(self, name: str) -> bool:
+    def _has_state_file(self, name: str) -> bool:
         return os.access(self._context.config.state_dir / name, os.F_OK)
 
     def _build_volumes(self) -> NodeVolumes:
@@ -199,8 +226,9 @@ class Storage:
 
 
 def _built_in(context: Context) -> tuple[NodeStorage, ...]:
+    """Return this node's reports of the built-in storage classes, with their free space."""
     path = context.config.state_dir / DIRECTORY
-    existing = next(each for each in (path, *path.parents) if each.exists())
+    existing = next(place for place in (path, *path.parents) if place.exists())
     node = context.snapshot.get(Node, "", context.config.node_name)
     reported = next((s.free_bytes for s in node.status.storage), None) if node else None
     free = rounding.free_bytes(read_room(existing).free, reported)

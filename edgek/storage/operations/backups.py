@@ -40,15 +40,21 @@ async def of(
     context: Context, claim: PersistentVolumeClaim, limit_s: float = math.inf
 ) -> tuple[list[Backup], list[str]]:
     """Return the claim's backups, and a sentence for each repository that cannot be read."""
-    snapshot, key, found = context.cache.snapshot, claim.key, dict[str, Backup]()
-    schedules = {each.spec.repository: each for each in snapshot.list(BackupSchedule)}.values()
+    snapshot = context.cache.snapshot
+    key = claim.key
+    backups = dict[str, Backup]()
+    by_repository = {
+        schedule.spec.repository: schedule for schedule in snapshot.list(BackupSchedule)
+    }
+    schedules = by_repository.values()
     if not is_administrator(context):
-        return [], [HIDDEN] * bool(schedules)
-    unread = {each.key.name: "its repository did not answer" for each in schedules}
+        return [], ([HIDDEN] if schedules else [])
+    unread = {schedule.key.name: "its repository did not answer" for schedule in schedules}
     bound = (c.node for c in known_copies.of(claim, snapshot) if c.kind == BOUND and c.is_usable())
     node = min(replicas.members(snapshot) & set(bound), default=context.config.node_name)
 
     async def read(schedule: BackupSchedule) -> None:
+        """Collect the claim's backups from one repository, or note why it cannot be read."""
         try:
             access = Access.of(schedule, snapshot)
             saved = await sender.listing(context.pod_io.start_as_root, access)
@@ -59,44 +65,50 @@ async def of(
         command = f"edgek restore --schedule {schedule.key.name} -n {key.namespace} --claim "
         own = context.cluster.describe()["cluster"] if context.cluster else ""
         began = _began(claim, [s for s in saved if s.get("cluster") == own], context)
-        earlier = dict[str, list[tuple[str, str]]]()  # by cluster: the ids of points and parts
+        # These are by the id of each other cluster that this one may have been restored from.
+        earlier_parts = dict[str, list[str]]()
+        last_point = dict[str, str]()
         for point in layout.points(saved):
-            for part in (p for p in point.parts if p.get("claim") == f"{key.namespace}/{key.name}"):
+            for part in point.parts:
+                if part.get("claim") != f"{key.namespace}/{key.name}":
+                    continue
                 restore = f"{command}{key.name} --point {point.saved.id}"
                 copy = _copy(part, claim, node, own)
-                found[part.id] = Backup(copy, access, part.id, restore)
+                backups[part.id] = Backup(copy, access, part.id, restore)
                 if copy.foreign and part.time < began:
-                    earlier.setdefault(copy.cluster, []).append((point.saved.id, part.id))
-        for ids in earlier.values():
-            if await _has_own_authority(context, access, ids[-1][0]):
-                for each in (found[part_id] for _, part_id in ids):
-                    found[each.snapshot] = evolve(each, copy=evolve(each.copy, foreign=False))
+                    earlier_parts.setdefault(copy.cluster, []).append(part.id)
+                    last_point[copy.cluster] = point.saved.id
+        for cluster, part_ids in earlier_parts.items():
+            if await _has_own_authority(context, access, last_point[cluster]):
+                for part_id in part_ids:
+                    backup = backups[part_id]
+                    backups[part_id] = evolve(backup, copy=evolve(backup.copy, foreign=False))
 
     with trio.move_on_after(limit_s):
         async with trio.open_nursery() as nursery:
             for schedule in schedules:
                 nursery.start_soon(read, schedule)
     problems = (f"backupschedule/{name} is left out: {why}" for name, why in unread.items())
-    return list(found.values()), sorted(problems)
+    return list(backups.values()), sorted(problems)
 
 
 def _began(claim: PersistentVolumeClaim, own: list[layout.Saved], context: Context) -> float:
     """Return when this cluster is first known to have had the claim's data or made a backup. The
     cluster that it was restored from may have gone on since, with other data."""
-    volumes = claims.every_volume_of(claim, context.cache.snapshot)
-    made = (
-        volume.time(RESTORED_AT) or times.to_epoch(created)
-        for volume in volumes
-        if (created := volume.metadata.creation_timestamp)
-    )
-    return min((*made, *(each.time for each in own)), default=math.inf)
+    moments = [saved.time for saved in own]
+    for volume in claims.every_volume_of(claim, context.cache.snapshot):
+        if created := volume.metadata.creation_timestamp:
+            moments.append(volume.time(RESTORED_AT) or times.to_epoch(created))
+    return min(moments, default=math.inf)
 
 
 async def _has_own_authority(context: Context, access: Access, point: str) -> bool:
-    """A restored cluster has a new id, but the CA of its backup. That is in the second line."""
+    """Return whether a backup point has this cluster's certificate authority. A restored cluster
+    has a new id, but the authority of its backup."""
     head = bytearray()
 
     async def keep(data: bytes) -> None:
+        """Collect the output up to its second line, which has the authority."""
         if head.count(b"\n") < 2:
             head.extend(data)
 
@@ -109,7 +121,10 @@ async def _has_own_authority(context: Context, access: Access, point: str) -> bo
 
 
 def _copy(part: layout.Saved, claim: PersistentVolumeClaim, node: str, own: str) -> KnownCopy:
-    """The epochs of an earlier claim of this name, or of an earlier cluster, mean nothing."""
+    """Describe a part of a backup as a copy of the claim.
+
+    The epochs of an earlier claim of this name, or of an earlier cluster, mean nothing.
+    """
     uid, _, text = part.get("origin").partition(":")
     epoch = int(text) if text.isdecimal() else 0
     other = "" if part.get("cluster") == own else part.get("cluster")

@@ -60,6 +60,7 @@ class Context(Protocol):
 
 
 def admission(context: Context, rights: Rights | None, documents: Iterable[object] = ()) -> Batch:
+    """Return a batch that admits objects for a client with these rights."""
     return Batch(context.store, context.config, context.cache, documents, rights=rights)
 
 
@@ -68,7 +69,7 @@ def is_administrator(context: Context) -> bool:
 
 
 async def node_volumes(context: Context) -> NodeVolumes:
-    """Wait until the agent has started. Raises BadRequest."""
+    """Return this node's volumes once the agent has started. Raises BadRequest on a witness."""
     if context.volumes is None:
         raise BadRequest("this host is a witness: it runs no pods and has no volumes")
     return await context.volumes()
@@ -79,11 +80,14 @@ async def gather(
 ) -> tuple[Items, Items]:
     """Return the items of all nodes, and the nodes that are silent. `late` is the reason for a node
     that does not answer in time."""
-    asks, away = {context.config.node_name: own, **others}, context.cache.snapshot.presence.away
+    asks = {context.config.node_name: own, **others}
+    away = context.cache.snapshot.presence.away
     silent = {node: "it is unreachable" if node in away else late for node in asks}
-    items, room = Items(), trio.Semaphore(AT_ONCE_MAX)
+    items = Items()
+    room = trio.Semaphore(AT_ONCE_MAX)
 
     async def ask(node: str) -> None:
+        """Collect one node's items, or note why it gave none."""
         try:
             async with room:
                 items.extend(await asks[node]())

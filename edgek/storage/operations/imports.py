@@ -35,21 +35,28 @@ def locate(
     context: Context, key: ObjectKey, wanted: str | None = None
 ) -> tuple[PersistentVolume | None, str]:
     """Return the claim's volume if it has one, and the node that is to take the archive."""
-    claim, me = lookup.claim_at(context, key), context.config.node_name
+    claim = lookup.claim_at(context, key)
+    me = context.config.node_name
     snapshot = context.cache.snapshot
     if claim is not None and (claim.spec.volume_name or claims.volumes_of(claim, snapshot)):
-        node = lookup.node_of(volume := lookup.volume(snapshot, key), snapshot, me)
+        volume = lookup.volume(snapshot, key)
+        node = lookup.node_of(volume, snapshot, me)
         if wanted not in (None, node):
             raise Conflict(f"the claim {key.name} is on node {node}", hint="leave out --node")
         return volume, node
     if wanted:
         return None, lookup.named(snapshot, Node, wanted).key.name
-    return None, claim.metadata.annotations.get(SELECTED_NODE, me) if claim is not None else me
+    if claim is None:
+        return None, me
+    return None, claim.metadata.annotations.get(SELECTED_NODE, me)
 
 
 @frozen
 class Import:
-    """`size` and `class_name` are for a new claim. `owner` is the uid and gid of all files."""
+    """The import of an archive into a claim.
+
+    `size` and `class_name` are for a new claim. `owner` is the uid and gid of all files.
+    """
 
     context: Context
     volumes: NodeVolumes
@@ -64,8 +71,9 @@ class Import:
         """Raise if the claim cannot take an archive."""
         volume, snapshot = self.volume, self.context.cache.snapshot
         if volume is None:
+            size = "1Gi" if self.size is None else self.size
             try:
-                Quantity.parse(size := "1Gi" if self.size is None else self.size)
+                Quantity.parse(size)
             except ValueError:
                 raise BadRequest(f"expected a size such as 10Gi, got {size!r}") from None
             await self._target().admitted(size)
@@ -75,15 +83,22 @@ class Import:
             return
         hint = "--replace restarts its pods and moves the present data to the trash"
         claim = claims.claim_of(volume, snapshot)
-        for pod in filter(podstate.is_active, claims.users_of(claim, snapshot) if claim else ()):
-            raise Conflict(f"pod {pod.key.name} uses the claim {self.key.name}", hint=hint)
+        users = claims.users_of(claim, snapshot) if claim else ()
+        for pod in users:
+            if podstate.is_active(pod):
+                raise Conflict(f"pod {pod.key.name} uses the claim {self.key.name}", hint=hint)
         path = await self.volumes.as_pods_see(str(await self.volumes.ensure(volume)))
         if not await self.volumes.disks.change("is_empty", path):
             raise Conflict(f"the claim {self.key.name} is not empty", hint=hint)
 
     async def run(self, archive: Source, archive_bytes: int = 0) -> Document:
-        """Call `check` first. If `archive_bytes` have no room, the archive is not read."""
-        volume, snapshots, target = self.volume, self.volumes.snapshots, self._target()
+        """Unpack the archive, and make it the data of a new or existing claim.
+
+        Call `check` first. If `archive_bytes` have no room, the archive is not read.
+        """
+        volume = self.volume
+        snapshots = self.volumes.snapshots
+        target = self._target()
         directory = self.volumes.directory_for(volume) if volume else str(target.directory())
         async with snapshots.staging(directory) as staged:
             usable = await room.require(
@@ -104,14 +119,19 @@ class Import:
         return {"node": self.context.config.node_name, "sizeBytes": size_bytes, **old}
 
     def _target(self) -> new_claims.Target:
+        """Return what creates the claim's first volume."""
         return new_claims.Target(self.context, self.volumes, self.key, self.class_name)
 
     async def _unpack(self, archive: Source, staged: Path, usable: int) -> int:
-        argv = [*ARCHIVE, "unpack", *map(str, (staged, usable, *(self.owner or ())))]
-        code, output, said = await programs.run(self.context.pod_io.start_as_root, argv, archive)
-        if code and said.endswith(os.strerror(errno.ENOSPC)):
+        """Unpack at most `usable` bytes into `staged`, and return the bytes of data."""
+        argv = [*ARCHIVE, "unpack", str(staged), str(usable)]
+        if self.owner:
+            argv += map(str, self.owner)
+        code, output, errors = await programs.run(self.context.pod_io.start_as_root, argv, archive)
+        if code and errors.endswith(os.strerror(errno.ENOSPC)):
             problem = f"it needs more than the {binary_size(usable)} that are available"
             raise Unavailable(f"nothing was imported: {problem}", hint=FREE_SPACE)
         if code:
-            raise BadRequest(f"nothing was imported: {said or f'exit code {code}'}")
+            problem = errors or f"exit code {code}"
+            raise BadRequest(f"nothing was imported: {problem}")
         return int(output)

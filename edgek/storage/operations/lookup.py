@@ -21,57 +21,69 @@ T = TypeVar("T", bound=Object)
 
 
 def named(snapshot: Snapshot, cls: type[T], name: str, namespace: str = "") -> T:
-    """Raises NotFound."""
-    if (found := snapshot.get(cls, namespace, name)) is None:
+    """Return the object of this class and name. Raises NotFound."""
+    obj = snapshot.get(cls, namespace, name)
+    if obj is None:
         kind = KINDS.of(cls)
-        raise NotFound(f'{".".join(filter(None, (kind.plural, kind.group)))} "{name}" not found')
-    return found
+        resource = f"{kind.plural}.{kind.group}" if kind.group else kind.plural
+        raise NotFound(f'{resource} "{name}" not found')
+    return obj
 
 
 def claim(snapshot: Snapshot, key: ObjectKey) -> PersistentVolumeClaim:
+    """Return the claim with this key. Raises NotFound."""
     return named(snapshot, PersistentVolumeClaim, key.name, key.namespace)
 
 
 def claim_at(context: Context, key: ObjectKey) -> PersistentVolumeClaim | None:
+    """Return the claim with this key, or None."""
     return context.cache.snapshot.get(PersistentVolumeClaim, key.namespace, key.name)
 
 
 def volume(snapshot: Snapshot, key: ObjectKey) -> PersistentVolume:
-    """`key` is that of a volume or of a claim. Raises NotFound, BadRequest, or Conflict unless the
-    claim has exactly one volume."""
+    """Return the volume with this key, or the volume of the claim with this key. Raises NotFound,
+    BadRequest, or Conflict unless the claim has exactly one volume."""
     if key.kind == PersistentVolume.KIND:
         return named(snapshot, PersistentVolume, key.name)
     if not key.name:
         raise BadRequest("expected a claim or pv/NAME")
-    owner, name = claim(snapshot, key), key.name
-    found, why = claims.volumes_of(owner, snapshot), f"edgek why pvc/{name} -n {key.namespace}"
-    if len(found) > 1:
-        choices = " or ".join(f"pv/{v.metadata.name} on node {v.node()}" for v in found)
-        raise Conflict(f"claim {name} has {len(found)} volumes", hint=f"name one: {choices}")
-    if not found and owner.spec.volume_name:
+    owner = claim(snapshot, key)
+    name = key.name
+    volumes = claims.volumes_of(owner, snapshot)
+    why = f"edgek why pvc/{name} -n {key.namespace}"
+    if len(volumes) > 1:
+        choices = " or ".join(f"pv/{v.metadata.name} on node {v.node()}" for v in volumes)
+        raise Conflict(f"claim {name} has {len(volumes)} volumes", hint=f"name one: {choices}")
+    if not volumes and owner.spec.volume_name:
         raise Conflict(
             f"claim {name} is not bound to its volume {owner.spec.volume_name}", hint=why
         )
-    if not found:
+    if not volumes:
         hint = f"a claim usually gets its volume with its first pod; see {why}"
         raise Conflict(f"claim {name} is not bound to a volume yet", hint=hint)
-    return found[0]
+    return volumes[0]
 
 
 def reports(volume: PersistentVolume, snapshot: Snapshot, me: str = "") -> dict[str, NodeVolume]:
     """Return what each node reports about the volume, with the most useful node first."""
-    found = [
-        (node.metadata.name, report)
+    by_node = {
+        node.metadata.name: report
         for node in snapshot.list(Node)
         for report in node.status.volumes
         if report.name == volume.metadata.name and volume.node() in ("", node.metadata.name)
-    ]
-    found.sort(key=lambda f: (f[0] in snapshot.presence.away, bool(f[1].problem), f[0] != me, f[0]))
-    return dict(found)
+    }
+    away = snapshot.presence.away
+    ranked = sorted(
+        by_node, key=lambda node: (node in away, bool(by_node[node].problem), node != me, node)
+    )
+    return {node: by_node[node] for node in ranked}
 
 
 def node_of(volume: PersistentVolume, snapshot: Snapshot, me: str) -> str:
-    """Raises Conflict if the volume is on no node."""
+    """Return the node that can best reach the volume's files.
+
+    Raises Conflict if the volume is on no node.
+    """
     node = volume.node() or next(iter(reports(volume, snapshot, me)), "")
     if not node:
         name = volume.metadata.name

@@ -38,11 +38,14 @@ class Target:
     _modes: tuple[str, ...] = ("ReadWriteOnce",)
 
     def directory(self) -> str:
+        """Return the class directory that will hold the new volume."""
         return self._volumes.class_directory(self._class())
 
     async def admitted(self, size: str) -> tuple[PersistentVolume, list[Write]]:
         """Return the volume and the writes that store it. Raises if they would be refused."""
-        context, key, storage_class = self._context, self._key, self._class()
+        context = self._context
+        key = self._key
+        storage_class = self._class()
         old = lookup.claim_at(context, key)
         if old and (old.spec.volume_name or claims.volumes_of(old, context.cache.snapshot)):
             hint = "choose another name"
@@ -77,17 +80,20 @@ class Target:
         return await trash.admitted(context, None, key, entry, self._volumes)
 
     async def create(self, size: str, fill: Callable[[PersistentVolume], Awaitable[None]]) -> None:
+        """Have `fill` put the data in place, then store the volume and bind the claim to it."""
         volume, writes = await self.admitted(size)
         await trash.bind(self._context, self._key, volume, writes, fill, "created", "in place")
 
     def _class(self) -> StorageClass:
+        """Return the claim's storage class. Raises BadRequest unless edgek provisions it."""
         snapshot = self._context.cache.snapshot
         old = lookup.claim_at(self._context, self._key)
         name = claims.class_name(old, snapshot) if old else self._class_name
-        found = claims.storage_class(
-            name if old else name or claims.default_class(snapshot), snapshot
-        )
-        if found is None or not found.provisions():
+        if old or name:
+            storage_class = claims.storage_class(name, snapshot)
+        else:
+            storage_class = claims.storage_class(claims.default_class(snapshot), snapshot)
+        if storage_class is None or not storage_class.provisions():
             hint = "a new claim can get another one with --storage-class"
             raise BadRequest(f"edgek provisions no volumes of storage class {name!r}", hint=hint)
-        return found
+        return storage_class

@@ -24,6 +24,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
 from edgek.cache import claims
+from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve, frozen
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import (
@@ -73,7 +74,7 @@ _OLDER = "it runs an older version of edgek, which cannot recover a claim; upgra
 
 
 @frozen
-class Found:
+class LocalCopy:
     """A copy on this node, and how to get at it."""
 
     copy: KnownCopy
@@ -92,34 +93,27 @@ async def listing(
     """Return the copies on all nodes, best first. `others` give their `own_items`."""
 
     async def off_site() -> None:
-        found, problems = await backups.of(context, _claim(context, key), backups.LISTING_S)
-        saved.extend(each.copy for each in found)
+        """Collect the claim's off-site backups, and the problems of unreadable repositories."""
+        backed_up, problems = await backups.of(context, _claim(context, key), backups.LISTING_S)
+        saved.extend(backup.copy for backup in backed_up)
         unread.extend(problems)
 
-    saved, unread = list[KnownCopy](), list[str]()
+    saved = list[KnownCopy]()
+    unread = list[str]()
     async with trio.open_nursery() as nursery:
         if with_backups:
             nursery.start_soon(off_site)
         items, silent = await gather(context, partial(own_items, context, key), others)
     silent = [{**s, "message": _OLDER} if _NO_ROUTE in s["message"] else s for s in silent]
-    snapshot, now, claim = context.cache.snapshot, context.now(), _claim(context, key)
-    quiet, heard = {each["node"] for each in silent}, [*map(_copy, items)]
+    snapshot = context.cache.snapshot
+    now = context.now()
+    claim = _claim(context, key)
+    quiet = {member["node"] for member in silent}
+    heard = [*map(_copy, items)]
     answered = ({context.config.node_name} | replicas.members(snapshot)) - quiet
     unheard = [c for c in _in_store(context, claim) if c.node not in answered]
-    every = heard + saved + [evolve(copy, reachable=not copy.node) for copy in unheard]
-    items = []
-    for copy in known_copies.ranked(every):
-        since = recovery.lost_since(claim, copy, snapshot, now, every)
-        item = {**_described(copy), "losesSince": since and times.epoch_to_wire(since)}
-        own = [
-            loss for loss in losses.of(claim) if (loss.node, loss.copy) == (copy.node, copy.name)
-        ]
-        item |= {"failedUpdate": True} if any(loss.cause == LOSS for loss in own) else {}
-        has = [
-            {"since": times.epoch_to_wire(loss.since), "until": times.epoch_to_wire(loss.until)}
-            for loss in own
-        ]
-        items.append({**item, "lostWrites": has, "covered": known_copies.is_covered(copy, every)})
+    copies = heard + saved + [evolve(copy, reachable=not copy.node) for copy in unheard]
+    items = [_listed(copy, claim, copies, snapshot, now) for copy in known_copies.ranked(copies)]
     return {
         "namespace": key.namespace,
         "claim": key.name,
@@ -131,20 +125,72 @@ async def listing(
     }
 
 
+def _listed(
+    copy: KnownCopy,
+    claim: PersistentVolumeClaim,
+    copies: list[KnownCopy],
+    snapshot: Snapshot,
+    now: float,
+) -> Document:
+    """Describe one of the claim's `copies`, with the writes that it lacks or alone has."""
+    since = recovery.lost_since(claim, copy, snapshot, now, copies)
+    item = {**_described(copy), "losesSince": _wire_time(since)}
+    own = [loss for loss in losses.of(claim) if (loss.node, loss.copy) == (copy.node, copy.name)]
+    if any(loss.cause == LOSS for loss in own):
+        item["failedUpdate"] = True
+    item["lostWrites"] = [
+        {"since": times.epoch_to_wire(loss.since), "until": times.epoch_to_wire(loss.until)}
+        for loss in own
+    ]
+    item["covered"] = known_copies.is_covered(copy, copies)
+    return item
+
+
+def _wire_time(time: float | None) -> str | float | None:
+    """Return a time as the API writes it. None and 0 stay as they are."""
+    return times.epoch_to_wire(time) if time else time
+
+
 async def own_items(context: Context, key: ObjectKey) -> Items:
+    """Describe the claim's copies on this node, as its part of `listing`."""
     return [_described(found.copy) for found in await here(context, key)]
 
 
-async def here(context: Context, key: ObjectKey) -> list[Found]:
+async def here(context: Context, key: ObjectKey) -> list[LocalCopy]:
     """Return the copies on this node."""
     if context.volumes is None:
         return []
-    volumes, claim, me = await context.volumes(), _claim(context, key), context.config.node_name
-    snapshot, found = context.cache.snapshot, list[Found]()
+    volumes = await context.volumes()
+    claim = _claim(context, key)
+    copies = [
+        *await _volumes_here(context, claim, volumes),
+        *await _snapshots_and_replicas_here(context, claim, volumes),
+        *await _trash_and_orphans_here(context, claim, volumes),
+    ]
+    return [_with_disk_problem(context, local) for local in copies]
+
+
+async def _volumes_here(
+    context: Context, claim: PersistentVolumeClaim, volumes: NodeVolumes
+) -> list[LocalCopy]:
+    """Return the claim's bound and released volumes on this node."""
+    me = context.config.node_name
+    snapshot = context.cache.snapshot
+    copies = list[LocalCopy]()
     for copy in _in_store(context, claim):
         volume = snapshot.get(PersistentVolume, "", copy.name)
         if copy.node == me and copy.kind != REPLICA and volume is not None:
-            found.append(Found(await _examined(copy, volume, volumes)))
+            copies.append(LocalCopy(await _examined(copy, volume, volumes)))
+    return copies
+
+
+async def _snapshots_and_replicas_here(
+    context: Context, claim: PersistentVolumeClaim, volumes: NodeVolumes
+) -> list[LocalCopy]:
+    me = context.config.node_name
+    snapshot = context.cache.snapshot
+    key = claim.key
+    copies = list[LocalCopy]()
     names = {
         replicas.copy_name(r, snapshot): r.key.name for r in replicas.replicas_of(key, snapshot)
     }
@@ -154,12 +200,22 @@ async def here(context: Context, key: ObjectKey) -> list[Found]:
         for copy in await volumes.copies.list()
         if copy.name.startswith(replicas.PREFIX)
     ]
-    for kind, name, each in kept:
-        if each.claim_uid == claim.metadata.uid:
-            directory = str(await volumes.copies.path(each.name)).rpartition(f"/{COPIES}/")[0]
-            copy = KnownCopy(kind=kind, name=name, node=me, time=each.taken_at, epoch=each.epoch)
-            found.append(Found(copy, directory, each.name))
-    for entry in await _entries(volumes, key):
+    for kind, name, stored in kept:
+        if stored.claim_uid == claim.metadata.uid:
+            directory = str(await volumes.copies.path(stored.name)).rpartition(f"/{COPIES}/")[0]
+            copy = KnownCopy(
+                kind=kind, name=name, node=me, time=stored.taken_at, epoch=stored.epoch
+            )
+            copies.append(LocalCopy(copy, directory, stored.name))
+    return copies
+
+
+async def _trash_and_orphans_here(
+    context: Context, claim: PersistentVolumeClaim, volumes: NodeVolumes
+) -> list[LocalCopy]:
+    me = context.config.node_name
+    copies = list[LocalCopy]()
+    for entry in await _entries(volumes, claim.key):
         is_own = entry.claim_uid == claim.metadata.uid
         if is_own or is_administrator(context):
             copy = KnownCopy(
@@ -171,27 +227,37 @@ async def here(context: Context, key: ObjectKey) -> list[Found]:
                 taken=entry.kind != VOLUME,
                 origin=(entry.claim_uid, entry.epoch),
             )
-            copy = copy if copy.time else await _dated(copy, str(entry.path), volumes)
-            found.append(Found(copy, str(entry.directory), entry=entry))
-    problem = partial(recovery.disk_problem, me, snapshot=snapshot)
-    return [
-        evolve(f, copy=evolve(f.copy, problem=f.copy.problem or problem(f.directory)))
-        for f in found
-    ]
+            if not copy.time:
+                copy = await _dated(copy, str(entry.path), volumes)
+            copies.append(LocalCopy(copy, str(entry.directory), entry=entry))
+    return copies
+
+
+def _with_disk_problem(context: Context, local: LocalCopy) -> LocalCopy:
+    """Return the copy with the problem of its disk, unless it has a problem of its own."""
+    if local.copy.problem:
+        return local
+    me = context.config.node_name
+    problem = recovery.disk_problem(me, local.directory, context.cache.snapshot)
+    return evolve(local, copy=evolve(local.copy, problem=problem))
 
 
 async def _entries(volumes: NodeVolumes, key: ObjectKey) -> list[Entry]:
-    """Unlike `volumes.trash`, this does not walk the entries of all other claims."""
-    found = list[Entry]()
+    """Return the claim's trashed and orphaned directories on this node.
+
+    Unlike `volumes.trash`, this does not walk the entries of all other claims.
+    """
+    entries = list[Entry]()
     for path, shared in volumes.directories().items():
         with suppress(Unavailable):
             listed = await volumes.inspect_directory(path, shared, records=True)
-            found += (*volumes.bin.entries(listed), *volumes.bin.orphans(listed))
-    return [entry for entry in found if entry.volume and entry.volume.claim_key() == key]
+            entries += (*volumes.bin.entries(listed), *volumes.bin.orphans(listed))
+    return [entry for entry in entries if entry.volume and entry.volume.claim_key() == key]
 
 
 async def _examined(copy: KnownCopy, volume: PersistentVolume, volumes: NodeVolumes) -> KnownCopy:
-    """Look at the disk now, because the node's last report can be a minute old."""
+    """Return a volume's copy with the problem or the last write that its disk shows now. The node's
+    last report can be a minute old."""
     if FROM_COPY in volume.metadata.annotations:
         return evolve(copy, problem="its data has not been put in place yet")
     is_used = volume.is_folder() and volume.metadata.uid in volumes.state.static
@@ -206,6 +272,7 @@ async def _examined(copy: KnownCopy, volume: PersistentVolume, volumes: NodeVolu
 
 
 async def _dated(copy: KnownCopy, path: str, volumes: NodeVolumes) -> KnownCopy:
+    """Return the copy with the time of the last write under `path`, or with the problem."""
     try:
         return evolve(copy, time=await volumes.disks.written_at(path))
     except Unavailable as error:
@@ -213,24 +280,26 @@ async def _dated(copy: KnownCopy, path: str, volumes: NodeVolumes) -> KnownCopy:
 
 
 def _in_store(context: Context, claim: PersistentVolumeClaim) -> list[KnownCopy]:
+    """Return the claim's copies that the store knows of and the client may see."""
     snapshot = context.cache.snapshot
     former = recovery.former_volumes(claim, snapshot) if is_administrator(context) else ()
     return known_copies.of(claim, snapshot, former)
 
 
 def _claim(context: Context, key: ObjectKey) -> PersistentVolumeClaim:
-    """A claim that does not exist is represented by one without a uid."""
+    """Return the claim, or a placeholder without a uid if it does not exist."""
     meta = ObjectMeta(name=key.name, namespace=key.namespace)
     return lookup.claim_at(context, key) or PersistentVolumeClaim(metadata=meta)
 
 
 def _described(copy: KnownCopy) -> Document:
+    """Return the copy as an item of the API's answer."""
     return {
         "id": recovery.short_name(copy),
         "kind": copy.kind,
         "name": copy.name,
         "node": copy.node,
-        "time": copy.time and times.epoch_to_wire(copy.time),
+        "time": _wire_time(copy.time),
         "epoch": copy.epoch,
         "reachable": copy.reachable,
         "problem": copy.problem,
@@ -242,7 +311,10 @@ def _described(copy: KnownCopy) -> Document:
 
 
 def _copy(item: Document) -> KnownCopy:
-    time = item["time"] and times.to_epoch(times.from_wire(item["time"]))
+    """Return the copy that an item of a node's answer describes."""
+    time = item["time"]
+    if time:
+        time = times.to_epoch(times.from_wire(time))
     return KnownCopy(
         time=time,
         origin=tuple(item["origin"]),
@@ -255,28 +327,32 @@ def _copy(item: Document) -> KnownCopy:
 
 async def go_on(context: Context, key: ObjectKey, name: str, *, force: bool) -> Document:
     """Give the claim the copy with this short name, or an empty volume. Raises EdgekError."""
-    volumes, snapshot = await node_volumes(context), context.cache.snapshot
-    found = await _chosen(context, key, name, volumes)
-    copy, exists = found.copy, lookup.claim_at(context, key) is not None
+    volumes = await node_volumes(context)
+    snapshot = context.cache.snapshot
+    chosen = await _chosen(context, key, name, volumes)
+    copy = chosen.copy
+    exists = lookup.claim_at(context, key) is not None
     if not exists and snapshot.get(Namespace, "", key.namespace) is None:
         hint = f"run `edgek create namespace {key.namespace}`, and repeat this"
         raise NotFound(f"the namespace {key.namespace} does not exist", hint=hint)
-    if found.entry and (not exists or volumes.directories().get(found.directory)):
-        await trash.restore(context, key, copy.name, found.directory)
+    if chosen.entry and (not exists or volumes.directories().get(chosen.directory)):
+        await trash.restore(context, key, copy.name, chosen.directory)
         return await _outcome(context, key, copy, (), "")
     if not exists:
         await _create_claim(context, key, copy.name)
     claim = _claim(context, key)
-    before, risk = claims.volumes_of(claim, snapshot), recovery.risk(claim, snapshot)
+    before = claims.volumes_of(claim, snapshot)
+    risk = recovery.risk(claim, snapshot)
     if copy.kind == BOUND and len(before) == 1:
         return {**await _outcome(context, key, copy, (), ""), "changed": False}
     recovery.check(claim, snapshot)
-    replica, task = recovery.promotable(claim, copy, snapshot), context.replicas()
+    replica = recovery.promotable(claim, copy, snapshot)
+    task = context.replicas()
     if replica is not None and task is not None:  # It knows of leases and of final copies.
         risk = (await task.promote(replica, force=force))["risk"]
     else:
-        _refuse(risk, force)
-        risk = await _replace(context, claim, found, volumes, force=force) or risk
+        _refuse_risk(risk, force)
+        risk = await _replace(context, claim, chosen, volumes, force=force) or risk
         others = (v for v in before if v.key.name != copy.name)
         risk = "; ".join(filter(None, (risk, promotion.removal_warning(others, snapshot))))
     return await _outcome(context, key, copy, before, risk)
@@ -285,38 +361,26 @@ async def go_on(context: Context, key: ObjectKey, name: str, *, force: bool) -> 
 async def _replace(
     context: Context,
     claim: PersistentVolumeClaim,
-    found: Found,
+    chosen: LocalCopy,
     volumes: NodeVolumes,
     *,
     force: bool,
 ) -> str:
     """Stop the claim's pods and switch it to the copy. Return the risk that was taken, or ""."""
-    snapshot, key, copy, new = context.cache.snapshot, claim.key, found.copy, None
+    snapshot = context.cache.snapshot
+    key = claim.key
+    copy = chosen.copy
     before = claims.volumes_of(claim, snapshot)
-    if (backup := found.backup) is not None:  # The pods run on meanwhile.
-        attempt = evolve(copy, name=os.urandom(8).hex())  # An earlier one may have left an orphan.
-        new = recovery.successor(claim, attempt, found.directory, None, snapshot)
-        start, place = context.pod_io.start_as_root, found.directory
-        name = await reader.fetch(start, backup.access, volumes, backup.snapshot, str(key), place)
-        async with restoring.taken(volumes, place, name) as data:
-            await volumes.snapshots.place(data, new)
-    elif copy.kind not in (BOUND, RELEASED):
-        recorded = found.entry.volume if found.entry else None
-        new = recovery.successor(claim, copy, found.directory, recorded, snapshot)
-        if copy.kind == SNAPSHOT:  # This takes long, so the pods run on meanwhile.
-            async with volumes.snapshots.opened(claim.metadata.uid or "", copy.name):
-                await volumes.copies.activate(found.stored, new, keep=True)
-        elif copy.kind == REPLICA:
-            await volumes.copies.require_room(found.stored, new)
+    new = await _prepare_successor(context, claim, chosen, volumes)
     try:
         risk = await _stop_pods(context, key, volumes)
-        _refuse(risk, force)
+        _refuse_risk(risk, force)
         with trio.CancelScope(shield=True):  # The rename and the commit belong together.
-            if new and found.entry:
+            if new and chosen.entry:
                 await volumes.restore(copy.name, new)
             elif new and copy.kind == REPLICA:
-                await volumes.copies.path(found.stored)  # It must still be there.
-                new = with_annotations(new, {FROM_COPY: found.stored})
+                await volumes.copies.path(chosen.stored)  # It must still be there.
+                new = with_annotations(new, {FROM_COPY: chosen.stored})
             await _commit(context, partial(_switch, context, claim, before, copy, new))
     finally:
         with trio.CancelScope(shield=True), suppress(EdgekError):  # The hold also ends by itself.
@@ -324,14 +388,49 @@ async def _replace(
     return risk
 
 
-async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolumes) -> Found:
-    me, claim = context.config.node_name, _claim(context, key)
+async def _prepare_successor(
+    context: Context, claim: PersistentVolumeClaim, chosen: LocalCopy, volumes: NodeVolumes
+) -> PersistentVolume | None:
+    """Return the new volume for the copy's data, or None if the copy is a volume already.
+
+    A backup or a snapshot is put in place now, while the pods still run, because that takes long.
+    """
+    snapshot = context.cache.snapshot
+    copy = chosen.copy
+    backup = chosen.backup
+    if backup is not None:
+        attempt = evolve(copy, name=os.urandom(8).hex())  # An earlier one may have left an orphan.
+        new = recovery.successor(claim, attempt, chosen.directory, None, snapshot)
+        start = context.pod_io.start_as_root
+        place = chosen.directory
+        name = await reader.fetch(
+            start, backup.access, volumes, backup.snapshot, str(claim.key), place
+        )
+        async with restoring.taken(volumes, place, name) as data:
+            await volumes.snapshots.place(data, new)
+        return new
+    if copy.kind in (BOUND, RELEASED):
+        return None
+    recorded = chosen.entry.volume if chosen.entry else None
+    new = recovery.successor(claim, copy, chosen.directory, recorded, snapshot)
+    if copy.kind == SNAPSHOT:
+        async with volumes.snapshots.opened(claim.metadata.uid or "", copy.name):
+            await volumes.copies.activate(chosen.stored, new, keep=True)
+    elif copy.kind == REPLICA:
+        await volumes.copies.require_room(chosen.stored, new)
+    return new
+
+
+async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolumes) -> LocalCopy:
+    """Return the usable copy that has this short name. Raises NotFound or Conflict."""
+    me = context.config.node_name
+    claim = _claim(context, key)
     hint = f"`{known_copies.recover_command(key)}` lists its copies"
     if name == recovery.EMPTY:
         if not claim.metadata.uid:
             raise NotFound(f"the claim {key.name} does not exist", hint="apply its manifest again")
         copy = KnownCopy(kind=name, name=name, node=me, time=None, epoch=0)
-        return Found(copy, await _directory_for(context, claim, volumes))
+        return LocalCopy(copy, await _directory_for(context, claim, volumes))
     if name.startswith(BACKUP):
         saved, unread = await backups.of(context, claim)
         backup = next((each for each in saved if recovery.short_name(each.copy) == name), None)
@@ -341,20 +440,23 @@ async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolu
             hint = f"apply its manifest and repeat this, or run `{backup.command}`"
             raise NotFound(f"the claim {key.name} does not exist", hint=hint)
         directory = await _directory_for(context, claim, volumes)
-        return Found(evolve(backup.copy, node=me), directory, backup=backup)
-    found = next((f for f in await here(context, key) if recovery.short_name(f.copy) == name), None)
-    if found is None:
+        return LocalCopy(evolve(backup.copy, node=me), directory, backup=backup)
+    chosen = next(
+        (f for f in await here(context, key) if recovery.short_name(f.copy) == name), None
+    )
+    if chosen is None:
         raise NotFound(f"node {me} has no copy {name} of the claim {key.name}", hint=hint)
-    if found.copy.problem:
-        raise Conflict(f"the copy {name} is unusable: {found.copy.problem}", hint=hint)
-    return found
+    if chosen.copy.problem:
+        raise Conflict(f"the copy {name} is unusable: {chosen.copy.problem}", hint=hint)
+    return chosen
 
 
 async def _directory_for(
     context: Context, claim: PersistentVolumeClaim, volumes: NodeVolumes
 ) -> str:
     """Return the class directory for a new volume of the claim on this node. Raises Conflict."""
-    me, snapshot = context.config.node_name, context.cache.snapshot
+    me = context.config.node_name
+    snapshot = context.cache.snapshot
     of_class = volumes.classes().get(recovery.class_name(claim, snapshot))
     if of_class is None or of_class.is_shared():
         raise Conflict(f"the storage class of the claim {claim.key.name} makes no local volumes")
@@ -371,7 +473,8 @@ async def _directory_for(
 
 
 async def _create_claim(context: Context, key: ObjectKey, volume_name: str) -> None:
-    """It names the released volume, so that it gets no empty one meanwhile."""
+    """Create a claim for a released volume. The claim names that volume, so that it gets no empty
+    one meanwhile."""
     volume = lookup.named(context.cache.snapshot, PersistentVolume, volume_name)
     of_volume = unstructure(volume)["spec"]
     spec = {name: of_volume.get(name) for name in ("accessModes", "storageClassName")}
@@ -383,7 +486,8 @@ async def _create_claim(context: Context, key: ObjectKey, volume_name: str) -> N
     await context.cache.wait_revision(context.store.revision())
 
 
-def _refuse(risk: str, force: bool) -> None:
+def _refuse_risk(risk: str, force: bool) -> None:
+    """Raise Conflict if there is a risk that the user has not accepted with --force."""
     if risk and not force:
         hint = "make sure that the host is switched off, then repeat this with --force"
         raise Conflict(f"the claim was not recovered: {risk}", hint=hint)
@@ -391,7 +495,8 @@ def _refuse(risk: str, force: bool) -> None:
 
 async def _stop_pods(context: Context, key: ObjectKey, volumes: NodeVolumes) -> str:
     """Stop the pods on the reachable nodes. Return the risk that remains, or ""."""
-    snapshot, claim = context.cache.snapshot, partial(_claim, context, key)
+    snapshot = context.cache.snapshot
+    claim = partial(_claim, context, key)
     await _commit(context, lambda: recovery.hold(claim(), snapshot, context.now()))
     with trio.move_on_after(recovery.stop_s(claim(), snapshot)):
         with context.cache.changes((Pod, Node)) as changes:
@@ -411,11 +516,13 @@ def _switch(
     copy: KnownCopy,
     new: PersistentVolume | None,
 ) -> Sequence[Write]:
-    snapshot, claim = context.cache.snapshot, _claim(context, first.key)
+    """Return the writes that switch the claim to the copy. Raises Conflict if the claim is no
+    longer `first` with the volumes `before`."""
+    snapshot = context.cache.snapshot
+    claim = _claim(context, first.key)
     bound = claims.volumes_of(claim, snapshot)
-    if claim.metadata.uid != first.metadata.uid or {v.key for v in bound} != {
-        v.key for v in before
-    }:
+    has_same_volumes = {volume.key for volume in bound} == {volume.key for volume in before}
+    if claim.metadata.uid != first.metadata.uid or not has_same_volumes:
         hint = f"nothing is lost; run `{known_copies.recover_command(claim.key)}` again"
         raise Conflict(f"the claim {claim.key.name} was changed meanwhile", hint=hint)
     gap = recovery.gap(claim, copy, snapshot, context.now())
@@ -428,6 +535,7 @@ def _switch(
 
 
 async def _commit(context: Context, plan: Callable[[], Sequence[Write]]) -> None:
+    """Commit the writes of `plan`, planning again after a conflict, and wait for the cache."""
     store, cache = context.store, context.cache
     for left in reversed(range(COMMITS_MAX)):
         await cache.wait_revision(store.revision())
@@ -444,15 +552,18 @@ async def _commit(context: Context, plan: Callable[[], Sequence[Write]]) -> None
 async def _outcome(
     context: Context, key: ObjectKey, copy: KnownCopy, before: Sequence[PersistentVolume], risk: str
 ) -> Document:
-    """Wait until the data is in place, and until the members that can acknowledge it have."""
-    snapshot, told = context.cache.snapshot, False
+    """Describe the recovery for the client, after waiting a while for the data to be in place and
+    for the members to acknowledge the switch."""
+    snapshot = context.cache.snapshot
+    has_majority = False
     with trio.move_on_after(SETTLE_S):
         while True:
             claim = _claim(context, key)
-            peers, bound = snapshot.copies(claim), claims.volumes_of(claim, snapshot)
-            told = 2 * (len(peers.confirmed) + 1) > len(replicas.members(snapshot))
+            peers = snapshot.copies(claim)
+            bound = claims.volumes_of(claim, snapshot)
+            has_majority = 2 * (len(peers.confirmed) + 1) > len(replicas.members(snapshot))
             arriving = any(FROM_COPY in volume.metadata.annotations for volume in bound)
-            if not arriving and (told or not (peers.awaited or peers.unlinked)):
+            if not arriving and (has_majority or not (peers.awaited or peers.unlinked)):
                 break
             await trio.sleep(POLL_S)
     name = _claim(context, key).spec.volume_name
@@ -463,13 +574,14 @@ async def _outcome(
     kept = [{"volume": v.key.name, "node": v.node(), **paths.get(v.key, {})} for v in left]
     stalls = (text for text, is_stalled in (move.state(v, snapshot) for v in bound) if is_stalled)
     beside = move_checks.with_companions(bound, snapshot, anywhere=True)
-    apart = [k.name for v in beside if v.node() != copy.node and (k := v.claim_key())]
+    apart_keys = [volume.claim_key() for volume in beside if volume.node() != copy.node]
+    apart = [other.name for other in apart_keys if other]
     return {
         "from": _described(copy),
         "volume": name,
         "kept": kept,
         "risk": risk,
-        "majority": told,
+        "majority": has_majority,
         "changed": True,
         "folder": next((v.data_path() for v in rewritten), ""),
         "elsewhere": apart,

@@ -23,7 +23,8 @@ async def promote(
     context: Context, claim: PersistentVolumeClaim, replica: VolumeReplica, *, force: bool
 ) -> Document:
     """Go on from the replica that `promotion.choose` has found on this node."""
-    snapshot, node = context.cache.snapshot, context.config.node_name
+    snapshot = context.cache.snapshot
+    node = context.config.node_name
     await node_volumes(context)  # It waits until the agent has started.
     task = context.replicas()
     if task is None:
@@ -39,7 +40,8 @@ async def promote(
 async def resume(context: Context, claim: ObjectKey) -> Document:
     """Let the claim's pods start here without hearing the nodes of its replicas."""
     await node_volumes(context)
-    task, waited = context.replicas(), False
-    if task is not None and (waited := claim in task.boot.waiting):
+    task = context.replicas()
+    waited = task is not None and claim in task.boot.waiting
+    if task is not None and waited:
         task.boot.open(claim)
     return {"node": context.config.node_name, "waited": waited}

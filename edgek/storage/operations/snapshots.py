@@ -45,6 +45,7 @@ async def listing(context: Context, others: Others, namespace: str, claim: str) 
 
 
 async def _own_items(context: Context, namespace: str, name: str) -> Items:
+    """Describe this node's snapshots of the claims that match the namespace and the name."""
     wanted = {
         claim.metadata.uid: claim.key
         for claim in context.cache.snapshot.list(PersistentVolumeClaim)
@@ -52,14 +53,18 @@ async def _own_items(context: Context, namespace: str, name: str) -> Items:
     }
     if context.volumes is None or not wanted:
         return []
-    return [
-        {"namespace": key.namespace, "claim": key.name, **_described(snapshot, copy)}
-        for snapshot, copy in await (await context.volumes()).snapshots.kept()
-        if (key := wanted.get(copy.claim_uid))
-    ]
+    volumes = await context.volumes()
+    items = Items()
+    for snapshot, copy in await volumes.snapshots.kept():
+        if key := wanted.get(copy.claim_uid):
+            items.append(
+                {"namespace": key.namespace, "claim": key.name, **_described(snapshot, copy)}
+            )
+    return items
 
 
 def _described(name: str, copy: Copy) -> Document:
+    """Return a snapshot as an item of the API's answer."""
     taken_at = times.from_epoch(copy.taken_at).strftime("%Y-%m-%dT%H:%M:%SZ")
     about = {"name": name, "node": copy.node, "takenAt": taken_at}
     return {**about, "atomic": copy.atomic, "sizeBytes": copy.size_bytes}
@@ -67,7 +72,8 @@ def _described(name: str, copy: Copy) -> Document:
 
 def replaced(context: Context, volume: PersistentVolume) -> Document:
     """Describe a volume that has been given up, and suggest a name for a claim with its data."""
-    key, snapshot = volume.claim_key(), context.cache.snapshot
+    key = volume.claim_key()
+    snapshot = context.cache.snapshot
     spare = trash.spare_name(key, volume.epoch(), snapshot) if key is not None else ""
     if volume.is_folder():
         name = entry_name(volume)
@@ -90,10 +96,12 @@ class Reporter:
     progress: Progress | None = None
 
     async def working(self, phase: str, work: Callable[[], Awaitable[T]]) -> T:
+        """Run `work` and return its result. A subclass shows the phase meanwhile."""
         return await work()
 
     async def say(self, op: str, **fields: object) -> None:
-        """An export says which "snapshot" it reads."""
+        """Tell the client a fact, such as which snapshot an export reads. By default, do
+        nothing."""
 
 
 @frozen
@@ -109,6 +117,7 @@ class Snapshot:
     reporter: Reporter = field(factory=Reporter)
 
     async def take(self) -> Document:
+        """Take the snapshot and describe it. Its default name is the time."""
         name = self.name or times.from_epoch(self.context.now()).strftime("%Y%m%d-%H%M%S")
         if problem := label_problem(name):
             raise BadRequest(f"invalid snapshot name {name!r}: {problem}")
@@ -120,6 +129,7 @@ class Snapshot:
         return {"name": self.name}
 
     async def roll_back(self) -> Document:
+        """Replace the volume's data with the snapshot's, and say where the former data is."""
         snapshots = self.volumes.snapshots
         async with snapshots.opened(self.volume.claim_uid(), self.name) as copy:
             fill = partial(self.volumes.copies.activate, copy.name, keep=True, trashes=True)
@@ -129,11 +139,13 @@ class Snapshot:
     async def clone(
         self, source: PersistentVolumeClaim, to: ObjectKey, class_name: str | None = None
     ) -> Document:
-        """Make the claim `to`, by default of the volume's class."""
-        spec, name = self.volume.spec, ""
+        """Make the claim `to` with the snapshot's data, by default of the volume's class."""
+        spec = self.volume.spec
+        name = ""
         own = claims.volume_class(self.volume, self.context.cache.snapshot)
         class_name = own if class_name is None else class_name
-        modes, size = source.spec.access_modes, str(spec.capacity["storage"])
+        modes = source.spec.access_modes
+        size = str(spec.capacity["storage"])
         target = new_claims.Target(self.context, self.volumes, to, class_name, modes)
         await target.admitted(size)
         try:
@@ -152,13 +164,14 @@ class Snapshot:
             await self.reporter.say("snapshot", **_described(name, copy))
             argv = [*ARCHIVE, "pack", str(await self.volumes.copies.path(copy.name)), str(offset)]
             start = self.context.pod_io.start_as_root
-            code, _, said = await programs.run(start, argv, output=output)
+            code, _, errors = await programs.run(start, argv, output=output)
         await self.reporter.working("Finishing", partial(self._drop_temporary, name))
         if code:
-            raise Unavailable(f"export volume: {said or code}")
+            raise Unavailable(f"export volume: {errors or code}")
         return _described(self.name, copy)
 
     async def _take(self, name: str) -> tuple[str, Copy]:
+        """Take a snapshot while showing progress, and return its name and its copy."""
         limit_s = FREEZE_S if self.freeze_s is None else self.freeze_s
         if limit_s > FREEZE_S_MAX:
             raise BadRequest(f"a freeze may last at most {FREEZE_S_MAX} s")
@@ -168,9 +181,13 @@ class Snapshot:
 
     @asynccontextmanager
     async def _source(self) -> AsyncIterator[tuple[str, Copy]]:
-        name = self.name or (await self._take(""))[0]
+        """Yield the name and the copy of the snapshot to read, taking a temporary one if needed."""
+        name = self.name
+        if not name:
+            name, _ = await self._take("")
         async with self.volumes.snapshots.opened(self.volume.claim_uid(), name) as copy:
             yield name, copy
 
     async def _drop_temporary(self, name: str) -> None:
+        """Remove the named snapshot if it is a temporary one."""
         await self.volumes.snapshots.drop_temporary(self.volume.claim_uid(), name)

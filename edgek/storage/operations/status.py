@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Any
+from typing import Any, NamedTuple
 
 from edgek.api.core import Node
 from edgek.api.kinds.node import NodeVolume
@@ -18,7 +18,12 @@ from edgek.cache.snapshot import Snapshot
 from edgek.explain.settled import UNSETTLED
 from edgek.storage.operations import lookup
 
-Pair = tuple[PersistentVolumeClaim | None, PersistentVolume | None]
+
+class Pair(NamedTuple):
+    """A claim and its volume. An unbound claim or volume lacks the other."""
+
+    claim: PersistentVolumeClaim | None
+    volume: PersistentVolume | None
 
 
 def report(
@@ -45,30 +50,41 @@ def report(
 
 
 def _selected(snapshot: Snapshot, only: ObjectKey | None, namespace: str) -> list[Pair]:
-    pairs: list[Pair] = [
-        (claim, volume)
+    """Return the claims and volumes to show: those of `only`, or else of the namespace."""
+    pairs = [
+        Pair(claim, volume)
         for claim in snapshot.list(PersistentVolumeClaim)
         for volume in claims.volumes_of(claim, snapshot) or (None,)
     ]
     bound = {volume.key for _, volume in pairs if volume is not None}
-    pairs += [(None, v) for v in snapshot.list(PersistentVolume) if v.key not in bound]
+    pairs += [Pair(None, v) for v in snapshot.list(PersistentVolume) if v.key not in bound]
     if only is None:
-        return [(c, v) for c, v in pairs if c is None or namespace in ("", c.key.namespace)]
+        return [p for p in pairs if p.claim is None or namespace in ("", p.claim.key.namespace)]
     find = lookup.volume if only.kind == PersistentVolume.KIND else lookup.claim
     find(snapshot, only)  # It raises NotFound.
-    return [pair for pair in pairs if only in (each.key for each in pair if each is not None)]
+    return [pair for pair in pairs if only in (obj.key for obj in pair if obj is not None)]
 
 
 def _item(
     claim: PersistentVolumeClaim | None, volume: PersistentVolume | None, snapshot: Snapshot
 ) -> dict[str, Any]:
+    """Describe a claim and its volume as one item of the status."""
     subject = claim or volume
     assert subject is not None
     node = volume.node() if volume else ""
     reports = lookup.reports(volume, snapshot) if volume else {}
-    seen = next(iter(reports.values()), NodeVolume(name=""))
-    source = volume and (volume.spec.host_path or volume.spec.local)
-    problem = seen.problem or ""
+    reported = next(iter(reports.values()), NodeVolume(name=""))
+    path = reported.path or ""
+    if volume and not path:
+        source = volume.spec.host_path or volume.spec.local
+        path = source.path if source else ""
+    requested_bytes = None
+    if claim:
+        requested_bytes = claim.requested_bytes()
+    elif volume:
+        requested_bytes = volume.capacity_bytes()
+    phase = subject.status.phase or "Pending"
+    problem = reported.problem or ""
     if node in snapshot.presence.away:
         problem = f"node {node} is unreachable"
     if claim and volume and len(claims.volumes_of(claim, snapshot)) > 1:
@@ -79,16 +95,16 @@ def _item(
         "namespace": claim.key.namespace if claim else "",
         "claim": claim.key.name if claim else "",
         "volume": volume.key.name if volume else "",
-        "phase": "Terminating" if deleted else subject.status.phase or "Pending",
+        "phase": "Terminating" if deleted else phase,
         "storageClass": (volume or subject).spec.storage_class_name or "",
         "node": node,
-        "path": seen.path or (source.path if source else ""),
-        "usedBytes": seen.used_bytes,
-        "requestedBytes": claim.requested_bytes() if claim else volume and volume.capacity_bytes(),
-        "atomicRename": seen.atomic_rename,
-        "locks": seen.locks,
-        "reflinks": seen.reflinks,
-        "sizeEnforced": seen.size_enforced,
+        "path": path,
+        "usedBytes": reported.used_bytes,
+        "requestedBytes": requested_bytes,
+        "atomicRename": reported.atomic_rename,
+        "locks": reported.locks,
+        "reflinks": reported.reflinks,
+        "sizeEnforced": reported.size_enforced,
         "shared": volume.is_shared() if volume else None,
         "problem": problem,
         "formerClaim": f"{former.namespace}/{former.name}" if former else "",
@@ -97,11 +113,14 @@ def _item(
 
 
 def _replicas(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[dict[str, Any]]:
-    found, now = [], time.time()
+    """Describe each replica of the claim: its node, the age of its copy, and its problem."""
+    items = []
+    now = time.time()
     for replica in snapshot.list(VolumeReplica, claim.key.namespace):
         if replica.spec.claim_name != claim.key.name:
             continue
-        copy, state = replica.status.copy, behaviours.settled(replica, snapshot, now)
+        copy = replica.status.copy
+        state = behaviours.settled(replica, snapshot, now)
         taken = times.to_epoch(copy.time) if copy else None
         item = {
             "name": replica.key.name,
@@ -110,5 +129,5 @@ def _replicas(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[dict[str
             "ageSeconds": None if taken is None else max(0, int(now - taken)),
             "problem": state.reason if state.state == UNSETTLED else "",
         }
-        found.append(item)
-    return found
+        items.append(item)
+    return items

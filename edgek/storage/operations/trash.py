@@ -51,11 +51,11 @@ async def listing(context: Context, others: Others) -> Document:
     """Return the entries, with the most recently deleted first, and the nodes that are silent."""
     late = f"no answer in {ANSWER_S:g} s"
     items, silent = await gather(context, partial(_own_items, context), others, late)
-    found: dict[tuple[str, str, str], Document] = {}
+    unique: dict[tuple[str, str, str], Document] = {}
     for item in items:  # Every node lists the entries of a shared directory.
         node = "" if item["shared"] else item["node"]
-        found.setdefault((node, item["directory"], item["name"]), item)
-    items = sorted(found.values(), key=lambda i: (-(i["secondsLeft"] or 0), i["name"]))
+        unique.setdefault((node, item["directory"], item["name"]), item)
+    items = sorted(unique.values(), key=lambda i: (-(i["secondsLeft"] or 0), i["name"]))
     snapshot = context.cache.snapshot
     return {"items": [{**i, **_standing(i, items, snapshot)} for i in items], "silent": silent}
 
@@ -63,11 +63,11 @@ async def listing(context: Context, others: Others) -> Document:
 def _standing(item: Document, items: Items, snapshot: Snapshot) -> Document:
     """Say what else is left of an entry's claim. An older node does not tell the claim's uid."""
     uid = item.get("claimUid", "")
-    claim, intact = retention.claim_with(uid, snapshot), retention.intact_of(uid, snapshot)
+    claim = retention.claim_with(uid, snapshot)
+    intact = retention.intact_of(uid, snapshot)
     stored = known_copies.of(claim, snapshot) if claim is not None else []
-    is_alone = not any(copy.is_usable() for copy in stored) and all(
-        other is item or other.get("claimUid") != uid for other in items
-    )
+    has_other_entry = any(other is not item and other.get("claimUid") == uid for other in items)
+    is_alone = not has_other_entry and not any(copy.is_usable() for copy in stored)
     return {
         "claimExists": claim is not None,
         "intactVolume": intact[0].metadata.name if intact else "",
@@ -77,7 +77,8 @@ def _standing(item: Document, items: Items, snapshot: Snapshot) -> Document:
 
 async def restore(context: Context, key: ObjectKey, name: str, directory: str = "") -> Document:
     """Make this node's entry of that name the volume of the claim."""
-    me, volumes = context.config.node_name, await node_volumes(context)
+    me = context.config.node_name
+    volumes = await node_volumes(context)
     entries = (e for e in await _entries(volumes) if e.name == name)
     entry = next((e for e in entries if directory in ("", str(e.directory))), None)
     if entry is None:
@@ -110,19 +111,25 @@ async def bind(
             ) from error
     kinds = (PersistentVolume, PersistentVolumeClaim)
     with trio.move_on_after(BIND_WAIT_S), context.cache.changes(kinds) as changes:
-        while not ((claim := lookup.claim_at(context, key)) and claim.status.phase == "Bound"):
+        while not _is_claim_bound(context, key):
             await changes.wait()
+
+
+def _is_claim_bound(context: Context, key: ObjectKey) -> bool:
+    claim = lookup.claim_at(context, key)
+    return claim is not None and claim.status.phase == "Bound"
 
 
 def spare_name(key: ObjectKey, epoch: int, snapshot: Snapshot) -> str:
     """Return an unused name for a claim with the data that a claim had in an epoch. Those of two
     epochs differ, so that a command which names one still works after the other."""
-    ends = ("-old" + f"-{number}" * (number > 1) for number in itertools.count(epoch))
+    ends = (f"-old-{number}" if number > 1 else "-old" for number in itertools.count(epoch))
     names = (key.name[: NAME_CHARS_MAX - len(end)].rstrip("-.") + end for end in ends)
     return next(name for name in names if snapshot.find(key._replace(name=name)) is None)
 
 
 async def _own_items(context: Context) -> Items:
+    """Describe this node's trash and orphans, as its part of `listing`."""
     if context.volumes is None:
         return []
     volumes = await context.volumes()
@@ -149,8 +156,12 @@ async def _own_items(context: Context) -> Items:
 
 
 async def _entries(volumes: NodeVolumes) -> list[Entry]:
-    """Orphans are listed first, so that one which moves into the trash meanwhile is not missed."""
-    orphans, trash = await volumes.orphans(), await volumes.trash()
+    """Return this node's trashed and orphaned directories.
+
+    Orphans are listed first, so that one which moves into the trash meanwhile is not missed.
+    """
+    orphans = await volumes.orphans()
+    trash = await volumes.trash()
     trashed = {(entry.directory, entry.name) for entry in trash}
     return [*trash, *(e for e in orphans if (e.directory, e.name) not in trashed)]
 
@@ -158,16 +169,17 @@ async def _entries(volumes: NodeVolumes) -> list[Entry]:
 async def admitted(
     context: Context, rights: Rights | None, key: ObjectKey, entry: Entry, volumes: NodeVolumes
 ) -> tuple[PersistentVolume, list[Write]]:
-    """Return the new volume, and the writes that store it and its claim."""
-    me, old = context.config.node_name, context.store.get(key)
+    """Admit a claim and a new volume for the entry. Return the volume and the writes of both."""
+    me = context.config.node_name
+    old = context.store.get(key)
     directory = str(entry.directory)
     classes = [n for n, c in volumes.classes().items() if volumes.class_directory(c) == directory]
     recorded = entry.volume.spec.storage_class_name if entry.volume else None
     class_name = recorded if recorded and not entry.folder else next(iter(classes), "")
     claim = _new_claim(key, entry, class_name) if old is None else _checked(context, old, entry)
-    name = claim["spec"].get("volumeName") or f"pvc-{uuid.uuid4()}-{me}"[:NAME_CHARS_MAX].rstrip(
-        "-."
-    )
+    name = claim["spec"].get("volumeName")
+    if not name:
+        name = f"pvc-{uuid.uuid4()}-{me}"[:NAME_CHARS_MAX].rstrip("-.")
     batch = admission(context, rights)
     claim = await batch.admit({**claim, "spec": {**claim["spec"], "volumeName": name}}, old)
     node = "" if volumes.directories().get(directory) else me
@@ -184,9 +196,11 @@ async def admitted(
 
 def _checked(context: Context, old: Document, entry: Entry) -> Document:
     """Return an existing claim. Raises Conflict unless it can take the entry."""
-    claim, snapshot = structure_lenient(old), context.cache.snapshot
+    claim = structure_lenient(old)
+    snapshot = context.cache.snapshot
     assert isinstance(claim, PersistentVolumeClaim)
-    name, named = claim.metadata.name, claim.spec.volume_name
+    name = claim.metadata.name
+    named = claim.spec.volume_name
     spare = spare_name(claim.key, max(1, entry.epoch), snapshot)
     beside = f"restore the old data beside it with --as {spare}"
     if claim.metadata.deletion_timestamp is not None:
@@ -203,6 +217,8 @@ def _checked(context: Context, old: Document, entry: Entry) -> Document:
 
 
 def _new_claim(key: ObjectKey, entry: Entry, class_name: str) -> Document:
+    """Return the manifest of a claim for the entry, modelled on its recorded claim if it has
+    one."""
     gibibytes = (entry.used_bytes or 0) // 2**30 + 1
     spec: dict[str, Any] = {
         "accessModes": ["ReadWriteOnce"],
@@ -225,8 +241,12 @@ def _new_claim(key: ObjectKey, entry: Entry, class_name: str) -> Document:
 def _new_volume(
     name: str, claim: Document, entry: Entry, class_name: str, node: str, epoch: int
 ) -> Document:
-    """`node` is "" for a shared directory. A directory without a record is retained."""
-    former, wanted = entry.volume, structure_lenient(claim)
+    """Return the manifest of a volume for the entry, reserved for the claim.
+
+    `node` is "" for a shared directory. A directory without a record is retained.
+    """
+    former = entry.volume
+    wanted = structure_lenient(claim)
     assert isinstance(wanted, PersistentVolumeClaim)
     marks = former.metadata.annotations if former else {}
     size = wanted.spec.resources.requests["storage"]

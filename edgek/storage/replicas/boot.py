@@ -32,33 +32,34 @@ POLL_S = 0.2  # Nothing signals that a peer's writes have been read completely.
 class BootGate:
     def __init__(self, context: Context, changed: Callable[[], None], *, at_start: bool) -> None:
         self._context, self._changed = context, changed
-        every = context.snapshot.list(VolumeReplica) if at_start else ()
+        existing = context.snapshot.list(VolumeReplica) if at_start else ()
         # For each claim that waits, the peers that have been heard.
-        self.waiting = {k: set[str]() for k in map(replicas.claim_key, every) if self._holders(k)}
+        self.waiting = {
+            k: set[str]() for k in map(replicas.claim_key, existing) if self._holders(k)
+        }
         self.stopped: dict[ObjectKey, str] = {}  # why a claim's containers must not run
         self._closed = trio.Event()
 
-    def obstacle(self, pod: Pod, found: Obstacle) -> Obstacle:
-        """Add to `found` what keeps the pod from running."""
+    def obstacle(self, pod: Pod, obstacle: Obstacle) -> Obstacle:
+        """Return `obstacle`, extended by any claim of the pod that is stopped or waits for
+        peers."""
         for name in pod.claim_names():
             key = ObjectKey(PersistentVolumeClaim.KIND, pod.key.namespace, name)
             if reason := self.stopped.get(key):
-                return evolve(found, message=reason, stop=reason)
+                return evolve(obstacle, message=reason, stop=reason)
             if key in self.waiting:
-                found = evolve(
-                    found,
-                    unheard=(
-                        f"the replica of the claim {name} may have been promoted while this node "
-                        "was not using it; waiting to hear from "
-                        f"{', '.join(sorted(self._holders(key)))} "
-                        f"or a majority. If it was not, run `edgek volume resume "
-                        f"{key.namespace}/{name}` on this node"
-                    ),
+                holders = ", ".join(sorted(self._holders(key)))
+                unheard = (
+                    f"the replica of the claim {name} may have been promoted while this node "
+                    f"was not using it; waiting to hear from {holders} "
+                    "or a majority. If it was not, run `edgek volume resume "
+                    f"{key.namespace}/{name}` on this node"
                 )
+                obstacle = evolve(obstacle, unheard=unheard)
             elif self._has_stop(key):
                 unheard = f"this node has yet to record that it uses the claim {name} again"
-                found = evolve(found, unheard=unheard)
-        return found
+                obstacle = evolve(obstacle, unheard=unheard)
+        return obstacle
 
     def stop(self, claim: ObjectKey, reason: str) -> None:
         """Stop the claim's containers and passes. An empty reason ends that."""
@@ -68,23 +69,28 @@ class BootGate:
         self._changed()
 
     def close(self, claim: ObjectKey) -> None:
+        """Keep the claim's pods from starting until enough peers have been heard anew."""
         self.waiting[claim] = set()
         self._closed.set()
 
     def open(self, claim: ObjectKey) -> None:
+        """Let the claim's pods start."""
         self.waiting.pop(claim, None)
         log.info("replicas.heard claim=%s/%s", claim.namespace, claim.name)
         self._changed()
 
     async def run(self) -> None:
+        """Listen for peers whenever a claim waits, until cancelled."""
         while True:
             await self._listen()
             self._closed = trio.Event()
             await self._closed.wait()
 
     async def _listen(self) -> None:
+        """Open the gate for each claim once enough peers are heard. Return when no claim waits."""
         context = self._context
-        snapshot, me = context.snapshot, context.config.node_name
+        snapshot = context.snapshot
+        me = context.config.node_name
         with context.cache.changes((Node, VolumeReplica, PersistentVolume)) as changes:
             while self.waiting:
                 for key, heard in sorted(self.waiting.items()):
@@ -105,14 +111,17 @@ class BootGate:
 
     def _volume(self, key: ObjectKey) -> PersistentVolume | None:
         """Return the claim's volume on this node."""
-        snapshot, me = self._context.snapshot, self._context.config.node_name
+        snapshot = self._context.snapshot
+        me = self._context.config.node_name
         claim = snapshot.get(PersistentVolumeClaim, key.namespace, key.name)
-        found = claims.volumes_of(claim, snapshot) if claim is not None else ()
-        return next((volume for volume in found if volume.node() == me), None)
+        volumes = claims.volumes_of(claim, snapshot) if claim is not None else ()
+        return next((volume for volume in volumes if volume.node() == me), None)
 
     def _has_stop(self, claim: ObjectKey) -> bool:
+        """Return whether the claim's volume records that this node has stopped using it."""
         volume = self._volume(claim)
         return volume is not None and stops.of(volume) is not None
 
     def _holders(self, claim: ObjectKey) -> frozenset[str]:
+        """Return the other nodes that may have a replica of the claim."""
         return replicas.holders(claim, self._context.snapshot, self._context.config.node_name)

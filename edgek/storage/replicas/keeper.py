@@ -58,36 +58,45 @@ class Keeper:
             await self._report(replica)
 
     async def list(self) -> None:
-        found = await self._volumes.copies.list()
-        self.copies = {c.name: c for c in found if c.name.startswith(replicas.PREFIX)}
+        """Read the replicas' copies on this node's disks into `copies`."""
+        copies = await self._volumes.copies.list()
+        self.copies = {c.name: c for c in copies if c.name.startswith(replicas.PREFIX)}
 
     def source_of(self, name: str) -> PersistentVolume | None:
         """Return the volume of a copy's claim as this node last saw it."""
         return records.volume_in(self._records.get(name))
 
     def _inputs(self) -> object:
-        """Return what changes when a copy here may have. Listing wakes the disks."""
-        snapshot, me = self._context.snapshot, self._context.config.node_name
-        found = []
+        """Return a value that changes whenever a copy on this node may have changed. The copies are
+        listed only then, because listing wakes the disks."""
+        snapshot = self._context.snapshot
+        me = self._context.config.node_name
+        states = []
         for replica in snapshot.list(VolumeReplica):
             if replicas.copy_name(replica, self._context.snapshot) in self._records:
                 volume = replicas.volume_of(replica, snapshot)
                 lost = volume is not None and replicas.is_lost(volume.node(), snapshot)
-                found.append((replica.status, volume and volume.metadata.annotations, lost))
+                marks = volume.metadata.annotations if volume else None
+                states.append((replica.status, marks, lost))
         node = snapshot.get(Node, "", me)
-        disks = [(s.path, s.problem) for s in node.status.storage] if node and found else []
-        return found, disks, sorted(self._records)
+        disks = [(s.path, s.problem) for s in node.status.storage] if node and states else []
+        return states, disks, sorted(self._records)
 
     def _remember(self) -> None:
-        snapshot, me = self._context.snapshot, self._context.config.node_name
+        """Note the volume and the claim of each copy that is or will be on this node."""
+        snapshot = self._context.snapshot
+        me = self._context.config.node_name
         for replica in snapshot.list(VolumeReplica):
-            name, status = replicas.copy_name(replica, self._context.snapshot), replica.status
+            name = replicas.copy_name(replica, self._context.snapshot)
+            status = replica.status
             volume = replicas.volume_of(replica, snapshot)
-            here = me in (status.node, status.copy and status.copy.node) or name in self.copies
+            copy_node = status.copy.node if status.copy else None
+            here = me in (status.node, copy_node) or name in self.copies
             if here and volume is not None:
                 self._records[name] = records.record(volume, replicas.claim_of(replica, snapshot))
 
     async def _save(self) -> None:
+        """Write the state file if the records have changed, or remove it if there are none."""
         if self._records == self._saved:
             return
         wanted = dict(self._records)
@@ -99,12 +108,16 @@ class Keeper:
         self._saved = wanted
 
     async def _report(self, replica: VolumeReplica) -> None:
-        context, shown = self._context, replica.status.copy
-        name, me = replicas.copy_name(replica, context.snapshot), context.config.node_name
+        """Correct the replica's status if this node has a newer copy, or has lost the one shown."""
+        context = self._context
+        shown = replica.status.copy
+        name = replicas.copy_name(replica, context.snapshot)
+        me = context.config.node_name
         if self._listed_for != self._inputs():
             return  # A pass may have arrived since the listing, and the next step follows at once.
         if name in self.copies:
-            if replicas.is_newer(mine := described(self.copies[name]), shown):
+            mine = described(self.copies[name])
+            if replicas.is_newer(mine, shown):
                 await report(context, replica, if_unchanged=True, copy=mine)
         elif name in self._records and shown and shown.node == me:
             volume = replicas.volume_of(replica, context.snapshot)
@@ -115,11 +128,16 @@ class Keeper:
             await report(context, replica, if_unchanged=True, copy=None, node=node)
 
     async def _lacks_disk(self, replica: VolumeReplica, name: str) -> bool:
-        """The node's report can be a minute old, so a disk that it calls sound is looked at."""
-        context, volume = self._context, self.source_of(name)
+        """Return whether the disk for the replica's copy is unusable.
+
+        The node's report can be a minute old, so a disk that it calls sound is looked at.
+        """
+        context = self._context
+        volume = self.source_of(name)
         if replicas.disk_problem(replica, context.config.node_name, context.snapshot):
             return True
-        of_class = self._volumes.classes().get((volume and volume.spec.storage_class_name) or "")
+        class_name = volume.spec.storage_class_name if volume else None
+        of_class = self._volumes.classes().get(class_name or "")
         try:
             if of_class is not None:
                 directory = self._volumes.class_directory(of_class)
@@ -129,29 +147,33 @@ class Keeper:
         return False
 
     async def _free(self, name: str) -> None:
-        snapshot, copy, stored = (
-            self._context.snapshot,
-            self.copies.get(name),
-            self._records.get(name),
-        )
-        volume = records.volume_in(stored)
+        """Discard the named copy and its record if the copy is no longer to be kept."""
+        copy = self.copies.get(name)
         if copy is None:
-            claim_uid = volume.claim_uid() if volume is not None else ""
-            me = self._context.config.node_name
-            node = snapshot.get(Node, "", me)
-            if node is None or any(each.problem for each in node.status.storage):
-                return  # The copy may be on a disk that is missing.
-            if replicas.is_unexpected(name, claim_uid, me, snapshot):
-                await self.list()
-                if name in self.copies:
-                    await self._free(name)
-                else:
-                    await self._volumes.copies.discard(name, stored)  # an unfinished pass
-                    self._records.pop(name, None)
+            await self._free_unlisted(name)
             return
-        if retention.fate(name, copy.claim_uid, described(copy), snapshot) is retention.Fate.KEEP:
+        fate = retention.fate(name, copy.claim_uid, described(copy), self._context.snapshot)
+        if fate is retention.Fate.KEEP:
             return
-        await self._volumes.copies.discard(name, stored)
+        await self._volumes.copies.discard(name, self._records.get(name))
         log.info("replicas.freed copy=%s", name)
         self.copies.pop(name, None)
         self._records.pop(name, None)
+
+    async def _free_unlisted(self, name: str) -> None:
+        """Discard what is left of a copy that the last listing lacked, unless it is expected."""
+        snapshot = self._context.snapshot
+        me = self._context.config.node_name
+        stored = self._records.get(name)
+        volume = records.volume_in(stored)
+        claim_uid = volume.claim_uid() if volume is not None else ""
+        node = snapshot.get(Node, "", me)
+        if node is None or any(disk.problem for disk in node.status.storage):
+            return  # The copy may be on a disk that is missing.
+        if replicas.is_unexpected(name, claim_uid, me, snapshot):
+            await self.list()
+            if name in self.copies:
+                await self._free(name)
+            else:
+                await self._volumes.copies.discard(name, stored)  # an unfinished pass
+                self._records.pop(name, None)

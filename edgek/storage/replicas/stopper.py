@@ -10,6 +10,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import suppress
 from math import inf
+from typing import NamedTuple
 
 import trio
 
@@ -37,21 +38,40 @@ TELL_S = 3.0  # at the end of a shutdown, for the other members to acknowledge
 COMMITS_MAX = 5  # when a volume changes between reading and writing it
 
 
+class _Check(NamedTuple):
+    """When a volume was last checked, and the reasons to watch it at that time."""
+
+    at: float
+    reasons: object
+
+
+class _Problem(NamedTuple):
+    """Why a volume is unusable, whether its data is gone, and since when."""
+
+    message: str
+    is_gone: bool
+    since: float
+
+
 class Stopper:
     def __init__(
         self, context: Context, volumes: NodeVolumes, boot: BootGate, sender: Sender
     ) -> None:
-        self._context, self._volumes, self._boot, self._sender = context, volumes, boot, sender
+        self._context = context
+        self._volumes = volumes
+        self._boot = boot
+        self._sender = sender
         self._me = context.config.node_name
         # These are by the volume's name, and the times are monotonic.
-        self._checked: dict[str, tuple[float, object]] = {}  # when, and for what reason
-        self._problems: dict[str, tuple[str, bool, float]] = {}  # what, whether it is gone, since
+        self._checked: dict[str, _Check] = {}
+        self._problems: dict[str, _Problem] = {}
         self._stopped_by: dict[str, float] = {}
         self._closing = False
 
     async def step(self) -> float:
         """Check the volumes that are due, and stop or resume their use. Return when to repeat."""
-        again, own = inf, list(self._own())
+        again = inf
+        own = list(self._own())
         for claim, volume in own:
             if self._closing:
                 return inf
@@ -80,21 +100,25 @@ class Stopper:
                         nursery.start_soon(self._finish, claim.key, volume, deadline)
 
     def _own(self) -> Iterator[tuple[PersistentVolumeClaim, PersistentVolume]]:
+        """Yield the claim and the volume of each replicated or stopped volume on this node."""
         snapshot = self._context.snapshot
         for volume in snapshot.indexed(PersistentVolume, "node", self._me):
-            claim, marks = claims.claim_of(volume, snapshot), volume.metadata.annotations
+            claim = claims.claim_of(volume, snapshot)
+            marks = volume.metadata.annotations
             if claim is None or not (directory_of(volume) or volume.is_folder()):
                 continue
             has_data = volume.has_data() and pv.FROM_COPY not in marks
-            if pv.STOPPED in marks or (
-                has_data and replicas.holders(claim.key, snapshot, self._me)
-            ):
+            is_replicated = has_data and bool(replicas.holders(claim.key, snapshot, self._me))
+            if pv.STOPPED in marks or is_replicated:
                 yield claim, volume
 
     # --- a dead disk ---------------------------------------------------------------------------
 
     async def _look_at(self, claim: PersistentVolumeClaim, volume: PersistentVolume) -> float:
-        name, snapshot, stop = volume.key.name, self._context.snapshot, stops.of(volume)
+        """Stop or resume the use of one volume, as its disk requires. Return when to look again."""
+        name = volume.key.name
+        snapshot = self._context.snapshot
+        stop = stops.of(volume)
         if stop is not None and not stop.problem:  # This node has booted.
             await self._resume(claim.key, volume)
             return trio.current_time()
@@ -104,67 +128,81 @@ class Stopper:
         if name not in self._problems:
             await self._resume(claim.key, volume)
             return check_at
-        (problem, is_gone, since), now = self._problems[name], trio.current_time()
+        problem, is_gone, since = self._problems[name]
+        now = trio.current_time()
         if name not in self._stopped_by:
             left_s = stops.give_up_in_s(claim, volume, snapshot, is_gone=is_gone, for_s=now - since)
             if left_s != 0 and stop is None:
                 return check_at if left_s is None else min(check_at, now + left_s)
-            if self._checked[name][0] < now - 1:  # The disk may have come up since the check.
+            if self._checked[name].at < now - 1:  # The disk may have come up since the check.
                 del self._checked[name]
                 return now
-            log.warning("replicas.volume_unusable volume=%s problem=%s", name, problem)
-            grace_s = max(map(pod_grace_s, promotion.pods_on(self._me, claim, snapshot)), default=0)
-            self._stopped_by[name] = now + grace_s + KILLED_S
-            if self._context.pods.is_using(claim.key):
-                self._volumes.stopped_untold.add(name)
-            self._boot.stop(
-                claim.key, f"the volume of the claim {claim.key.name} is unusable: {problem}"
-            )
+            self._stop_pods(claim, name, problem, now)
         if self._context.pods.is_using(claim.key) and now < self._stopped_by[name]:
             return now + POLL_S
-        await self._tell(volume, Stop(problem=problem))
+        await self._record_stop(volume, Stop(problem=problem))
         self._volumes.stopped_untold.discard(name)
         return check_at
 
+    def _stop_pods(self, claim: PersistentVolumeClaim, name: str, problem: str, now: float) -> None:
+        """Begin to stop the pods of the unusable volume `name`, and note when they must be gone."""
+        log.warning("replicas.volume_unusable volume=%s problem=%s", name, problem)
+        pods = promotion.pods_on(self._me, claim, self._context.snapshot)
+        grace_s = max(map(pod_grace_s, pods), default=0)
+        self._stopped_by[name] = now + grace_s + KILLED_S
+        if self._context.pods.is_using(claim.key):
+            self._volumes.stopped_untold.add(name)
+        reason = f"the volume of the claim {claim.key.name} is unusable: {problem}"
+        self._boot.stop(claim.key, reason)
+
     async def _check_if_due(self, claim: PersistentVolumeClaim, volume: PersistentVolume) -> float:
-        """Return when the next check is due."""
-        name, marks = volume.key.name, volume.metadata.annotations
-        every = replicas.replicas_of(claim.key, self._context.snapshot)
+        """Inspect the volume if that is due, and note its problem. Return when to check next."""
+        name = volume.key.name
+        marks = volume.metadata.annotations
+        claim_replicas = replicas.replicas_of(claim.key, self._context.snapshot)
         reasons = pv.STOP_ASKED in marks, pv.STOPPED in marks, self._has_report(volume)
-        is_watched = any((*reasons, name in self._problems, *(r.spec.auto_promote for r in every)))
-        at, before = self._checked.get(name, (-inf, None))
+        auto_promotes = any(replica.spec.auto_promote for replica in claim_replicas)
+        is_watched = any(reasons) or name in self._problems or auto_promotes
+        at, before = self._checked.get(name, _Check(-inf, None))
         if is_watched and (reasons != before or trio.current_time() >= at + CHECK_S):
             problem, is_gone = await self._inspect(volume)
-            at, known = trio.current_time(), self._problems.pop(name, None)
+            at = trio.current_time()
+            known = self._problems.pop(name, None)
             if problem:
-                self._problems[name] = problem, is_gone, known[2] if known else at
+                self._problems[name] = _Problem(problem, is_gone, known.since if known else at)
             if bool(problem) != bool(known):
                 self._volumes.recheck()
-        self._checked[name] = at, reasons
+        self._checked[name] = _Check(at, reasons)
         return at + CHECK_S if is_watched else inf
 
     def _has_report(self, volume: PersistentVolume) -> bool:
+        """Return whether the monitor reports a problem of the volume."""
         reports = self._context.health.volumes
-        return any(each.name == volume.key.name and each.problem for each in reports)
+        return any(report.name == volume.key.name and report.problem for report in reports)
 
     async def _inspect(self, volume: PersistentVolume) -> tuple[str, bool]:
-        """Return the problem, and whether the data is gone. A full disk can still be moved from."""
-        directory, name = directory_of(volume), volume.key.name
+        """Return what makes the volume unusable, or "", and whether its data is gone. A full disk
+        does not count, because a volume can still be moved from it."""
+        directory = directory_of(volume)
+        name = volume.key.name
         try:
             if volume.is_folder():
-                found = await self._volumes.inspect_static(volume, volume.path())
+                inspection = await self._volumes.inspect_static(volume, volume.path())
             else:
-                found = await self._volumes.inspect_directory(directory, False)
+                inspection = await self._volumes.inspect_directory(directory, False)
         except Unavailable as error:
             return error.message, False
-        if directory and name not in found.names:
-            return checks.missing_volume(f"{directory}/{name}"), found.marked
-        return checks.writing(found) if found.read_only and is_writable(volume) else "", False
+        if directory and name not in inspection.names:
+            return checks.missing_volume(f"{directory}/{name}"), inspection.marked
+        if inspection.read_only and is_writable(volume):
+            return checks.writing(inspection), False
+        return "", False
 
     async def _resume(self, claim: ObjectKey, volume: PersistentVolume) -> None:
+        """End the volume's stop, if it has one. Its pods start once enough peers are heard."""
         if stops.of(self._latest(volume)) is not None:
             self._boot.close(claim)
-        await self._tell(volume, None)
+        await self._record_stop(volume, None)
         self._volumes.stopped_untold.discard(volume.key.name)
         if self._stopped_by.pop(volume.key.name, None) is not None:
             self._boot.stop(claim, "")
@@ -172,17 +210,19 @@ class Stopper:
     # --- a shutdown ----------------------------------------------------------------------------
 
     async def _finish(self, claim: ObjectKey, volume: PersistentVolume, deadline: float) -> None:
-        snapshot, final = self._context.snapshot, dict[str, int]()
+        """Stop using a volume for a shutdown, make its last passes, and announce those copies."""
+        snapshot = self._context.snapshot
+        final = dict[str, int]()
         self._boot.stop(claim, "the host is shutting down")
         try:
-            await self._tell(volume, Stop())
+            await self._record_stop(volume, Stop())
             with trio.move_on_at(deadline):
                 await self._volumes.wait_stopped(volume)
                 for replica in replicas.replicas_of(claim, snapshot):
                     copy = await self._sender.last_pass(replica)
                     if copy is not None and copy.atomic:
                         final[copy.name] = int(copy.taken_at)
-            await self._tell(volume, Stop(final=final))
+            await self._record_stop(volume, Stop(final=final))
         except EdgekError as error:
             log.warning("replicas.stop_failed volume=%s error=%s", volume.key.name, error)
             return
@@ -194,9 +234,11 @@ class Stopper:
     # --- the store -----------------------------------------------------------------------------
 
     def _latest(self, volume: PersistentVolume) -> PersistentVolume:
+        """Return the volume's current version, or the given one if the volume is gone."""
         return self._context.snapshot.get(PersistentVolume, "", volume.key.name) or volume
 
-    async def _tell(self, volume: PersistentVolume, stop: Stop | None) -> None:
+    async def _record_stop(self, volume: PersistentVolume, stop: Stop | None) -> None:
+        """Record the stop on the volume for the other members. None removes the record."""
         context = self._context
         for _ in range(COMMITS_MAX):
             latest = self._latest(volume)

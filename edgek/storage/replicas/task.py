@@ -50,6 +50,7 @@ class Replicas:
         self.boot = BootGate(context, self._gate_changed, at_start=at_start)
 
     async def run(self) -> None:
+        """Send, keep and promote copies and watch the replicated volumes, until cancelled."""
         context = self._context
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.boot.run)
@@ -64,6 +65,7 @@ class Replicas:
                 context.leases.listen(self._leases_changed)
 
             async def send() -> float:
+                """Start the passes that are due, and return when to look again."""
                 await context.cache.wait_current()
                 return sender.step(nursery)
 
@@ -82,9 +84,12 @@ class Replicas:
         await self._ask_to_stop(replica)
         async with self._lock:
             await self._keeper.list()
-            found = self._keeper.copies.get(replicas.copy_name(replica, self._context.snapshot))
-            if found is None:
-                me, name = self._context.config.node_name, replica.spec.claim_name
+            local_copy = self._keeper.copies.get(
+                replicas.copy_name(replica, self._context.snapshot)
+            )
+            if local_copy is None:
+                me = self._context.config.node_name
+                name = replica.spec.claim_name
                 claim = replicas.claim_of(replica, self._context.snapshot)
                 advice = known_copies.advice(claim, self._context.snapshot) if claim else ""
                 message = f"node {me} has no complete copy of the claim {name}"
@@ -92,21 +97,26 @@ class Replicas:
                     message = f"node {me} cannot read its copy of the claim {name}: {problem}"
                 raise Conflict(message, hint=advice)
             await self._require_room(replica)
-            return await self._promote(replica, described(found), self._lease_s(), force=force)
+            return await self._promote(replica, described(local_copy), self._lease_s(), force=force)
 
     async def _require_room(self, replica: VolumeReplica) -> None:
         """Raise Unavailable if the copy must go to another disk, and does not fit there."""
-        snapshot, me = self._context.snapshot, self._context.config.node_name
-        name, claim = replicas.copy_name(replica, snapshot), replicas.claim_of(replica, snapshot)
+        snapshot = self._context.snapshot
+        me = self._context.config.node_name
+        name = replicas.copy_name(replica, snapshot)
+        claim = replicas.claim_of(replica, snapshot)
         bound = claims.volumes_of(claim, snapshot) if claim is not None else ()
-        if model := next(iter(bound), None) or self._keeper.source_of(name):
+        model = bound[0] if bound else self._keeper.source_of(name)
+        if model:
             new = switch.successor(model, me, snapshot, from_copy=name)
             await self._volumes.copies.require_room(name, new)
 
     async def _ask_to_stop(self, replica: VolumeReplica) -> None:
-        """Have a reachable node check its volume. Raises Conflict if it can still use that."""
+        """Ask the volume's node, if it is reachable, to check the volume and give it up. Raises
+        Conflict if that node can still use the volume."""
         context, snapshot = self._context, self._context.snapshot
-        claim, volume = replicas.claim_of(replica, snapshot), replicas.volume_of(replica, snapshot)
+        claim = replicas.claim_of(replica, snapshot)
+        volume = replicas.volume_of(replica, snapshot)
         if claim is None or volume is None or replicas.is_lost(volume.node(), snapshot):
             return
         if promotion.is_given_up(volume, snapshot):
@@ -115,37 +125,45 @@ class Replicas:
             await context.store.commit(writes)
             await context.cache.wait_revision(context.store.revision())
         with trio.move_on_after(STOP_WAIT_S), context.cache.changes(KINDS) as changes:
-            while (now := replicas.volume_of(replica, snapshot)) and now.key == volume.key:
-                if promotion.is_given_up(now, snapshot) or replicas.is_lost(now.node(), snapshot):
+            while True:
+                latest = replicas.volume_of(replica, snapshot)
+                if latest is None or latest.key != volume.key:
+                    break
+                node = latest.node()
+                if promotion.is_given_up(latest, snapshot) or replicas.is_lost(node, snapshot):
                     return
-                if STOP_ASKED not in now.metadata.annotations:
-                    raise promotion.usable(claim, now.node(), context.config.node_name)
+                if STOP_ASKED not in latest.metadata.annotations:
+                    raise promotion.usable(claim, node, context.config.node_name)
                 await changes.wait()
             raise Conflict(f"the claim {claim.key.name} has been given another volume meanwhile")
 
     async def _promote(
         self, replica: VolumeReplica, copy: ReplicaCopy, lease_s: float | None, *, force: bool
     ) -> dict[str, Any]:
-        context, snapshot, now = self._context, self._context.snapshot, time.time()
+        """Commit the claim's switch to the copy, and describe the outcome. Raises Conflict if there
+        is a risk and no `force`."""
+        context = self._context
+        snapshot = self._context.snapshot
+        now = time.time()
         former = self._keeper.source_of(replicas.copy_name(replica, snapshot))
         risk, writes = promotion.plan(replica, copy, snapshot, now, lease_s, former)
-        claim, final = (
-            replicas.claim_of(replica, snapshot),
-            promotion.is_final(replica, copy, snapshot),
-        )
+        claim = replicas.claim_of(replica, snapshot)
+        final = promotion.is_final(replica, copy, snapshot)
         assert claim is not None
         replaced = claims.volumes_of(claim, snapshot)
-        old, nodes = next(iter(replaced), former), {volume.node() for volume in replaced}
+        old = next(iter(replaced), former)
+        nodes = {volume.node() for volume in replaced}
         assert old is not None
-        age_s, taken = replicas.age_s(copy, now), times.epoch_to_wire(times.to_epoch(copy.time))
+        age_s = replicas.age_s(copy, now)
+        taken = times.epoch_to_wire(times.to_epoch(copy.time))
         known = age_s >= -promotion.CLOCK_SLACK_S
         age = f"{human(max(0.0, age_s))} old" if known else "of unknown age, as the clocks differ"
-        data = f"the copy on node {copy.node} is {age} (taken at {taken})"
+        about_copy = f"the copy on node {copy.node} is {age} (taken at {taken})"
         if risk and not force:
             away = " and ".join(sorted(nodes.intersection(snapshot.presence.away)))
             first = f"make sure that {away} is switched off, then" if away else "try again, or"
             hint = f"{first} repeat this with --force; {known_copies.advice(claim, snapshot)}"
-            raise Conflict(f"{data}, and it was not promoted: {risk}", hint=hint)
+            raise Conflict(f"{about_copy}, and it was not promoted: {risk}", hint=hint)
         kept = [v for v in replaced if not promotion.is_given_up(v, snapshot)]
         later = [] if final else [f"pv/{v.key.name} on node {v.node()}" for v in kept]
         removed = "" if final else promotion.removal_warning(replaced, snapshot)
@@ -153,17 +171,17 @@ class Replicas:
         self._release(replica.metadata.uid or "")
         log.warning("replicas.promoted replica=%s from=%s taken=%s", replica.key, old.node(), taken)
         type_ = "Normal" if final else "Warning"
-        context.emit(replica, type_, "Promoted", f"Replaced node {old.node()}: {data}")
+        context.emit(replica, type_, "Promoted", f"Replaced node {old.node()}: {about_copy}")
         await context.cache.wait_revision(context.store.revision())
-        if unsafe := await self._await_acknowledgements(replica, nodes):
-            context.emit(
-                replica, "Warning", "PromotedOnMinority", unsafe.replace("only", "Only", 1)
-            )
+        unsafe = await self._await_acknowledgements(replica, nodes)
+        if unsafe:
+            sentence = unsafe.replace("only", "Only", 1)
+            context.emit(replica, "Warning", "PromotedOnMinority", sentence)
         return {
             "node": copy.node,
             "time": taken,
             "ageSeconds": round(age_s),
-            "message": data,
+            "message": about_copy,
             "risk": "; ".join(filter(None, (risk, removed, unsafe))),
             "oldNode": old.node(),
             "oldVolume": old.metadata.name,
@@ -172,8 +190,12 @@ class Replicas:
         }
 
     async def _await_acknowledgements(self, replica: VolumeReplica, old_nodes: set[str]) -> str:
-        """Return why the promotion is not safe against the old nodes' boot, or ""."""
-        snapshot, me = self._context.snapshot, self._context.config.node_name
+        """Wait briefly for the members to acknowledge a promotion.
+
+        Return why the promotion is not safe against the old nodes' boot, or "".
+        """
+        snapshot = self._context.snapshot
+        me = self._context.config.node_name
         deadline = trio.current_time() + ACKNOWLEDGE_WAIT_S
         while True:
             volume = replicas.volume_of(replica, snapshot)
@@ -185,6 +207,7 @@ class Replicas:
             await trio.sleep(POLL_S)
 
     async def _keep(self) -> float:
+        """Look after this node's copies, and promote those that are due. Return when to repeat."""
         await self._context.cache.wait_current()
         try:
             async with self._lock:
@@ -198,24 +221,25 @@ class Replicas:
 
     async def _promote_due(self) -> float:
         """Make the automatic promotions that are due. Return the seconds until the next one."""
-        snapshot, again_s = self._context.snapshot, inf
+        snapshot = self._context.snapshot
+        again_s = inf
         unwanted = set(self._seized)
         for replica in snapshot.list(VolumeReplica):
             if snapshot.presence.behind:
                 return 0.0
-            found = self._keeper.copies.get(replicas.copy_name(replica, snapshot))
-            claim, volume = (
-                replicas.claim_of(replica, snapshot),
-                replicas.volume_of(replica, snapshot),
-            )
-            if not (replica.spec.auto_promote and found and claim and volume):
+            local_copy = self._keeper.copies.get(replicas.copy_name(replica, snapshot))
+            claim = replicas.claim_of(replica, snapshot)
+            volume = replicas.volume_of(replica, snapshot)
+            if not (replica.spec.auto_promote and local_copy and claim and volume):
                 continue
-            copy, uid = described(found), replica.metadata.uid or ""
+            copy = described(local_copy)
+            uid = replica.metadata.uid or ""
             lease_s = self._lease_s() if volume.node() in snapshot.presence.away else None
             due = promotion.automatic_in_s(replica, copy, snapshot, time.time(), lease_s)
             if isinstance(due, str):
                 continue
-            if due and lease_s and (leases := self._context.leases) is not None:
+            leases = self._context.leases
+            if due and lease_s and leases is not None:
                 # The leases usually end sooner than they could. Holding them proves that they have.
                 sooner = promotion.automatic_in_s(replica, copy, snapshot, time.time(), 0.0)
                 if sooner == 0:
@@ -223,7 +247,9 @@ class Replicas:
                     unwanted.discard(uid)
                     pods = promotion.pods_on(volume.node(), claim, snapshot)
                     sooner = leases.seize(uid, {identity(pod) for pod in pods})
-                due, lease_s = due if isinstance(sooner, str) else min(due, sooner), 0.0
+                if not isinstance(sooner, str):
+                    due = min(due, sooner)
+                lease_s = 0.0
             if due == 0:
                 try:
                     await self._require_room(replica)
@@ -240,11 +266,13 @@ class Replicas:
         return again_s
 
     def _release(self, uid: str) -> None:
+        """Give back the leases that were seized to promote the replica with this uid."""
         if uid in self._seized and self._context.leases is not None:
             self._seized.remove(uid)
             self._context.leases.seize(uid, ())
 
     def _lease_s(self) -> float | None:
+        """Return how long an unreachable node's leases may last, or None if fencing cannot tell."""
         leases, snapshot = self._context.leases, self._context.snapshot
         fencing = any(p.spec.on_partition == "witness" for p in snapshot.list(WorkloadPolicy))
         return leases.outlook() if leases is not None and fencing else None
@@ -259,17 +287,21 @@ class Replicas:
             self._woken.discard(woken)
 
     def _wake(self) -> None:
+        """Make every repeated step run again now."""
         for event in self._woken:
             event.set()
 
     def _observe(self, obj: Object, _: Object | None) -> None:
+        """Wake the steps if a changed object concerns replicas."""
         if isinstance(obj, KINDS):
             self._wake()
 
     def _leases_changed(self) -> None:
+        """Wake the steps if a node is away, because a promotion may wait for its leases."""
         if self._context.snapshot.presence.away:
             self._wake()
 
     def _gate_changed(self) -> None:
+        """Wake the pods and the steps after the boot gate has stopped or released a claim."""
         self._context.pods.wake()
         self._wake()

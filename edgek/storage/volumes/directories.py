@@ -36,14 +36,17 @@ _BUSY = {pv.HOLD, pv.DISCARD, pv.STOPPED, pv.INTO_FOLDER}
 
 
 class Directories:
-    """Methods raise Unavailable with the problem and its remedy if a volume cannot be used."""
+    """The directories of the volumes that this node can reach.
+
+    Methods raise Unavailable with the problem and its remedy if a volume cannot be used.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self.disks = Disks(context.root, context.shares)
         self.state = VolumeState(context.config.state_dir / VOLUMES_FILE)
         self.bin = Trash(context, self.disks, self.state)
-        self.user = _user_name()
+        self.user = _agent_user_name()
         self.problems: dict[str, str] = {}  # by volume name, as of the last check
         self.touched: set[str] = set()  # volumes that may have changed since they were measured
         self.shrunk: set[str] = set()  # volumes that are measured at the next check
@@ -82,7 +85,8 @@ class Directories:
     def writing(self, volume: PersistentVolume) -> Iterator[None]:
         """Wrap a command that changes the volume's files. A hold cancels it and raises Conflict,
         because its later writes would stay behind in the old directory."""
-        name, scope = volume.metadata.name, trio.CancelScope()
+        name = volume.metadata.name
+        scope = trio.CancelScope()
         latest = self._context.snapshot.get(PersistentVolume, "", name)
         refusal = Conflict(f"volume {name} is being moved or replaced", hint="try again afterwards")
         if latest is None or latest.metadata.annotations.keys() & _BUSY:
@@ -97,43 +101,63 @@ class Directories:
             raise refusal
 
     def note_shrunk(self, volume: PersistentVolume) -> None:
-        """Measure it again now. By itself, the monitor notices only growth quickly."""
+        """Have the monitor measure the volume now. By itself, it notices only growth quickly."""
         self.shrunk.add(volume.metadata.name)
         self.recheck()
 
     async def wait_stopped(self, volume: PersistentVolume) -> None:
         """Wait until no container or command on this node can write to a volume that is on hold."""
-        while writers := [s for s, name in self._writers.items() if name == volume.metadata.name]:
+        while writers := self._writers_of(volume):
             for scope in writers:
                 scope.cancel()
             await trio.sleep(STOPPED_POLL_S)
-        key, pods = volume.claim_key(), self._context.pods
+        key = volume.claim_key()
+        pods = self._context.pods
         await pods.adopted.wait()
         while key is not None and pods.is_using(key):  # noqa: ASYNC110
             await trio.sleep(STOPPED_POLL_S)
+
+    def _writers_of(self, volume: PersistentVolume) -> list[trio.CancelScope]:
+        """Return the cancel scopes of the commands that are changing the volume's files."""
+        return [scope for scope, name in self._writers.items() if name == volume.metadata.name]
 
     # --- for the monitor -----------------------------------------------------------------------
 
     def classes(self) -> dict[str, StorageClass]:
         """Return the classes that edgek provisions, by name."""
-        stored = {each.metadata.name: each for each in self._context.snapshot.list(StorageClass)}
-        return {name: each for name, each in (BUILT_IN | stored).items() if each.provisions()}
+        stored = {
+            of_class.metadata.name: of_class
+            for of_class in self._context.snapshot.list(StorageClass)
+        }
+        return {
+            name: of_class
+            for name, of_class in (BUILT_IN | stored).items()
+            if of_class.provisions()
+        }
 
     def class_directory(self, storage_class: StorageClass) -> str:
-        return _normal(storage_class.path() or str(self._context.config.state_dir / DIRECTORY))
+        """Return the directory in which this node keeps the volumes of the class."""
+        return _normalized_path(
+            storage_class.path() or str(self._context.config.state_dir / DIRECTORY)
+        )
 
     def here(self) -> list[PersistentVolume]:
         """Return this node's volumes and all shared ones."""
-        every, me = self._context.snapshot.list(PersistentVolume), self._context.config.node_name
-        return [volume for volume in every if volume.is_shared() or volume.node() == me]
+        volumes = self._context.snapshot.list(PersistentVolume)
+        me = self._context.config.node_name
+        return [volume for volume in volumes if volume.is_shared() or volume.node() == me]
 
     def directories(self) -> dict[str, bool]:
         """Return every directory that may hold provisioned volumes, and whether it is shared."""
-        found = dict.fromkeys(self.state.directories, False)
-        found |= {self.class_directory(c): c.is_shared() for c in self.classes().values()}
-        return found | {path: v.is_shared() for v in self.here() if (path := directory_of(v))}
+        is_shared = dict.fromkeys(self.state.directories, False)
+        is_shared |= {self.class_directory(c): c.is_shared() for c in self.classes().values()}
+        for volume in self.here():
+            if path := directory_of(volume):
+                is_shared[path] = volume.is_shared()
+        return is_shared
 
     def locate(self, volume: PersistentVolume) -> str:
+        """Return the volume's path on this node. Raises Unavailable if it has none here."""
         spec, name = volume.spec, volume.metadata.name
         if spec.nfs is not None:
             if path := mounts.nfs_path(self.disks.tables(), spec.nfs):
@@ -146,31 +170,42 @@ class Directories:
             raise Unavailable(f"the volume {name} has no absolute hostPath or local path")
         if not volume.is_shared() and volume.node() != self._context.config.node_name:
             raise Unavailable(f"the volume {name} is not on this node")
-        return _normal(source.path)
+        return _normalized_path(source.path)
 
     async def inspect_directory(
         self, path: str, shared: bool, *, records: bool = False
     ) -> Inspection:
-        found = await self.disks.inspect(path, holds_volumes=True, records=records)
+        """Inspect a class directory, and raise Unavailable if it cannot be used."""
+        inspection = await self.disks.inspect(path, holds_volumes=True, records=records)
         used = path in self.state.directories
-        _refuse(checks.class_directory(found, used_before=used, shared=shared, user=self.user))
-        return found
+        _raise_if_problem(
+            checks.class_directory(inspection, used_before=used, shared=shared, user=self.user)
+        )
+        return inspection
 
     async def inspect_static(self, volume: PersistentVolume, path: str) -> Inspection:
-        found, spec = await self.disks.inspect(self.reach(path)), volume.spec
-        type_ = spec.host_path.type or "" if spec.host_path is not None else "Directory"
+        """Inspect the path of a static volume, and raise Unavailable if it cannot be used."""
+        inspection = await self.disks.inspect(self.reach(path))
+        spec = volume.spec
+        type_ = "Directory"
+        if spec.host_path is not None:
+            type_ = spec.host_path.type or ""
         point = self.state.static.get(volume.metadata.uid or "", {}).get("mount")
-        problem = checks.static_path(found, type_, None if spec.nfs else point, self.user, path)
-        _refuse(problem)
-        if spec.nfs is not None and not found.mount.type.startswith("nfs"):
+        problem = checks.static_path(
+            inspection, type_, None if spec.nfs else point, self.user, path
+        )
+        _raise_if_problem(problem)
+        if spec.nfs is not None and not inspection.mount.type.startswith("nfs"):
             raise Unavailable(f"{path} is not on NFS: something else is mounted there")
-        return found
+        return inspection
 
     def folders(self) -> Folders:
+        """Return the host's folders that have been granted to edgek."""
         return Folders(self._context.grants.all if self._context.grants else ())
 
     def reach(self, path: str) -> str:
-        """Return the path in its folder's view, if it has one. Resolving links here could block."""
+        """Return where edgek reaches a host path: in the view of the granted folder that holds it,
+        or else at the path itself. Links are not resolved, because that could block."""
         folder = self.folders().holding(Path(path))
         try:
             return path if folder is None else str(folder.in_view(Path(path), 0))
@@ -195,11 +230,15 @@ class Directories:
     def directory_for(self, volume: PersistentVolume) -> str:
         """Return the class directory that gets a local volume's copies and successors."""
         of_class = self.classes().get(claims.volume_class(volume, self._context.snapshot))
-        return directory_of(volume) or (self.class_directory(of_class) if of_class else "")
+        if directory := directory_of(volume):
+            return directory
+        return self.class_directory(of_class) if of_class else ""
 
     def record(self, volume: PersistentVolume, before: Any = None) -> Mapping[str, Any]:
-        """Return the volume's record. If its claim is gone, keep the one in the record `before`."""
-        ref, claim = volume.spec.claim_ref, None
+        """Return the description of the volume and its claim that is stored beside the data. If the
+        claim is gone, it is taken from the earlier record `before`."""
+        ref = volume.spec.claim_ref
+        claim = None
         if ref is not None:
             snapshot = self._context.snapshot
             claim = snapshot.get(PersistentVolumeClaim, ref.namespace or "", ref.name or "")
@@ -207,8 +246,12 @@ class Directories:
         return records.record(volume, claim or records.claim_in(before))
 
     def is_in_use(self, volume: PersistentVolume) -> bool:
-        ref, snapshot = volume.spec.claim_ref, self._context.snapshot
-        claim = ref and snapshot.get(PersistentVolumeClaim, ref.namespace or "", ref.name or "")
+        """Return whether a pending or running pod on this node uses the volume's claim."""
+        ref = volume.spec.claim_ref
+        snapshot = self._context.snapshot
+        if ref is None:
+            return False
+        claim = snapshot.get(PersistentVolumeClaim, ref.namespace or "", ref.name or "")
         pods = claims.users_of(claim, snapshot) if claim else ()
         me = self._context.config.node_name
         return any(
@@ -218,14 +261,21 @@ class Directories:
     # --- creating ------------------------------------------------------------------------------
 
     async def _ensure_provisioned(self, volume: PersistentVolume, directory: str) -> None:
-        name, shared = volume.metadata.name, volume.is_shared()
-        found = await self.inspect_directory(directory, shared)
-        if name not in found.names:
+        """Check a provisioned volume's directory. If the volume is new, create the directory and
+        mark the volume as created."""
+        name = volume.metadata.name
+        shared = volume.is_shared()
+        inspection = await self.inspect_directory(directory, shared)
+        if name not in inspection.names:
             if CREATED in volume.metadata.annotations:
                 raise Unavailable(checks.missing_volume(f"{directory}/{name}"))
-            _refuse(checks.provisioning(found, shared=shared, user=self.user))
+            _raise_if_problem(checks.provisioning(inspection, shared=shared, user=self.user))
             self.state.directories[directory] = await self.disks.change(
-                "create", directory, name=name, record=self.record(volume), mark=not found.marked
+                "create",
+                directory,
+                name=name,
+                record=self.record(volume),
+                mark=not inspection.marked,
             )
             self.recheck()
         self.state.directories.setdefault(directory, {})
@@ -239,36 +289,49 @@ class Directories:
             await self._context.store.commit(writes)
 
     async def _ensure_static(self, volume: PersistentVolume, path: str) -> None:
-        if problem := volume.is_folder() and why_unfinished(volume, self._context.snapshot):
-            raise Unavailable(problem)
-        found, uid = await self.inspect_static(volume, path), volume.metadata.uid or ""
-        if uid not in self.state.static:
-            point = self.folders().disk(found.mount.point)
+        """Check a static volume's path. At first use, create the path and remember its disk."""
+        if volume.is_folder():
+            _raise_if_problem(why_unfinished(volume, self._context.snapshot))
+        inspection = await self.inspect_static(volume, path)
+        uid = volume.metadata.uid or ""
+        if uid in self.state.static:
+            return
+        point = self.folders().disk(inspection.mount.point)
+        await self._check_restored_data(volume, path, inspection)
+        if inspection.mode is None:
             source = volume.spec.host_path
-            file = source is not None and source.type == "FileOrCreate"
-            marks, data = volume.metadata.annotations, os.path.join(found.path, volume.only())
-            lacked = marks.get(pv.RESTORED_WITHOUT_DATA)
-            if lacked not in (None, pv.ACCEPTED) and not await self.disks.change("has_files", data):
-                accept = f"{pv.RESTORED_WITHOUT_DATA}={pv.ACCEPTED} --overwrite"
-                accept = command("annotate", volume.key, accept)
-                raise Unavailable(checks.not_restored(volume.data_path(), accept))
-            if (
-                found.mode is None and CREATED in marks and lacked != pv.ACCEPTED
-            ):  # It was restored.
-                raise Unavailable(checks.missing_volume(path))
-            if found.mode is None:
-                mode = {"mode": DOCKER_MODE} if self.folders().keeps_owners(Path(path)) else {}
-                await self.disks.change("create_host_path", found.path, file=file, **mode)
-            directory = not file if found.mode is None else stat.S_ISDIR(found.mode)
-            probes = directory and is_writable(volume)
-            features = await self.disks.change("probe", found.path) if probes else {}
-            self.state.static[uid] = {"mount": point, "features": features}
-            try:
-                await self.state.save()
-            except Unavailable:
-                self.state.static.pop(uid, None)
-                raise
-            self.recheck()
+            is_file = source is not None and source.type == "FileOrCreate"
+            mode = {"mode": DOCKER_MODE} if self.folders().keeps_owners(Path(path)) else {}
+            await self.disks.change("create_host_path", inspection.path, file=is_file, **mode)
+            is_directory = not is_file
+        else:
+            is_directory = stat.S_ISDIR(inspection.mode)
+        features = {}
+        if is_directory and is_writable(volume):
+            features = await self.disks.change("probe", inspection.path)
+        self.state.static[uid] = {"mount": point, "features": features}
+        try:
+            await self.state.save()
+        except Unavailable:
+            self.state.static.pop(uid, None)
+            raise
+        self.recheck()
+
+    async def _check_restored_data(
+        self, volume: PersistentVolume, path: str, inspection: Inspection
+    ) -> None:
+        """Raise Unavailable if a restored static volume lacks its data, unless that is accepted."""
+        marks = volume.metadata.annotations
+        lacked = marks.get(pv.RESTORED_WITHOUT_DATA)
+        if lacked == pv.ACCEPTED:
+            return
+        data = os.path.join(inspection.path, volume.only())
+        if lacked is not None and not await self.disks.change("has_files", data):
+            arguments = f"{pv.RESTORED_WITHOUT_DATA}={pv.ACCEPTED} --overwrite"
+            accept = command("annotate", volume.key, arguments)
+            raise Unavailable(checks.not_restored(volume.data_path(), accept))
+        if inspection.mode is None and CREATED in marks:
+            raise Unavailable(checks.missing_volume(path))
 
 
 def directory_of(volume: PersistentVolume) -> str:
@@ -276,7 +339,7 @@ def directory_of(volume: PersistentVolume) -> str:
     source = volume.spec.host_path
     if source is None or not volume.is_provisioned():
         return ""
-    directory, name = os.path.split(_normal(source.path))
+    directory, name = os.path.split(_normalized_path(source.path))
     return directory if name == volume.metadata.name else ""
 
 
@@ -285,16 +348,16 @@ def is_writable(volume: PersistentVolume) -> bool:
     return not read_only and set(volume.spec.access_modes) != {"ReadOnlyMany"}
 
 
-def _normal(path: str) -> str:
+def _normalized_path(path: str) -> str:
     return os.path.normpath(f"/{path.lstrip('/')}")
 
 
-def _refuse(problem: str) -> None:
+def _raise_if_problem(problem: str) -> None:
     if problem:
         raise Unavailable(problem)
 
 
-def _user_name() -> str:
+def _agent_user_name() -> str:
     try:
         return pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:

@@ -34,7 +34,10 @@ PAUSE_S_MIN, PAUSE_S_MAX = 15.0, 240.0  # after a timeout; doubles each time
 
 
 class Disks:
-    """All methods raise Unavailable, with a message for the user."""
+    """Works on disks through helper processes.
+
+    All methods raise Unavailable, with a message for the user.
+    """
 
     def __init__(
         self, root: RootWork | None, shares: Callable[[], Iterable[Grant]] = tuple
@@ -43,30 +46,36 @@ class Disks:
         self._turns = defaultdict[str, trio.Lock](trio.Lock)
         self._silent: dict[str, tuple[float, float]] = {}  # disk -> (paused until, pause)
         # Together these stay below the zygote's HOST_RUNS_MAX, which pod networks need too.
-        self._local, self._remote = trio.Semaphore(2), trio.Semaphore(2)
-        self._walks, self._background = trio.Semaphore(2), trio.Semaphore(1)
+        self._local = trio.Semaphore(2)
+        self._remote = trio.Semaphore(2)
+        self._walks = trio.Semaphore(2)
+        self._background = trio.Semaphore(1)
 
     def tables(self) -> mounts.MountTables:
+        """Return the host's present mounts, and those that fstab and the shares define."""
         shares = map(mounts.of_share, self._shares())
         return mounts.MountTables(host_mounts(), [*mounts.parse_fstab(_read(FSTAB)), *shares])
 
     async def inspect(
         self, path: str, *, holds_volumes: bool = False, records: bool = False
     ) -> Inspection:
+        """Return the facts about a path and its disk, and on request about the volumes in it."""
         options = {"holds_volumes": holds_volumes, "records": records}
-        found = await self._guard(path, partial(self._ask, "inspect", path, options))
+        facts = await self._guard(path, partial(self._ask, "inspect", path, options))
         # The tables are read afterwards, because the access may have triggered an automount.
-        return Inspection(path=path, tables=self.tables(), **found)
+        return Inspection(path=path, tables=self.tables(), **facts)
 
     async def change(self, verb: str, path: str, **arguments: Any) -> Any:
         """Run a function of `on_disk` that touches only a few files."""
         return await self._guard(path, partial(self._ask, verb, path, arguments, CHANGE_TIMEOUT_S))
 
     async def apply_group(self, path: str, gid: int, *, always: bool) -> None:
+        """Give the files of a tree to a pod's fsGroup."""
         async with self._walks:
             await self._ask("apply_group", path, {"gid": gid, "always": always}, WALK_TIMEOUT_S)
 
     async def written_at(self, path: str) -> float:
+        """Return the time of the last write to any file of a tree."""
         async with self._walks:
             return float(await self._ask("written_at", path, {}, WALK_TIMEOUT_S))
 
@@ -78,13 +87,17 @@ class Disks:
         return parse_du(output, {"": path})[""] if counted else None
 
     async def remove(self, path: Path) -> None:
+        """Remove a directory tree."""
         await self._helper().remove(path)
 
     async def remove_expired(self, directory: str) -> None:
+        """Remove the files of a class directory's expired entries."""
         async with self._background:
             await self._helper().remove(Path(directory, on_disk.REMOVING))
 
     async def _guard(self, path: str, call: Callable[[], Awaitable[T]]) -> T:
+        """Run `call` when it is its turn on the path's disk. After a timeout, calls to that disk
+        fail at once for a while."""
         mount = mounts.covering(host_mounts(), path)
         remote = mount is not None and mount.is_remote
         disk = mount.point if mount is not None and remote else path
@@ -114,6 +127,7 @@ class Disks:
     async def _ask(
         self, verb: str, path: str, arguments: dict[str, Any], timeout_s: float | None = None
     ) -> Any:
+        """Run the function `verb` of `on_disk` in a helper process, and return its result."""
         request = {"do": verb, "path": path, **arguments}
         (answer,) = await self._helper().ask([request], on_disk, timeout_s or INSPECT_TIMEOUT_S)
         if "error" in answer:
@@ -121,6 +135,7 @@ class Disks:
         return answer["ok"]
 
     def _helper(self) -> RootWork:
+        """Return the runner of helper processes. Raises Unavailable if this agent has none."""
         if self._root is None:
             raise Unavailable("this agent runs without the helper process that mounts volumes")
         return self._root
@@ -131,6 +146,7 @@ def host_mounts() -> list[mounts.HostMount]:
 
 
 def _read(path: Path) -> str:
+    """Return a file's text, or "" if it cannot be read."""
     try:
         return path.read_text(errors="replace")
     except OSError:

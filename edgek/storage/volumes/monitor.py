@@ -59,9 +59,9 @@ class Monitor:
         node = context.snapshot.get(Node, "", context.config.node_name)
         status = node.status if node is not None else NodeStatus()
         self._storage = {
-            each.storage_class: each for each in context.health.storage or status.storage
+            report.storage_class: report for report in context.health.storage or status.storage
         }
-        self._reports = {each.name: each for each in status.volumes}
+        self._reports = {report.name: report for report in status.volumes}
         self._shares = dict(status.share_problems)  # by name
         self._scans: dict[str, DiskScan] = {}  # by volume name
         self._busy: set[tuple[str, str]] = set()  # the tasks that are running
@@ -73,6 +73,7 @@ class Monitor:
         volumes.recheck = self._wake
 
     async def run(self) -> None:
+        """Start a round of checks after each change and each interval, until cancelled."""
         self._context.cache.observe(self._observe)
         async with trio.open_nursery() as self._nursery:
             self._nursery.start_soon(self._watch_mounts)
@@ -87,9 +88,11 @@ class Monitor:
                     await self._woken.wait()
 
     def _wake(self) -> None:
+        """Ask for another round of checks."""
         self._woken.set()
 
     def _observe(self, obj: Object, before: Object | None) -> None:
+        """Wake the monitor and the mover if a changed object concerns them."""
         unplaced = isinstance(obj, Pod) and not obj.spec.node_name and obj.claim_names()
         if unplaced or (isinstance(obj, KINDS) and not _is_status_change(obj, before)):
             self._wake()
@@ -99,20 +102,22 @@ class Monitor:
             self._note_use(obj, before)
 
     def _note_use(self, volume: PersistentVolume, before: PersistentVolume) -> None:
-        """The pods of a replaced volume may have stopped by the time that the mover looks."""
+        """Remember whether pods used a local volume when the news came that it was replaced. The
+        pods may have stopped by the time that the mover looks."""
         is_news = volume.time(ACCOUNTED_UNTIL) and not before.time(ACCOUNTED_UNTIL)
         if is_news and volume.node() == self._context.config.node_name:
-            key, pods = volume.claim_key(), self._context.pods
+            key = volume.claim_key()
+            pods = self._context.pods
             just_stopped = volume.key.name in self._volumes.stopped_untold
-            self._volumes.used_late[volume.key.name] = just_stopped or bool(
-                key and pods.is_using(key)
-            )
+            was_used = just_stopped or (key is not None and pods.is_using(key))
+            self._volumes.used_late[volume.key.name] = was_used
 
     def _start_mover(self) -> None:
-        every = self._context.snapshot.list(PersistentVolume)
+        """Wake the mover, or start it when a volume first needs it."""
+        volumes = self._context.snapshot.list(PersistentVolume)
         if self._wake_mover is not None:
             self._wake_mover()
-        elif any(MOVING & v.metadata.annotations.keys() or self._is_superseded(v) for v in every):
+        elif any(MOVING & v.metadata.annotations.keys() or self._is_superseded(v) for v in volumes):
             from edgek.storage.volumes.mover import Mover
 
             mover = Mover(self._context, self._volumes)
@@ -123,7 +128,10 @@ class Monitor:
         return claims.is_superseded(volume, self._context.snapshot)
 
     async def _watch_mounts(self) -> None:
-        """The mount table is always readable, so only an edge-triggered poll shows its changes."""
+        """Wake the monitor whenever the host's mounts change.
+
+        The mount table is always readable, so only an edge-triggered poll shows its changes.
+        """
         with select.epoll() as poll, open("/proc/self/mountinfo", "rb") as table:  # noqa: ASYNC230
             poll.register(table, select.EPOLLIN | select.EPOLLET)
             while True:
@@ -132,23 +140,26 @@ class Monitor:
                 self._wake()
 
     def _interval_s(self) -> float:
+        """Return the seconds between two rounds of checks if nothing changes."""
         if self._waiting or self._is_claim_pending():
             return URGENT_CHECK_S
-        problems = any(each.problem for each in self._storage.values())
+        problems = any(report.problem for report in self._storage.values())
         active = self._busy or self._reports or self._volumes.state.trash or self._context.shares()
         return CHECK_S if active or problems or self._volumes.state.snapshots else inf
 
     def _is_claim_pending(self) -> bool:
+        """Return whether a pod uses a claim that has no volume yet."""
         snapshot = self._context.snapshot
-        every = snapshot.list(PersistentVolumeClaim)
-        return any(not c.spec.volume_name and claims.users_of(c, snapshot) for c in every)
+        all_claims = snapshot.list(PersistentVolumeClaim)
+        return any(not c.spec.volume_name and claims.users_of(c, snapshot) for c in all_claims)
 
     def _check_all(self) -> None:
+        """Start a check of each class directory, static volume and share, and sweep snapshots."""
         volumes = self._volumes
-        for uid in [*filter(self._context.store.tombstoned, volumes.state.static)]:
+        for uid in list(filter(self._context.store.tombstoned, volumes.state.static)):
             del volumes.state.static[uid]
         if volumes.state.snapshots or any(HOLD in v.metadata.annotations for v in volumes.here()):
-            self._start(self._sweep, "snapshots")
+            self._start(self._sweep_snapshots, "snapshots")
         for path in volumes.directories():
             self._start(self._check_directory, path)
         for volume in volumes.here():
@@ -160,13 +171,14 @@ class Monitor:
             self._start(self._check_share, grant.name)
 
     async def _check_share(self, name: str) -> None:
+        """Note the share's problem, or forget the problem if the share responds."""
         try:
             await self._volumes.disks.inspect(share.point(name))
             self._shares.pop(name, None)
         except Unavailable as error:
             self._shares[name] = error.message
 
-    async def _sweep(self, _: str) -> None:
+    async def _sweep_snapshots(self, _: str) -> None:
         await self._volumes.snapshots.sweep()
 
     def _start(self, check: Callable[[str], Awaitable[None]], subject: str) -> None:
@@ -174,6 +186,7 @@ class Monitor:
         key = (check.__name__, subject)
 
         async def run() -> None:
+            """Run the check and publish its results, until no repetition is asked for."""
             while key in self._again:
                 await self._context.cache.wait_current()
                 self._again.remove(key)
@@ -190,99 +203,120 @@ class Monitor:
             self._nursery.start_soon(run)
 
     def _publish(self) -> None:
-        names, classes = {v.metadata.name for v in self._volumes.here()}, self._volumes.classes()
+        """Hand the reports to the node's status, and forget those whose subjects are gone."""
+        names = {v.metadata.name for v in self._volumes.here()}
+        classes = self._volumes.classes()
         for known in (self._reports, self._scans, self._volumes.problems):
             for name in known.keys() - names:
                 del known[name]
         self._volumes.touched &= names
-        self._storage = {name: each for name, each in self._storage.items() if name in classes}
+        self._storage = {name: report for name, report in self._storage.items() if name in classes}
         granted = {grant.name for grant in self._context.shares()}
-        self._shares = {name: each for name, each in self._shares.items() if name in granted}
+        self._shares = {name: report for name, report in self._shares.items() if name in granted}
         self._context.health.report_storage(
-            tuple(each for _, each in sorted(self._storage.items())),
-            tuple(each for _, each in sorted(self._reports.items())),
+            tuple(report for _, report in sorted(self._storage.items())),
+            tuple(report for _, report in sorted(self._reports.items())),
             tuple(sorted(self._shares.items())),
         )
 
     # --- class directories ---------------------------------------------------------------------
 
     async def _check_directory(self, path: str) -> None:
+        """Check a class directory while holding its lock."""
         async with self._volumes.bin.locks[path]:
             await self._check_locked(path)
 
     async def _check_locked(self, path: str) -> None:
+        """Inspect a class directory, report on its volumes, and maintain its records and trash."""
         volumes = self._volumes
         shared = volumes.directories().get(path, False)
         # Read these first: a volume that is created during the inspection is not missing.
         inside = [volume for volume in volumes.here() if directory_of(volume) == path]
         try:
-            found = await volumes.inspect_directory(path, shared, records=True)
+            inspection = await volumes.inspect_directory(path, shared, records=True)
         except Unavailable as error:
             self._waiting.discard(path)
             self._report_classes(path, None, error.message)
             for volume in inside:
                 self._report(volume, f"{path}/{volume.metadata.name}", None, error.message)
             return
-        cannot_create = checks.provisioning(found, shared=shared, user=volumes.user)
-        self._report_classes(path, found, cannot_create)
-        if found.marked:
-            volumes.state.directories.setdefault(path, {})
-        for volume in inside:
-            place, problem = f"{path}/{volume.metadata.name}", ""
-            arriving = FROM_COPY in volume.metadata.annotations
-            if volume.metadata.name not in found.names and not arriving:
-                created = CREATED in volume.metadata.annotations
-                problem = checks.missing_volume(place) if created else cannot_create
-            self._report(volume, place, found, problem)
+        self._report_directory(inspection, inside, shared=shared)
         self._publish()
         if self._context.snapshot.presence.behind:  # That began during the inspection.
             self._wake()
             return
-        if found.marked:
-            await self._maintain(found, inside)
+        if inspection.marked:
+            await self._maintain(inspection, inside)
         for volume in inside:  # Their records now have the reclaim policy of this version.
             recorded = with_finalizer(volume, RETAINING, present=False)
             if writes := edit(volume, recorded, expected=True):
                 await self._context.store.commit(writes)
 
-    async def _maintain(self, found: Inspection, inside: list[PersistentVolume]) -> None:
+    def _report_directory(
+        self, inspection: Inspection, inside: list[PersistentVolume], *, shared: bool
+    ) -> None:
+        """Remember a usable class directory, and update the reports of its classes and volumes."""
+        path = inspection.path
+        cannot_create = checks.provisioning(inspection, shared=shared, user=self._volumes.user)
+        self._report_classes(path, inspection, cannot_create)
+        if inspection.marked:
+            self._volumes.state.directories.setdefault(path, {})
+        for volume in inside:
+            place = f"{path}/{volume.metadata.name}"
+            problem = ""
+            arriving = FROM_COPY in volume.metadata.annotations
+            if volume.metadata.name not in inspection.names and not arriving:
+                created = CREATED in volume.metadata.annotations
+                problem = checks.missing_volume(place) if created else cannot_create
+            self._report(volume, place, inspection, problem)
+
+    async def _maintain(self, inspection: Inspection, inside: list[PersistentVolume]) -> None:
         """Bring the records and the trash up to date."""
-        volumes, path = self._volumes, found.path
+        volumes, path = self._volumes, inspection.path
         # The trash comes first, because on a full disk nothing else can be written.
-        if await volumes.bin.expire(found):
+        if await volumes.bin.expire(inspection):
             self._start(self._remove_expired, path)
         for volume in inside:
-            name, stored = volume.metadata.name, found.records.get(volume.metadata.name)
+            name = volume.metadata.name
+            stored = inspection.records.get(volume.metadata.name)
             record = volumes.record(volume, stored)
-            if name in found.names and record != stored:
+            if name in inspection.names and record != stored:
                 await volumes.disks.change("write_record", path, name=name, record=record)
-        moved, waiting = await volumes.bin.collect(found)
-        if waiting != (path in self._waiting) or moved:
-            self._waiting = self._waiting | {path} if waiting else self._waiting - {path}
+        collected = await volumes.bin.collect(inspection)
+        was_waiting = path in self._waiting
+        if collected.must_wait:
+            self._waiting.add(path)
+        else:
+            self._waiting.discard(path)
+        if collected.has_moved or collected.must_wait != was_waiting:
             self._wake()
-        await volumes.bin.report(found)
+        await volumes.bin.report(inspection)
         await volumes.state.save()
 
     async def _remove_expired(self, path: str) -> None:
+        """Remove the files of a class directory's expired entries, then check again."""
         await self._volumes.disks.remove_expired(path)
         self._wake()
 
-    def _report_classes(self, path: str, found: Inspection | None, problem: str) -> None:
+    def _report_classes(self, path: str, inspection: Inspection | None, problem: str) -> None:
+        """Update the free space and the problem of each storage class in this directory."""
         exact = self._is_claim_pending()
         for name, storage_class in self._volumes.classes().items():
             if self._volumes.class_directory(storage_class) != path:
                 continue
             report = NodeStorage(storage_class=name, path=path, problem=problem or None)
-            if found is not None:
+            if inspection is not None:
                 before = None if exact or name not in self._storage else self._storage[name]
-                free = rounding.free_bytes(found.free, before.free_bytes if before else None)
-                report = evolve(report, file_system=found.mount.device, free_bytes=free)
+                free = rounding.free_bytes(inspection.free, before.free_bytes if before else None)
+                report = evolve(report, file_system=inspection.mount.device, free_bytes=free)
             self._storage[name] = report
 
     # --- volumes -------------------------------------------------------------------------------
 
     async def _check_static(self, name: str) -> None:
-        volume, path = self._context.snapshot.get(PersistentVolume, "", name), ""
+        """Inspect a static volume and update its report."""
+        volume = self._context.snapshot.get(PersistentVolume, "", name)
+        path = ""
         if volume is None:
             return
         try:
@@ -310,27 +344,37 @@ class Monitor:
             await state.save()
 
     def _report(
-        self, volume: PersistentVolume, path: str, found: Inspection | None, problem: str
+        self, volume: PersistentVolume, path: str, inspection: Inspection | None, problem: str
     ) -> None:
-        """`problem` keeps pods from mounting the volume. A full or read-only disk does not."""
-        volumes, name, directory = self._volumes, volume.metadata.name, directory_of(volume)
+        """Update the volume's report, and start measuring its size if that is due.
+
+        `problem` keeps pods from mounting the volume. A full or read-only disk does not.
+        """
+        volumes = self._volumes
+        name = volume.metadata.name
+        directory = directory_of(volume)
         volumes.problems.pop(name, None)
         if problem:
             volumes.problems[name] = problem
-        elif found is not None:
-            problem = checks.writing(found) if is_writable(volume) else ""
-            exists = name in found.names if directory else found.mode is not None
-            if exists and self._is_scan_due(volume, found):
-                self._scans[name] = DiskScan(at=inf, took_s=0, taken=_taken(found), left=0)
+        elif inspection is not None:
+            problem = checks.writing(inspection) if is_writable(volume) else ""
+            exists = name in inspection.names if directory else inspection.mode is not None
+            if exists and self._is_scan_due(volume, inspection):
+                self._scans[name] = DiskScan(
+                    at=inf, took_s=0, taken=_used_disk_bytes(inspection), left=0
+                )
                 self._start(self._measure, name)
         static = volumes.state.static.get(volume.metadata.uid or "", {})
         features = volumes.state.directories.get(directory) or static.get("features", {})
         before = self._reports.get(name)
-        since = (before and before.problem_since) or times.from_epoch(int(time.time()))
+        if before and before.problem_since:
+            since = before.problem_since
+        else:
+            since = times.from_epoch(int(time.time()))
         self._reports[name] = NodeVolume(
             name=name,
             path=path,
-            file_system=found.mount.device if found is not None else "",
+            file_system=inspection.mount.device if inspection is not None else "",
             used_bytes=before.used_bytes if before is not None else None,
             size_enforced=False,
             shared=volume.is_shared(),
@@ -339,10 +383,12 @@ class Monitor:
             **features,
         )
 
-    def _is_scan_due(self, volume: PersistentVolume, found: Inspection) -> bool:
-        """Walk a volume only if this node may have changed it, and its disk's usage has changed."""
+    def _is_scan_due(self, volume: PersistentVolume, inspection: Inspection) -> bool:
+        """Return whether to measure the volume now: it was shrunk, or this node may have changed it
+        and its disk's usage has changed."""
         volumes, name = self._volumes, volume.metadata.name
-        last, report = self._scans.get(name), self._reports.get(name)
+        last = self._scans.get(name)
+        report = self._reports.get(name)
         if name in volumes.shrunk:
             volumes.shrunk.remove(name)
             return True
@@ -350,10 +396,14 @@ class Monitor:
             volumes.touched.add(name)
         unmeasured = last is None and (report is None or report.used_bytes is None)
         wanted = name in volumes.touched or (unmeasured and not volume.is_shared())
-        return wanted and is_due(last, trio.current_time(), _taken(found), either_way=True)
+        return wanted and is_due(
+            last, trio.current_time(), _used_disk_bytes(inspection), either_way=True
+        )
 
     async def _measure(self, name: str) -> None:
-        report, began = self._reports.get(name), trio.current_time()
+        """Count the bytes that the volume uses, and put the rounded number into its report."""
+        report = self._reports.get(name)
+        began = trio.current_time()
         self._volumes.touched.discard(name)
         used = None
         with suppress(Unavailable):
@@ -361,10 +411,12 @@ class Monitor:
                 known = self._context.snapshot.get(PersistentVolume, "", name)
                 path = await self._volumes.data_of(known) if known else report.path
                 used = await self._volumes.disks.size(Path(path), background=True)
-        volume, now = self._context.snapshot.get(PersistentVolume, "", name), trio.current_time()
+        volume = self._context.snapshot.get(PersistentVolume, "", name)
+        now = trio.current_time()
         if volume is None or name not in self._scans or name not in self._reports:
             return
-        capacity, report = volume.capacity_bytes(), self._reports[name]
+        capacity = volume.capacity_bytes()
+        report = self._reports[name]
         if self._volumes.is_in_use(volume):
             self._volumes.touched.add(name)
         # Measure again when the disk's usage has changed by as much as would show in the status.
@@ -376,12 +428,15 @@ class Monitor:
 
 
 def _is_status_change(obj: Object, before: Object | None) -> bool:
-    """A move reports its progress every second, which is no reason to check the disks."""
+    """Return whether the change is only that of a volume's status message.
+
+    A move reports its progress every second, which is no reason to check the disks.
+    """
     if not (isinstance(obj, PersistentVolume) and isinstance(before, PersistentVolume)):
         return False
     same_marks = obj.metadata.annotations == before.metadata.annotations
     return same_marks and obj.spec == before.spec and obj.status.message != before.status.message
 
 
-def _taken(found: Inspection) -> int:
-    return found.size - found.free
+def _used_disk_bytes(inspection: Inspection) -> int:
+    return inspection.size - inspection.free

@@ -23,16 +23,16 @@ async def sources(
 ) -> dict[str, Source | str]:
     """Return the source or the problem of each pod volume that has a claim. `first` means that the
     pod has no containers yet, so that fsGroup is applied."""
-    found: dict[str, Source | str] = {}
+    by_name: dict[str, Source | str] = {}
     for entry in pod.spec.volumes:
         if name := pod.claim_name(entry):
             source = entry.persistent_volume_claim
             read_only = source is not None and bool(source.read_only)
             try:
-                found[entry.name] = await _source(pod, name, read_only, volumes, snapshot, first)
+                by_name[entry.name] = await _source(pod, name, read_only, volumes, snapshot, first)
             except Unavailable as error:
-                found[entry.name] = error.message
-    return found
+                by_name[entry.name] = error.message
+    return by_name
 
 
 async def check_static(
@@ -46,8 +46,10 @@ async def check_static(
     for name in pod.claim_names():
         claim = snapshot.get(PersistentVolumeClaim, pod.metadata.namespace or "", name)
         volume = claims.volume_of(claim, snapshot) if claim is not None else None
-        source = (volume.spec.host_path or volume.spec.local) if volume is not None else None
-        if volume is None or source is None or directory_of(volume) or volume.is_shared():
+        if volume is None:
+            continue
+        source = volume.spec.host_path or volume.spec.local
+        if source is None or directory_of(volume) or volume.is_shared():
             continue
         mount = mounts.covering(volumes.disks.tables().host, source.path)
         if mount is None or not mount.is_remote:
@@ -57,22 +59,32 @@ async def check_static(
 async def _source(
     pod: Pod, name: str, read_only: bool, volumes: Directories, snapshot: Snapshot, first: bool
 ) -> Source:
+    """Prepare the volume of the claim `name` for the pod, and return what to mount."""
     claim = snapshot.get(PersistentVolumeClaim, pod.metadata.namespace or "", name)
     volume = claims.volume_of(claim, snapshot) if claim is not None else None
     if volume is None:
         raise Unavailable(f"the claim {name} is not bound")
     path = await volumes.ensure(volume)
     read_only = read_only or (volume.spec.nfs is not None and bool(volume.spec.nfs.read_only))
-    ours = bool(directory_of(volume)) and not volume.is_shared()
+    is_local_provisioned = bool(directory_of(volume)) and not volume.is_shared()
     # As in Kubernetes, fsGroup does not apply to hostPath and NFS volumes.
     security = pod.spec.security_context
-    grouped = first and not read_only and (ours or volume.spec.local is not None)
-    if grouped and security is not None and security.fs_group is not None:
+    takes_group = (
+        first and not read_only and (is_local_provisioned or volume.spec.local is not None)
+    )
+    if takes_group and security is not None and security.fs_group is not None:
         always = security.fs_group_change_policy == "Always"
-        mapped = not ours and volumes.folders().keeps_owners(path)
+        mapped = not is_local_provisioned and volumes.folders().keeps_owners(path)
         place = volumes.reach(str(path)) if mapped else str(path)
         await volumes.disks.apply_group(place, security.fs_group, always=always)
     mount = mounts.covering(volumes.disks.tables().host, str(path))
     remote = volume.is_shared() or (mount is not None and mount.is_remote)
     own = bool(directory_of(volume))
-    return Source(path, read_only, host_path=not ours, provisioned=ours, remote=remote, own=own)
+    return Source(
+        path,
+        read_only,
+        host_path=not is_local_provisioned,
+        provisioned=is_local_provisioned,
+        remote=remote,
+        own=own,
+    )

@@ -52,7 +52,9 @@ class _Attempt:
 
 class Mover:
     def __init__(self, context: Context, volumes: NodeVolumes) -> None:
-        self._context, self._volumes, self._me = context, volumes, context.config.node_name
+        self._context = context
+        self._volumes = volumes
+        self._me = context.config.node_name
         self._woken = trio.Event()
         self._busy: set[str] = set()  # the subjects of running tasks
         self._attempts: dict[Move, _Attempt] = {}
@@ -62,53 +64,73 @@ class Mover:
         self._nursery: trio.Nursery
 
     def wake(self) -> None:
+        """Make the mover look at the volumes again."""
         self._woken.set()
 
     async def run(self) -> None:
+        """Start the steps that are due each time the mover is woken, until cancelled."""
         with self._context.cache.attending(lambda _: self.wake()):
             async with trio.open_nursery() as self._nursery:
                 while True:
                     await self._context.cache.wait_current()
                     self._woken = trio.Event()
-                    self._look()
+                    self._start_due_steps()
                     await self._woken.wait()
 
-    def _look(self) -> None:
+    def _start_due_steps(self) -> None:
+        """Cancel the attempts that cannot succeed, and start the next step for each volume."""
         snapshot = self._context.snapshot
         for move, attempt in self._attempts.items():
             if self._why_over(move) or move.node in snapshot.presence.away:
                 attempt.scope.cancel()
         for volume in snapshot.list(PersistentVolume):
             if volume.node() == self._me:
-                self._look_at_own(volume)
-            elif (asked := steps.move_of(volume)) and asked.node == self._me:
-                self._expect(asked, volume)
-            if (failed := steps.move_of(volume, pv.MOVE_FAILED)) and failed.node == self._me:
+                self._start_own_step(volume)
+            else:
+                asked = steps.move_of(volume)
+                if asked and asked.node == self._me:
+                    self._expect(asked, volume)
+            failed = steps.move_of(volume, pv.MOVE_FAILED)
+            if failed and failed.node == self._me:
                 self._start_removal(failed.copy_name(volume))
         for name, claim_uid in self._incoming.items():
             if snapshot.tombstoned(claim_uid):
                 self._start_removal(name)
 
-    def _look_at_own(self, volume: PersistentVolume) -> None:
-        """One task at a time sends a volume, or gives it back to its pods."""
-        name, move = volume.metadata.name, steps.move_of(volume)
+    def _start_own_step(self, volume: PersistentVolume) -> None:
+        """Start the next step for a volume on this node: receive, dispose of, examine or move it.
+
+        One task at a time sends a volume, or gives it back to its pods.
+        """
+        name = volume.metadata.name
         if pv.FROM_COPY in volume.metadata.annotations:
-            if not (pv.INTO_FOLDER in volume.metadata.annotations and _is_doomed(volume)):
+            if not (pv.INTO_FOLDER in volume.metadata.annotations and _is_being_deleted(volume)):
                 self._start([name], partial(self._receive, volume))
         elif self._disposal(name):
             self._start([name], partial(self._commit, partial(self._disposal, name)))
         elif superseded.is_unexamined(volume, self._context.snapshot):
             if name not in self._volumes.problems or self._was_in_use(volume):
                 self._start([name], partial(self._examine, volume))
-        elif move is not None and (why := self._why_over(move)):
-            self._start(move.volumes, partial(self._give_up, move, why))
+        else:
+            self._advance_move(volume)
+
+    def _advance_move(self, volume: PersistentVolume) -> None:
+        """Start giving up or attempting the volume's move, or releasing a hold that is left."""
+        name = volume.metadata.name
+        move = steps.move_of(volume)
+        why_over = self._why_over(move) if move is not None else ""
+        if move is not None and why_over:
+            self._start(move.volumes, partial(self._give_up, move, why_over))
         elif steps.is_held(volume):  # Its attempt has ended without a switch.
             self._start([name], partial(self._release, move.volumes if move else [name]))
         elif move is not None and move.node not in self._context.snapshot.presence.away:
             self._start(move.volumes, partial(self._attempt, move))
 
     def _start(self, subjects: Sequence[str], task: Callable[[], Awaitable[None]]) -> None:
+        """Run `task` in the background, unless another task works on one of its subjects."""
+
         async def run() -> None:
+            """Run the task, pause if it fails, and free its subjects."""
             try:
                 await task()
             except (EdgekError, OSError) as error:
@@ -124,19 +146,22 @@ class Mover:
     # --- the source ----------------------------------------------------------------------------
 
     def _why_over(self, move: Move) -> str:
-        snapshot, failures = self._context.snapshot, self._failures.get(move, [])
+        """Return why the move must be given up, or "" if it can go on."""
+        snapshot = self._context.snapshot
+        failures = self._failures.get(move, [])
         if is_removed(move.node, snapshot):
             return f"node {move.node} was removed from the cluster"
         failure = failures[-1] if len(failures) >= FAILURES_MAX else ""
         return steps.why_over(move, snapshot) or failure
 
     async def _attempt(self, move: Move) -> None:
+        """Try the move once, reporting progress. After a failure, let the pods run and pause."""
         attempt = self._attempts[move] = _Attempt(trio.CancelScope())
         try:
             with attempt.scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._report_progress, move, attempt)
-                    problem = await self._try(move, attempt)
+                    problem = await self._copy_and_switch(move, attempt)
                     nursery.cancel_scope.cancel()
                 if problem:
                     await self._release(move.volumes)
@@ -145,20 +170,23 @@ class Mover:
                     self._failures.setdefault(move, []).append(problem)
         finally:
             del self._attempts[move]
-        if left := [v for v in self._named(move.volumes) if v.is_folder() and not steps.move_of(v)]:
+        left = [v for v in self._named(move.volumes) if v.is_folder() and not steps.move_of(v)]
+        if left:
             await self._report([volume.key.name for volume in left], None, None)
 
-    async def _try(self, move: Move, attempt: _Attempt) -> str:
+    async def _copy_and_switch(self, move: Move, attempt: _Attempt) -> str:
         """Copy the volumes and switch their claims. Return what went wrong, or ""."""
         context = self._context
         volumes = steps.members(move, context.snapshot)
 
         def checked(step: Callable[..., Sequence[Write]]) -> Sequence[Write]:
+            """Return the writes of a step, after checking that the move can still succeed."""
             self._check(move)
             return step(move, context.snapshot)
 
         @asynccontextmanager
         async def stopped() -> AsyncIterator[None]:
+            """Put the volumes on hold, and enter once their pods have stopped."""
             attempt.text = "stopping its pods"
             await self._commit(partial(checked, steps.hold))
             for volume in volumes:
@@ -166,7 +194,10 @@ class Mover:
             yield  # The hold lasts until the switch.
 
         async def send(volume: PersistentVolume, pause: Pause | None) -> None:
+            """Copy one volume to the target. With `pause`, the copy is final and verified."""
+
             def progress(now: Progress) -> None:
+                """Keep the copy's progress as the text of the next report."""
                 attempt.text = _progress_text(now, volume if len(volumes) > 1 else None)
 
             await self._volumes.copies.send(
@@ -201,29 +232,36 @@ class Mover:
         """Raise Unavailable unless the pods could be switched to the target now."""
         snapshot = self._context.snapshot
         volumes = steps.members(move, snapshot)
-        if problem := (
-            self._why_over(move)
-            or (move.node in snapshot.presence.away and f"node {move.node} is unreachable")
-            or move_checks.why_immovable(volumes, snapshot)
-            or move_checks.why_unfit(volumes, move.node, snapshot)
-        ):
+        if problem := self._why_over(move):
+            raise Unavailable(problem)
+        if move.node in snapshot.presence.away:
+            raise Unavailable(f"node {move.node} is unreachable")
+        if problem := move_checks.why_immovable(volumes, snapshot):
+            raise Unavailable(problem)
+        if problem := move_checks.why_unfit(volumes, move.node, snapshot):
             raise Unavailable(problem)
 
     async def _check_way_home(self, volume: PersistentVolume, node: str) -> None:
+        """Raise Unavailable if the volume returns to its folder on a node too old for that."""
         if any(left.node() == node for left in folders.left_by(volume, self._context.snapshot)):
-            await self._volumes.placing.check_target(volume, node)
+            await self._volumes.folder_restore.check_target(volume, node)
 
     async def _release(self, names: Sequence[str]) -> None:
+        """Remove the move's hold from the named volumes, so that their pods run again."""
+
         def writes() -> Sequence[Write]:
+            """Return the writes that remove the holds."""
             held = [volume for volume in self._named(names) if steps.is_held(volume)]
             return switch.release(held, self._context.snapshot)
 
         await self._commit(writes)
 
     async def _give_up(self, move: Move, why: str) -> None:
+        """End the move as failed or cancelled, and tell its claims why in an Event."""
         if why == steps.INCOMPLETE:  # The request may have reached only some of its volumes yet.
             await trio.sleep(ARRIVAL_S)
-            if not (why := self._why_over(move)):
+            why = self._why_over(move)
+            if not why:
                 return
         await self._report(move.volumes, None, None)
         await self._commit(lambda: steps.give_up(move, why, self._context.snapshot))
@@ -233,15 +271,19 @@ class Mover:
             self._event(volume, type_, "MoveFailed", f"Not moved to node {move.node}: {why}")
 
     async def _report_progress(self, move: Move, attempt: _Attempt) -> None:
+        """Put the attempt's progress into the volumes' statuses every second."""
         while True:
             await self._report(move.volumes, steps.PROGRESS, attempt.text)
             await trio.sleep(REPORT_S)
 
     def _disposal(self, name: str) -> Sequence[Write]:
-        snapshot, now = self._context.snapshot, time.time()
+        """Return the writes that dispose of the named volume, if it is superseded and may go."""
+        snapshot = self._context.snapshot
+        now = time.time()
         return [w for v in self._named([name]) for w in superseded.dispose(v, snapshot, now)]
 
     def _claim_that_left(self, volume: PersistentVolume) -> PersistentVolumeClaim | None:
+        """Return the volume's claim if that no longer has a volume on this node."""
         snapshot = self._context.snapshot
         claim = claims.claim_named_by(volume, snapshot)
         is_here = claim and any(v.node() == self._me for v in claims.volumes_of(claim, snapshot))
@@ -250,7 +292,8 @@ class Mover:
     def _was_in_use(self, volume: PersistentVolume) -> bool:
         """Return whether pods may have used a superseded volume for longer than its switch knew.
         A switch removes the stop that it knows of."""
-        claim, stop = self._claim_that_left(volume), stops.of(volume)
+        claim = self._claim_that_left(volume)
+        stop = stops.of(volume)
         is_used = claim is not None and self._context.pods.is_using(claim.key)
         was_used = self._volumes.used_late.get(volume.key.name, False)
         return is_used or was_used or bool(stop and stop.problem)
@@ -275,13 +318,15 @@ class Mover:
     # --- the target ----------------------------------------------------------------------------
 
     async def _receive(self, volume: PersistentVolume) -> None:
-        name, copy = volume.metadata.name, volume.metadata.annotations[pv.FROM_COPY]
+        """Put the copy that has arrived in place as the volume's data, and confirm that."""
+        name = volume.metadata.name
+        copy = volume.metadata.annotations[pv.FROM_COPY]
         try:
             if copy != pv.IN_DIRECTORY:
                 await self._volumes.copies.activate(copy, volume)
             if pv.INTO_FOLDER in volume.metadata.annotations:
                 self._incoming.pop(copy, None)
-                await self._volumes.placing.run(volume)
+                await self._volumes.folder_restore.run(volume)
                 return
         except EdgekError as error:
             await self._report([name], steps.PROBLEM, with_hint(error))
@@ -292,10 +337,14 @@ class Mover:
         self._event(volume, "Normal", "Moved", f"Moved to node {self._me}")
 
     def _expect(self, move: Move, volume: PersistentVolume) -> None:
-        """This node may be off when the move ends, and the next move erases MOVE_FAILED."""
+        """Record that a move will send a copy here, so that an abandoned copy is removed.
+
+        This node may be off when the move ends, and the next move erases MOVE_FAILED.
+        """
         name = move.copy_name(volume)
 
         async def note() -> None:
+            """Save which move the copy belongs to, and remember its claim."""
             await self._volumes.snapshots.note(name, move.id)
             self._incoming[name] = volume.claim_uid()
 
@@ -303,7 +352,10 @@ class Mover:
             self._start([name], note)
 
     def _start_removal(self, name: str) -> None:
+        """Start removing the copy of an abandoned move, unless that has been done."""
+
         async def remove() -> None:
+            """Discard the copy, and remember that it is gone."""
             await self._volumes.copies.discard(name)
             self._removed.add(name)
 
@@ -313,8 +365,9 @@ class Mover:
     # --- the store -----------------------------------------------------------------------------
 
     def _named(self, names: Sequence[str]) -> list[PersistentVolume]:
-        found = (self._context.snapshot.get(PersistentVolume, "", name) for name in names)
-        return [volume for volume in found if volume is not None]
+        """Return those of the named volumes that exist."""
+        volumes = (self._context.snapshot.get(PersistentVolume, "", name) for name in names)
+        return [volume for volume in volumes if volume is not None]
 
     async def _commit(self, make: Callable[[], Sequence[Write]]) -> None:
         """Commit the writes and wait until the snapshot shows them.
@@ -336,34 +389,45 @@ class Mover:
                     await cache.wait_revision(store.revision())
 
     async def _report(self, names: Sequence[str], reason: str | None, text: str | None) -> None:
+        """Set the reason and message in the statuses of the named volumes, ignoring failures."""
+
         def writes() -> list[Write]:
-            wanted = (
-                (v, evolve(v.status, reason=reason, message=text)) for v in self._named(names)
-            )
-            return [write for volume, status in wanted for write in put_status(volume, status)]
+            """Return the writes that change the statuses."""
+            changes = list[Write]()
+            for volume in self._named(names):
+                changes += put_status(volume, evolve(volume.status, reason=reason, message=text))
+            return changes
 
         with suppress(EdgekError):
             await self._commit(writes)
 
     def _event(self, volume: PersistentVolume, type_: str, reason: str, message: str) -> None:
+        """Log the outcome of a move, and emit it as an Event of the volume's claim."""
         log.info("volumes.move volume=%s outcome=%s", volume.metadata.name, message)
         if claim := claims.claim_named_by(volume, self._context.snapshot):
             self._context.emit(claim, type_, reason, message)
 
 
-def _is_doomed(volume: PersistentVolume) -> bool:
-    """A volume whose data has reached its folder is deleted, but stays for a moment."""
+def _is_being_deleted(volume: PersistentVolume) -> bool:
+    """Return whether the volume is being deleted.
+
+    A volume whose data has reached its folder is deleted, but stays for a moment.
+    """
     return volume.metadata.deletion_timestamp is not None
 
 
-def _progress_text(now: Progress, among_others: PersistentVolume | None) -> str:
+def _progress_text(progress: Progress, among_others: PersistentVolume | None) -> str:
+    """Describe a copy's phase and bytes. The text names the claim of `among_others`, if given."""
     key = among_others.claim_key() if among_others is not None else None
-    what = _PHASES.get(now.phase, now.phase.lower()) + (f" for claim {key.name}" if key else "")
-    total = f" of {binary_size(now.total_bytes)}" if now.total_bytes else ""
-    return f"{what} ({binary_size(now.done_bytes)}{total})" if now.done_bytes else what
+    what = _PHASES.get(progress.phase, progress.phase.lower())
+    if key:
+        what += f" for claim {key.name}"
+    total = f" of {binary_size(progress.total_bytes)}" if progress.total_bytes else ""
+    return f"{what} ({binary_size(progress.done_bytes)}{total})" if progress.done_bytes else what
 
 
 def with_hint(error: EdgekError | OSError) -> str:
+    """Return the error's message, followed by its hint in parentheses."""
     if isinstance(error, OSError):
         return str(error)
     return f"{error.message} ({error.hint})" if error.hint else error.message

@@ -16,12 +16,14 @@ from edgek.storage.volumes.directories import Directories
 
 
 async def check(pod: Pod, owner: Object, volumes: Directories, snapshot: Snapshot) -> None:
-    """Raises PathRefused or Unavailable. A folder may have become a claim's since the restore."""
+    """Raise PathRefused if the pod mounts a path that its restored owner's backup lacked, and that
+    is still empty. The path may have become a claim's folder since the restore. Raises Unavailable
+    if the disk cannot be read."""
     accept = command("annotate", owner.key, f"{RESTORED_WITHOUT}-")
     bound = (claims.volume_of(c, snapshot) for c in claims.claims_of(pod, snapshot).values() if c)
-    tops = [volume.data_path() for volume in bound if volume is not None and volume.is_folder()]
-    tops += (volume.host_path.path for volume in pod.spec.volumes if volume.host_path)
-    for line in owner.metadata.annotations[RESTORED_WITHOUT].splitlines():
-        is_used = ".." not in Path(line).parts and any(map(Path(line).is_relative_to, tops))
-        if is_used and not await volumes.disks.change("has_files", volumes.reach(line)):
-            raise PathRefused(checks.not_restored(line, accept))
+    mounted = [volume.data_path() for volume in bound if volume is not None and volume.is_folder()]
+    mounted += (volume.host_path.path for volume in pod.spec.volumes if volume.host_path)
+    for path in owner.metadata.annotations[RESTORED_WITHOUT].splitlines():
+        is_used = ".." not in Path(path).parts and any(map(Path(path).is_relative_to, mounted))
+        if is_used and not await volumes.disks.change("has_files", volumes.reach(path)):
+            raise PathRefused(checks.not_restored(path, accept))

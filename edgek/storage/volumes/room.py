@@ -21,26 +21,31 @@ async def require(
     A disk that is short of space empties its trash early, so the command must not make it short if
     the trash has entries, or if the command itself `trashes` a volume.
     """
-    disks, shared = volumes.disks, volumes.directories().get(directory, False)
-    found = await volumes.inspect_directory(directory, shared, records=True)
-    spare, reason = SPARE_BYTES, ""
-    guarded = trashes or any(not entry.kept for entry in volumes.bin.entries(found))
-    if guarded and (short := int(short_below(Room(found.size, found.free)))) > spare:
-        spare, reason = short, ", or the trash would be emptied early"
+    disks = volumes.disks
+    shared = volumes.directories().get(directory, False)
+    disk = await volumes.inspect_directory(directory, shared, records=True)
+    spare = SPARE_BYTES
+    reason = ""
+    protects_trash = trashes or any(not entry.kept for entry in volumes.bin.entries(disk))
+    if protects_trash:
+        threshold = int(short_below(Room(disk.size, disk.free)))
+        if threshold > spare:
+            spare = threshold
+            reason = ", or the trash would be emptied early"
     # Some file servers tell no size.
-    usable = max(0, found.free - spare) if found.size else sys.maxsize
+    usable = max(0, disk.free - spare) if disk.size else sys.maxsize
     if isinstance(data, Path):
         source = await disks.inspect(str(data))
         if source.size and source.size - source.free <= usable:  # It need not be measured.
             return usable
-        is_near = found.marked and source.mount.device == found.mount.device
-        if is_near and (await disks.change("probe", f"{directory}/{MARKER}")).get("reflinks"):
+        is_same_disk = disk.marked and source.mount.device == disk.mount.device
+        if is_same_disk and (await disks.change("probe", f"{directory}/{MARKER}")).get("reflinks"):
             return usable
         data = await disks.size(data, background=False) or 0
     if data > usable:
         raise Unavailable(
             f"{what}: it needs {binary_size(data)}, but the disk of {directory} has "
-            f"{binary_size(found.free)} free, of which {binary_size(spare)} must stay free{reason}",
+            f"{binary_size(disk.free)} free, of which {binary_size(spare)} must stay free{reason}",
             hint=FREE_SPACE,
         )
     return usable

@@ -19,36 +19,42 @@ from edgek.storage.volumes import disks
 
 
 async def sources(
-    pod: Pod, grants: Sequence[Grant], get: Callable[[], disks.Disks]
+    pod: Pod, grants: Sequence[Grant], get_disks: Callable[[], disks.Disks]
 ) -> dict[str, Source | str]:
     """Return the source or the problem of each volume on a share. A hostPath on a file server that
     the host mounts by itself is listed only while that server does not respond."""
-    found: dict[str, Source | str] = {}
+    by_name: dict[str, Source | str] = {}
     for entry in pod.spec.volumes:
         path = entry.host_path.path if entry.host_path is not None else ""
         try:
             if entry.nfs is not None or share.name_at(path):
-                found[entry.name] = await _source(entry, grants, get())
-            elif path and (mount := mounts.covering(disks.host_mounts(), path)) and mount.is_remote:
-                await get().inspect(path)
+                by_name[entry.name] = await _source(entry, grants, get_disks())
+            elif path:
+                mount = mounts.covering(disks.host_mounts(), path)
+                if mount and mount.is_remote:
+                    await get_disks().inspect(path)
         except Unavailable as error:
-            found[entry.name] = error.message
-    return found
+            by_name[entry.name] = error.message
+    return by_name
 
 
 async def _source(entry: Volume, grants: Sequence[Grant], helper: disks.Disks) -> Source:
+    """Check a pod volume's path on a share, create it if allowed, and return what to mount."""
     path = share.path_of(entry, grants)
     if not path:
-        nfs, named = entry.nfs, share.name_at(entry.host_path.path if entry.host_path else "")
+        nfs = entry.nfs
+        named = share.name_at(entry.host_path.path if entry.host_path else "")
         command = share.nfs_command(nfs.server, nfs.path) if nfs else share.named_command(named)
         raise Unavailable(f"its share is not granted on this node. Run `{command}`")
-    type_ = entry.host_path.type or "" if entry.host_path is not None else "Directory"
-    found = await helper.inspect(path)
-    if share.name_at(found.resolved[path]) != share.name_at(path):
+    type_ = "Directory"
+    if entry.host_path is not None:
+        type_ = entry.host_path.type or ""
+    inspection = await helper.inspect(path)
+    if share.name_at(inspection.resolved[path]) != share.name_at(path):
         raise Unavailable(f"{path} leads out of its share")
-    if problem := checks.static_path(found, type_, None, ""):
+    if problem := checks.static_path(inspection, type_, None, ""):
         raise Unavailable(problem)
-    if found.mode is None:
+    if inspection.mode is None:
         await helper.change("create_host_path", path, file=type_ == "FileOrCreate")
     read_only = entry.nfs is not None and bool(entry.nfs.read_only)
-    return Source(Path(found.resolved[path]), read_only, host_path=True, remote=True)
+    return Source(Path(inspection.resolved[path]), read_only, host_path=True, remote=True)

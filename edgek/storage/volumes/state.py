@@ -41,7 +41,8 @@ class VolumeState:
         """Write the state durably if it has changed. Raises StoreUnavailable."""
         async with self._writing:
             parts = {"directories": self.directories, "static": self.static, "trash": self.trash}
-            parts |= {"snapshots": self.snapshots} if self.snapshots else {}
+            if self.snapshots:
+                parts |= {"snapshots": self.snapshots}
             data = files.dump(parts, FORMAT)
             if data != self._saved and (self._saved or any(parts.values())):
                 await trio.to_thread.run_sync(files.write_private, self._path, data)

@@ -26,43 +26,47 @@ if TYPE_CHECKING:
 class NodeVolumes(Directories):
     @cached_property
     def copies(self) -> NodeCopies:
+        """Return the part that sends and keeps copies of volumes. It is built on first use."""
         from edgek.storage.copies.node import NodeCopies
 
         return NodeCopies(self._context, self)
 
     @cached_property
     def snapshots(self) -> Snapshots:
+        """Return the part that takes and keeps snapshots. It is built on first use."""
         from edgek.storage.copies.snapshots import Snapshots
 
         return Snapshots(
             self._context,
             self,
             self.copies,
-            lambda *a: self.placing.prepare(*a),
-            lambda *a: self.placing.carry_over(*a),
+            lambda *a: self.folder_restore.prepare(*a),
+            lambda *a: self.folder_restore.carry_over(*a),
         )
 
     @cached_property
-    def placing(self) -> FolderRestore:
+    def folder_restore(self) -> FolderRestore:
+        """Return the part that restores volumes into folders. It is built on first use."""
         from edgek.storage.volumes.folder_restore import FolderRestore
 
         return FolderRestore(self._context, self, self.copies, self.snapshots)
 
     async def trash(self) -> list[Entry]:
         """List the trash, oldest first. Disks that are missing are left out."""
-        found = [e for each in await self._listings() for e in self.bin.entries(each)]
-        return await self._measured(sorted(found, key=lambda entry: entry.seconds_left or 0))
+        entries = [e for listing in await self._listings() for e in self.bin.entries(listing)]
+        return await self._measured(sorted(entries, key=lambda entry: entry.seconds_left or 0))
 
     async def orphans(self) -> list[Entry]:
         """List the directories that no PersistentVolume names."""
-        found = [e for each in await self._listings() for e in self.bin.orphans(each)]
-        return await self._measured(found)
+        entries = [e for listing in await self._listings() for e in self.bin.orphans(listing)]
+        return await self._measured(entries)
 
     async def restore(self, entry_name: str, volume: PersistentVolume) -> Path:
         """Make a trashed or orphaned directory that of `volume`, a provisioned volume whose path is
         in the entry's `directory`. Create the PersistentVolume afterwards: a crash in between then
         leaves an orphan, which is never removed. Raises NotFound if there is no such entry."""
-        directory, name = directory_of(volume), volume.metadata.name
+        directory = directory_of(volume)
+        name = volume.metadata.name
         if not directory:
             raise BadRequest(f"restore {entry_name}: {name} is not a provisioned volume")
         async with self.bin.locks[directory]:
@@ -85,7 +89,8 @@ class NodeVolumes(Directories):
     async def purge(self, directory: str, name: str) -> None:
         """Remove an entry of the trash or an orphan. It needs no free space, and has freed the
         entry's when it returns. Raises NotFound, or Conflict."""
-        if directory not in (known := self.directories()):
+        known = self.directories()
+        if directory not in known:
             raise NotFound(f"{directory} is not the directory of a storage class")
         async with self.bin.locks[directory]:
             entry = await self._entry(directory, name, known[directory])
@@ -99,29 +104,35 @@ class NodeVolumes(Directories):
             self.recheck()  # The monitor removes what is left.
 
     async def _entry(self, directory: str, name: str, shared: bool) -> Entry:
-        found = await self.inspect_directory(directory, shared, records=True)
-        for entry in (*self.bin.entries(found), *self.bin.orphans(found)):
+        """Return a class directory's trashed or orphaned entry of that name. Raises NotFound."""
+        listing = await self.inspect_directory(directory, shared, records=True)
+        for entry in (*self.bin.entries(listing), *self.bin.orphans(listing)):
             if entry.name == name:
                 return entry
         raise NotFound(f"{directory} has no trashed or orphaned volume {name}")
 
     async def _listings(self) -> list[Inspection]:
-        found = list[Inspection]()
+        """Inspect all class directories at once, and return the results of the usable ones."""
+        listings = list[Inspection]()
 
         async def add(path: str, shared: bool) -> None:
+            """Add the inspection of one directory, unless the directory is unavailable."""
             with suppress(Unavailable):
-                found.append(await self.inspect_directory(path, shared, records=True))
+                listings.append(await self.inspect_directory(path, shared, records=True))
 
         async with trio.open_nursery() as nursery:
             for path, shared in self.directories().items():
                 nursery.start_soon(add, path, shared)
-        return sorted(found, key=lambda each: each.path)
+        return sorted(listings, key=lambda listing: listing.path)
 
     async def _measured(self, entries: list[Entry]) -> list[Entry]:
+        """Return the entries with their sizes, and with their last write if they lack a time."""
         measured = []
         for entry in entries:
-            time, size = entry.time, await self.disks.size(entry.path, background=False)
-            with suppress(Unavailable):
-                time = await self.disks.written_at(str(entry.path)) if time is None else time
+            size = await self.disks.size(entry.path, background=False)
+            time = entry.time
+            if time is None:
+                with suppress(Unavailable):
+                    time = await self.disks.written_at(str(entry.path))
             measured.append(evolve(entry, used_bytes=size, time=time))
         return measured

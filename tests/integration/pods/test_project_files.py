@@ -82,7 +82,7 @@ class Site:
 
     async def place(self):
         """Return the files that were replaced."""
-        await self.volumes.placing.run(self.bound())
+        await self.volumes.folder_restore.run(self.bound())
         assert self.bound().is_folder()
         return {name for name, text in files(self.folder).items() if text == "sent"}
 
@@ -232,12 +232,12 @@ async def test_an_older_member_gets_no_move_home_that_it_would_damage(site):
     key, meta = ObjectKey("Member", "", NODE), {"annotations": {levels.ANNOTATION: "4"}}
     member = {"apiVersion": "edgek.dev/v1", "kind": "Member", "metadata": {"name": NODE, **meta}}
     await site.commit([Create(key, member)])
-    await site.volumes.placing.check_target(site.bound(), NODE)
+    await site.volumes.folder_restore.check_target(site.bound(), NODE)
     tree(site.sent, {".git/HEAD": "sent"})
     with pytest.raises(Unavailable, match=r"would not put '\.git' into the folder"):
-        await site.volumes.placing.check_target(site.bound(), NODE)
+        await site.volumes.folder_restore.check_target(site.bound(), NODE)
     await site.mark(site.snapshot.find(key), {levels.ANNOTATION: "5"})
-    await site.volumes.placing.check_target(site.bound(), NODE)
+    await site.volumes.folder_restore.check_target(site.bound(), NODE)
 
 
 def edit_before(job, site, monkeypatch, edits):
