@@ -9,7 +9,7 @@ from edgek.api import levels
 from edgek.api.grant import KEEPS
 from edgek.api.kinds.persistentvolume import NODE, ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
-from edgek.api.kinds.pod import UNKEPT, VOLUMES_KEPT
+from edgek.api.kinds.pod import unkept_paths
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.compose.host import IMAGE_VOLUME, SOURCE, Held, Host, Mounted, Unkept
 from edgek.document import Document
@@ -106,8 +106,7 @@ def _claimed_image_volumes(claims: Sequence[Document]) -> dict[str, list[str]]:
 def _unkept_image_volumes(pod: Document) -> Iterator[Unkept]:
     """Yield the VOLUMEs at which a pod's containers have nothing mounted."""
     conditions = pod.get("status", {}).get("conditions", ())
-    message = "".join(c.get("message", "") for c in conditions if c["type"] == VOLUMES_KEPT)
-    paths = [path for listed in UNKEPT.findall(message) for path in listed.split(", ")]
+    paths = unkept_paths({c["type"]: c.get("message", "") for c in conditions})
     for container in pod["spec"]["containers"]:
         for path in paths:
             yield Unkept(container["name"], container["image"], path)

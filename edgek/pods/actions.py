@@ -23,6 +23,7 @@ from edgek.api.container import Container, EphemeralContainer
 from edgek.api.core import Secret, Service
 from edgek.api.grant import HOST_NETWORK, PRIVILEGED
 from edgek.api.kinds.job import Job
+from edgek.api.kinds.pod import unkept_message
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
 from edgek.api.podspec import options, references
@@ -550,9 +551,9 @@ class ActionRunner:
             return {}
         from edgek.pods.options import container
 
-        more, lost = container.image_volumes(spec, image) if is_compose else ({}, "")
+        more, lost = container.image_volumes(spec, image) if is_compose else ({}, [])
         if lost and spec.name not in self._state.unkept:
-            self._context.event("Warning", "ImageVolumeNotKept", lost)
+            self._context.event("Warning", "ImageVolumeNotKept", unkept_message(spec.name, lost))
         self._state.unkept[spec.name] = lost
         return more | container.settings(pod, spec.name, self._deps, self._context.event)
 

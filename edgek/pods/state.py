@@ -60,7 +60,7 @@ class PodState:
     confirmed: set[str] = field(factory=set)  # the ids of those that ended by themselves
     # Why each container that this agent has created cannot open a device, or "".
     closed_devices: dict[str, str] = field(factory=dict)
-    unkept: dict[str, str] = field(factory=dict)  # likewise, which VOLUMEs it loses at a restart
+    unkept: dict[str, list[str]] = field(factory=dict)  # likewise, the VOLUMEs that it loses
     next_images: set[str] = field(factory=set)  # the ids of those fetched for its successor
     fenced: bool = False  # it may run only under the fencing lease of `identity`
     identity: str = ""

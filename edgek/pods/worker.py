@@ -33,7 +33,9 @@ from edgek.api.kinds.pod import (
     HEALTHY,
     PORTS_FREE,
     PORTS_OPEN,
+    UNKEPT_PATHS,
     VOLUMES_KEPT,
+    unkept_message,
 )
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.machinery import times
@@ -643,10 +645,20 @@ class PodWorker:
         now = _with_condition(now, DEVICES_CURRENT, self.devices.late)
         now = _with_condition(now, CONFIG_CURRENT, older)
         now = _with_condition(now, HEALTHY, health_condition(state.probes))
-        if lost := "; ".join(filter(None, state.unkept.values())):
-            unkept = Condition(type=VOLUMES_KEPT, status="False", reason="NotMounted", message=lost)
-            now = _with_condition(now, VOLUMES_KEPT, unkept)
+        for condition in self._unkept_volume_conditions():
+            now = _with_condition(now, condition.type, condition)
         self._publisher.publish(_with_condition(now, LAN_ADDRESS, lan))
+
+    def _unkept_volume_conditions(self) -> list[Condition]:
+        unkept = {name: paths for name, paths in self.state.unkept.items() if paths}
+        if not unkept:
+            return []
+        warning = "; ".join(unkept_message(name, paths) for name, paths in unkept.items())
+        lines = "\n".join(path for paths in unkept.values() for path in paths)
+        return [
+            Condition(type=VOLUMES_KEPT, status="False", reason="NotMounted", message=warning),
+            Condition(type=UNKEPT_PATHS, status="True", reason="NotMounted", message=lines),
+        ]
 
     def _older_values(self) -> Condition | None:
         state = self.state

@@ -31,7 +31,26 @@ PORTS_OPEN = "edgek.dev/PortsOpen"
 RESTORED_WITHOUT = "edgek.dev/restored-without"
 HEALTHY = "edgek.dev/Healthy"  # Only False: Docker would call a container unhealthy.
 VOLUMES_KEPT = "edgek.dev/ImageVolumesKept"  # Only False: nothing is mounted at an image's VOLUME.
-UNKEPT = re.compile(r"""writes to ['"](.*?)['"], a VOLUME""")  # finds the paths in its message
+# A pod has this condition beside VOLUMES_KEPT. Its message is data: one such path on each line.
+UNKEPT_PATHS = "edgek.dev/UnkeptPaths"
+# Agents up to 2026.12.3 name the paths only in the message of VOLUMES_KEPT.
+_RELEASED_MESSAGE = re.compile(r"""writes to ['"](.*?)['"], a VOLUME""")
+
+
+def unkept_message(container: str, paths: list[str]) -> str:
+    """Return the warning about VOLUMEs that are not kept. Older members parse its wording."""
+    return (
+        f"what container {container} writes to {', '.join(paths)!a}, a VOLUME of its image, is "
+        "lost when it restarts; to keep it, list the path under the service's volumes"
+    )
+
+
+def unkept_paths(messages: dict[str, str]) -> list[str]:
+    """Return the VOLUMEs that a pod does not keep, given its conditions' messages by type."""
+    if UNKEPT_PATHS in messages:
+        return messages[UNKEPT_PATHS].splitlines()
+    lists = _RELEASED_MESSAGE.findall(messages.get(VOLUMES_KEPT, ""))
+    return [path for paths in lists for path in paths.split(", ")]
 
 
 @frozen(kw_only=True)

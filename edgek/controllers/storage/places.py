@@ -23,7 +23,7 @@ from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import ONLY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import BACK_UP, PersistentVolumeClaim
-from edgek.api.kinds.pod import UNKEPT, VOLUMES_KEPT, Pod
+from edgek.api.kinds.pod import Pod, unkept_paths
 from edgek.api.kinds.replicaset import ReplicaSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
@@ -262,11 +262,10 @@ def _specs(
     """Yield the workload, spec, node and image volumes of each pod, and of each template. A
     workload that has no pod at present still has its data."""
     for pod in snapshot.list(Pod) if only is None else _pods(only, snapshot):
-        said = "".join(c.message or "" for c in pod.status.conditions if c.type == VOLUMES_KEPT)
-        if pod.spec.volumes or said:
+        paths = unkept_paths({c.type: c.message or "" for c in pod.status.conditions})
+        if pod.spec.volumes or paths:
             owner, node = workload_of(pod, snapshot), pod.spec.node_name or ""
             top = (owner and workload_of(owner, snapshot)) or owner or pod
-            paths = (path for listed in UNKEPT.findall(said) for path in listed.split(", "))
             here = Place(namespace=pod.key.namespace, kind=IMAGE, name="", node=node)
             yield top.key, pod.spec, node, [evolve(here, name=path) for path in paths]
     kinds: tuple[type[Object], ...] = (*WORKLOADS.values(), CronJob)

@@ -56,8 +56,8 @@ def settings(
     return out
 
 
-def image_volumes(spec: Container, image: Image) -> tuple[dict[str, Any], str]:
-    """Return more fields for the creation request, and which VOLUMEs are not kept, or "".
+def image_volumes(spec: Container, image: Image) -> tuple[dict[str, Any], list[str]]:
+    """Return more fields for the creation request, and the VOLUMEs that are not kept.
 
     Podman puts a temporary volume at each VOLUME, even below a mount that would keep the data."""
     mounts = {PurePosixPath(m.mount_path): m.read_only for m in spec.volume_mounts}
@@ -65,12 +65,8 @@ def image_volumes(spec: Container, image: Image) -> tuple[dict[str, Any], str]:
     below = {p for p in paths if any(top in p.parents and not ro for top, ro in mounts.items())}
     if paths - below and spec.security_context and spec.security_context.read_only_root_filesystem:
         below = set()  # The others could not be written without Podman's volumes.
-    lost = ", ".join(sorted(map(str, paths - below)))
-    message = (
-        f"what container {spec.name} writes to {lost!a}, a VOLUME of its image, is lost when it "
-        "restarts; to keep it, list the path under the service's volumes"
-    )
-    return {"image_volume_mode": "ignore"} if below else {}, lost and message
+    fields = {"image_volume_mode": "ignore"} if below else {}
+    return fields, sorted(map(str, paths - below))
 
 
 async def fill_volumes(

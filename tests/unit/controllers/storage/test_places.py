@@ -8,7 +8,7 @@ import pytest
 from edgek.api.codec import structure_lenient
 from edgek.api.container import Container
 from edgek.api.kinds.backupschedule import BackupPath
-from edgek.api.kinds.pod import VOLUMES_KEPT
+from edgek.api.kinds.pod import UNKEPT_PATHS, VOLUMES_KEPT, unkept_message, unkept_paths
 from edgek.cache.index import Index
 from edgek.controllers.storage import places
 from edgek.pods.options.container import image_volumes
@@ -59,7 +59,9 @@ def test_a_workload_without_pods_still_has_its_folder():
 
 
 def test_the_volumes_of_an_image_are_read_from_what_its_node_says():
-    _, said = image_volumes(Container(name="c"), SimpleNamespace(volumes=("/a", "/b c")))
+    _, paths = image_volumes(Container(name="c"), SimpleNamespace(volumes=("/a", "/b c")))
+    said = unkept_message("c", paths)
+    assert unkept_paths({UNKEPT_PATHS: "/a\n/b, c"}) == ["/a", "/b, c"]
     status = {"conditions": [{"type": VOLUMES_KEPT, "status": "False", "message": said}]}
     found = listed(writer() | {"status": status})
     assert [(p.kind, p.name) for p in found] == [("image volume", "/a"), ("image volume", "/b c")]
