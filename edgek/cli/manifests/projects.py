@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Iterator, Sequence
-from itertools import product
 
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
@@ -14,8 +12,8 @@ from edgek.cli.failure import Failure
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.manifests.files import Loaded
 from edgek.cli.objects.pruning import Leftover, key_of, listed
+from edgek.compose import changes
 from edgek.compose.draft import PROJECT, SERVICE
-from edgek.compose.storage import ON_EVERY_HOST
 from edgek.document import Doc
 
 # In the order of deletion: nothing is left reachable without its login or its policy.
@@ -81,39 +79,14 @@ def leftovers(
     services = set(map(_service, applied.values())) - {""}
     old = [doc for doc in present(client, project) if key_of(doc) not in applied]
     old = [doc for doc in old if not doc["metadata"].get("deletionTimestamp")]
-    _check_renames(old, [it["after"] for it in previews if not it["before"]])
+    created = [it["after"] for it in previews if not it["before"]]
+    if danger := changes.second_writer(old, created):
+        raise Failure(*danger)
     if not prune and (absent := set(map(_service, old)) - services - {""}):
         names = ", ".join(sorted(absent))
         sys.stderr.write(f"Warning: {project} also has {names}, which --prune would delete\n")
         old = [doc for doc in old if _service(doc) in services]
     return [Leftover(doc, frozenset()) for doc in old]
-
-
-def _check_renames(old: Sequence[Doc], created: Sequence[Doc]) -> None:
-    """Raises Failure if a service would run under two names, which can ruin a database."""
-    for before, after in product(old, created):
-        if _writers(before) & _writers(after):
-            (_, project, name), new = key_of(before), key_of(after)[2]
-            hint = f"first run `edgek delete -n {project} deploy/{name} --cascade=foreground`"
-            raise Failure(f"{new} would run beside {name}, with the same image and data", hint)
-
-
-def _writers(doc: Doc) -> set[tuple[str, ...]]:
-    """The namespace, image without its tag, and claim or host path of each writable mount."""
-    if doc["kind"] != "Deployment":
-        return set()
-    pod = doc["spec"]["template"]["spec"]
-    data = {
-        v["name"]: v.get("persistentVolumeClaim", {}).get("claimName")
-        or v.get("hostPath", {}).get("path")
-        for v in pod.get("volumes", ())
-    }
-    return {
-        (key_of(doc)[1], re.sub(r".*/|[:@].*", "", c["image"]), place, m.get("subPath", ""))
-        for c in pod["containers"]
-        for m in c.get("volumeMounts", ())
-        if (place := data[m["name"]]) and not (m.get("readOnly") or ON_EVERY_HOST.match(place))
-    }
 
 
 def _service(doc: Doc) -> str:
@@ -124,11 +97,6 @@ def check_hosts(project: str, previews: Sequence[Doc]) -> None:
     """Raises Failure if an apply from another host would take a service away from its files."""
     for it in previews:
         if (it["kind"], it["namespace"]) == ("Deployment", project) and it["before"]:
-            old, new = (it[when]["spec"]["template"]["spec"] for when in ("before", "after"))
-            paths = (v["hostPath"]["path"] for v in old.get("volumes", ()) if "hostPath" in v)
-            has_files = not all(map(ON_EVERY_HOST.match, paths))
-            if has_files and old.get("nodeName") not in (None, new.get("nodeName"), local_node()):
-                hint = (
-                    "run the command there; to move it, copy them and run `edgek delete -f` first"
-                )
-                raise Failure(f"{project}/{it['name']} has its files on {old['nodeName']}", hint)
+            danger = changes.files_left_behind(it["before"], it["after"], local_node())
+            if danger:
+                raise Failure(*danger)
