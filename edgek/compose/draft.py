@@ -46,9 +46,11 @@ class Node:
         return Node(value, place, f"{self.path}.{key}".removeprefix("."))
 
     def items(self) -> Iterator[tuple[str, Node]]:
+        """Yield the keys of a mapping with their values as nodes."""
         return ((key, self[key]) for key in self.value or ())
 
     def each(self) -> Iterator[Node]:
+        """Yield the entries of a list as nodes."""
         for n, value in enumerate(self.value or ()):
             place = self.place.items[n] if n < len(self.place.items) else Place(self.place.spot)
             yield Node(value, place, f"{self.path}[{n}]")
@@ -102,7 +104,9 @@ class Draft:
     _marks: dict[tuple[int, str], tuple[Doc, Spot]] = Factory(dict)
 
     def add(self, api: str, kind: str, name: str, at: Node, of: str = "", **fields: Any) -> Doc:
-        """`of` is the name of the service that alone has this object."""
+        """Add an object with the project's labels and return it. A name that is taken is refused.
+
+        `of` is the name of the service that alone has this object."""
         labels = {PROJECT: self.namespace} | ({SERVICE: of} if of else {})
         metadata = {"name": name, "namespace": self.namespace, "labels": labels}
         doc = {"apiVersion": api, "kind": kind, "metadata": metadata, **fields}
@@ -119,7 +123,9 @@ class Draft:
         return self.add(api, kind, name, Node(origin, at.place, at.path), **fields)
 
     def mark(self, holder: Doc, key: str, at: Node) -> None:
-        """Errors in `holder[key]` point at `at`. The key "" is the holder itself."""
+        """Record the place in the Compose file that a field came from.
+
+        Errors in `holder[key]` point at `at`. The key "" is the holder itself."""
         self._marks[id(holder), key] = holder, at.place.spot
 
     def put(self, holder: Doc, key: str, at: Node, value: Any = None) -> None:
@@ -129,6 +135,7 @@ class Draft:
             self.mark(holder, key, at)
 
     def append(self, holder: Doc, key: str, at: Node, entry: Doc) -> None:
+        """Append an entry to the list `holder[key]`, unless the list has it."""
         if entry not in holder.setdefault(key, []):
             holder[key].append(entry)
             self.mark(entry, "", at)
@@ -138,9 +145,11 @@ class Draft:
         return self.passwords.get((getattr(at.place.spot, "file", ""), *at.place.spot), [])
 
     def refuse(self, at: Node, message: str, hint: str = "") -> None:
+        """Record an error at a place in the Compose file."""
         _note(self.errors, at, message, hint)
 
     def warn(self, at: Node, message: str, hint: str = "") -> None:
+        """Record a warning at a place in the Compose file."""
         _note(self.warnings, at, message, hint)
 
     def policy(self, name: str, at: Node, labels: dict[str, str], *types: str) -> Doc:
@@ -158,13 +167,15 @@ class Draft:
 
     def service_for(self, unit: Unit, port: int, at: Node) -> str:
         """Return the name of a Service that leads a route to this port of the ready pods."""
-        name, spec = f"{unit.name}-routes", {"selector": dict(unit.selector)}
+        name = f"{unit.name}-routes"
+        spec = {"selector": dict(unit.selector)}
         service = self.once("v1", "Service", name, at, unit, of=unit.name, spec=spec)
         self.append(service["spec"], "ports", at, {"name": f"port-{port}", "port": port})
         self.admit(unit, at, {"port": port})
         return name
 
     def place(self, value: Any, spot: Spot) -> Place:
+        """Return the places in the Compose file of a value and of all its parts."""
         if isinstance(value, list):
             return Place(spot, items=[self.place(item, spot) for item in value])
         if not isinstance(value, dict):
@@ -175,6 +186,7 @@ class Draft:
 
 
 def _note(found: list[FieldError], at: Node, message: str, hint: str) -> None:
+    """Append an error or a warning to a list, unless it repeats a recent entry."""
     spot = at.place.spot
     error = FieldError(at.path, message, hint, getattr(spot, "file", ""), *spot)
     if error not in found[-8:]:

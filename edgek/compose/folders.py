@@ -33,7 +33,8 @@ class _Bind(NamedTuple):
 def choose(draft: Draft) -> None:
     """Add the claims, and record in `draft.folders` which mounts use them."""
     binds = [bind for unit in draft.units.values() for bind in _binds(draft, unit)]
-    held, left = draft.site.host.folders, {b.source for b in binds if b.is_data is False}
+    held = draft.site.host.folders
+    left = {b.source for b in binds if b.is_data is False}
     wanted = {b.source: b for b in binds if b.source not in left and _may_be_claim(draft, b)}
     new = {source: bind for source, bind in wanted.items() if _is_ready(draft, bind)}
     tops = sorted((held.keys() | new.keys()) - left, key=lambda top: (top != ".", len(top), top))
@@ -49,23 +50,33 @@ def choose(draft: Draft) -> None:
             message = f"it is inside {made[top].folder}, so it is copied and restored with that"
             draft.warn(bind.at, message, "to leave it alone, move it out of that folder")
         part = made[top].marks.get(ONLY) or bind.source.removeprefix(top).lstrip("/")
-        part = bind.source if top == "." != bind.source else part
+        if top == "." and bind.source != ".":
+            part = bind.source
         draft.folders[bind.unit.key, bind.at["target"].value] = made[top].name, part
     for bind in binds:
         _refuse_stale(draft, bind, binds, made)
     files = [b for b in binds if _is_closed_file(draft, b)]
     _note_grants(draft, [b for b in (*wanted.values(), *files) if not _is_held(draft, b)])
-    for bind in binds if draft.site.node else ():
-        if lacked := [top for top in draft.ungranted.lacking if storage.holds(top, bind.path)]:
+    if draft.site.node:
+        _annotate_lacking_grants(draft, binds)
+
+
+def _annotate_lacking_grants(draft: Draft, binds: list[_Bind]) -> None:
+    for bind in binds:
+        lacked = [top for top in draft.ungranted.lacking if storage.holds(top, bind.path)]
+        if lacked:
             marks = bind.unit.workload["metadata"].setdefault("annotations", {})
             lacked += marks.get(COMPOSE_UNGRANTED, "").splitlines()
             marks[COMPOSE_UNGRANTED] = "\n".join(sorted({*lacked}))
 
 
 def _binds(draft: Draft, unit: Unit) -> Iterator[_Bind]:
-    site, answers = draft.site, extension.answers(unit)
+    """Yield a service's mounts of host paths, with their sources normalised."""
+    site = draft.site
+    answers = extension.answers(unit)
     for at in unit.node["volumes"].each():
-        target, written = at["target"].value, storage.host_source(draft, at)
+        target = at["target"].value
+        written = storage.host_source(draft, at)
         if not written or (unit.key, target) in draft.claimed | draft.copied:
             continue
         source = posixpath.normpath(written)
@@ -88,7 +99,9 @@ def _binds(draft: Draft, unit: Unit) -> Iterator[_Bind]:
 
 
 def _follow(draft: Draft, mount: tuple[str, str], written: str, *, is_linked: bool) -> None:
-    """The agent cannot read a link in a private home, and a backup of `paths` follows none. It
+    """Record the target of a symbolic link, if that must be mounted in place of the link.
+
+    The agent cannot read a link in a private home, and a backup of `paths` follows none. It
     follows other links at each start, which matters for one that changes, as to a certificate."""
     host = draft.site.host
     named = posixpath.normpath(posixpath.join(draft.site.host_dir or "/", written))
@@ -98,20 +111,26 @@ def _follow(draft: Draft, mount: tuple[str, str], written: str, *, is_linked: bo
 
 
 def _node(draft: Draft, unit: Unit) -> str:
+    """Return the node that a service's host paths refer to, or ""."""
     return str(extension.setting(draft, unit, "nodeName").value or draft.site.node)
 
 
 def _is_below(bind: _Bind, top: str) -> bool:
-    """A sub-path cannot follow a symbolic link out of its volume."""
+    """Return whether a mount can be served by a claim on `top`.
+
+    A sub-path cannot follow a symbolic link out of its volume."""
     return bind.source == top or (not bind.is_linked and storage.holds(top, bind.source))
 
 
 def _is_held(draft: Draft, bind: _Bind) -> bool:
+    """Return whether an existing claim on a folder covers a mount."""
     return any(_is_below(bind, top) for top in draft.site.host.folders)
 
 
 def _may_be_claim(draft: Draft, bind: _Bind) -> bool:
-    site, node = draft.site, _node(draft, bind.unit)
+    """Return whether a mount is data on a known node. Warn of data whose node is unknown."""
+    site = draft.site
+    node = _node(draft, bind.unit)
     if bind.is_data and bind.path.startswith("/") and not node and not _is_held(draft, bind):
         draft.warn(bind.at, "it is not protected, as its host is not known", "add `nodeName`")
     if not node or not bind.path.startswith("/") or bind.path == "/":
@@ -122,30 +141,37 @@ def _may_be_claim(draft: Draft, bind: _Bind) -> bool:
 
 
 def _is_closed_file(draft: Draft, bind: _Bind) -> bool:
-    """Only the translation knows that such a path is a file, whose grant names its directory."""
+    """Return whether a mount is a file below a directory that is closed to other users.
+
+    Only the translation knows that such a path is a file, whose grant names its directory."""
     host = draft.site.host
     return bool(draft.site.host_dir) and host.kind(bind.path) == FILE and host.is_private(bind.path)
 
 
 def _is_ready(draft: Draft, bind: _Bind) -> bool:
+    """Return whether a claim can be made now: the folder is granted, or declared as data."""
     host = draft.site.host
     return bind.is_data or (host.has_folder_claims and host.keeps_owners(bind.path))
 
 
 def _new(draft: Draft, bind: _Bind, made: dict[str, Held]) -> Held:
-    site, node = draft.site, _node(draft, bind.unit)
+    """Describe a new claim on a mount's folder, with a name that is not taken."""
+    site = draft.site
+    node = _node(draft, bind.unit)
     marks = {FOLDER: bind.path, FOLDER_NODE: node, SOURCE: bind.source}
     if node == site.node and site.host.kind(bind.path) == FILE:
         marks[FOLDER], marks[ONLY] = posixpath.split(bind.path)
     taken = {each.name for each in (*made.values(), *site.host.folders.values())}
     taken |= {dns_name(at["name"].value or key) for key, at in draft.root["volumes"].items()}
-    if (name := dns_name(f"folder/{bind.source}")) in taken:
+    name = dns_name(f"folder/{bind.source}")
+    if name in taken:
         digest = hashlib.sha256(bind.source.encode(errors="replace")).hexdigest()[:6]
         name = dns_name(f"{name}/{digest}")
     return Held(name, marks, bind.path, node, bind.path)
 
 
 def _add(draft: Draft, bind: _Bind, claim: Held, *, is_top: bool) -> None:
+    """Add a folder's claim to the draft, and warn if its data is not the files at hand."""
     storage.claim(draft, claim.name, bind.at)
     doc = draft.claims[claim.name]
     doc["metadata"]["annotations"] = {ANY_SIZE: "true", **claim.marks}
@@ -165,7 +191,8 @@ def _add(draft: Draft, bind: _Bind, claim: Held, *, is_top: bool) -> None:
 
 def _refuse_stale(draft: Draft, bind: _Bind, binds: list[_Bind], made: dict[str, Held]) -> None:
     """Refuse a mount of this host's files where the project's data is somewhere else."""
-    held, node = draft.site.host.folders, _node(draft, bind.unit)
+    held = draft.site.host.folders
+    node = _node(draft, bind.unit)
     if any(_is_below(bind, top) for top in made.keys() & held.keys()):
         return
     beside = [b for b in binds if b.unit.owner == bind.unit.owner]
@@ -182,8 +209,11 @@ def _refuse_stale(draft: Draft, bind: _Bind, binds: list[_Bind], made: dict[str,
 
 
 def _note_grants(draft: Draft, binds: list[_Bind]) -> None:
-    """One grant serves the whole project, unless that is a home or spans disks."""
-    site, host = draft.site, draft.site.host
+    """Record the folders that need a grant, and warn of files that no grant would open.
+
+    One grant serves the whole project, unless that is a home or spans disks."""
+    site = draft.site
+    host = draft.site.host
     binds = [b for b in binds if _node(draft, b.unit) == site.node]
     root = host.resolve(site.host_dir or "/")
     inside = [b.path for b in binds if Path(b.path).is_relative_to(root)]

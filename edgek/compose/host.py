@@ -29,6 +29,7 @@ class Held(NamedTuple):
     volume: str = ""  # the name of its PersistentVolume
 
     def where(self) -> str:
+        """Describe where the data is, for a message."""
         return f"in the claim {self.name}, at {self.path} on node {self.node}"
 
 
@@ -108,13 +109,18 @@ class Host:
         return any(not each.stat().st_mode & stat.S_IXOTH for each in above)
 
     def kind(self, path: str) -> str:
-        """What is missing becomes a directory."""
+        """Return the type of the file at a path.
+
+        What is missing becomes a directory."""
         try:
             mode = os.stat(path).st_mode
         except (OSError, ValueError) as error:
             return DIRECTORY if isinstance(error, FileNotFoundError) else UNSEEN
-        return DIRECTORY if stat.S_ISDIR(mode) else FILE if stat.S_ISREG(mode) else SPECIAL
+        if stat.S_ISDIR(mode):
+            return DIRECTORY
+        return FILE if stat.S_ISREG(mode) else SPECIAL
 
     def is_on_disk_of(self, top: str, path: str) -> bool:
+        """Return whether no mount point lies between `top` and a path below it."""
         below = (each for each in (Path(path), *Path(path).parents) if Path(top) in each.parents)
         return not any(map(os.path.ismount, below))

@@ -12,18 +12,23 @@ from edgek.compose.host import IMAGE_VOLUME
 
 
 def mount(draft: Draft, unit: Unit) -> None:
-    """Call it when the service has its own mounts. Replicas would share a claim, and a Job ends."""
+    """Mount a claim at each VOLUME of a service's image that has no mount.
+
+    Call it when the service has its own mounts. Replicas would share a claim, and a Job ends."""
     if unit.workload["kind"] == "Job" or unit.workload["spec"].get("replicas", 1) > 1:
         return
-    host, at, answers = draft.site.host, unit.node["image"], extension.answers(unit)
+    host = draft.site.host
+    at = unit.node["image"]
+    answers = extension.answers(unit)
     had = host.image_claims.get(unit.name, ())
     is_here = extension.setting(draft, unit, "nodeName").value in (None, draft.site.node)
     may_pull = is_here and not draft.errors and unit.container["imagePullPolicy"] != "Never"
-    found = host.volumes_of(image := unit.container["image"], may_pull)
+    image = unit.container["image"]
+    paths = host.volumes_of(image, may_pull)
+    if paths is None:
+        paths = had
     declared = {dns_name(v["name"].value or key) for key, v in draft.root["volumes"].items()}
-    for path in sorted(
-        {posixpath.normpath(f"/{p.lstrip('/')}") for p in (had if found is None else found)}
-    ):
+    for path in sorted({posixpath.normpath(f"/{p.lstrip('/')}") for p in paths}):
         if answers.get(path) is False or _is_mounted(unit, path):
             continue
         if (unit.name, image, path) in host.unkept and path not in {*had, *answers}:
@@ -31,13 +36,16 @@ def mount(draft: Draft, unit: Unit) -> None:
             draft.warn(at, message, "save it with `edgek cp`, then list the path under `volumes`")
             continue
         origin = unit.key + path
-        name, source = storage.claim(draft, origin + "/image" * (dns_name(origin) in declared), at)
+        if dns_name(origin) in declared:
+            origin += "/image"
+        name, source = storage.claim(draft, origin, at)
         draft.claims[name]["metadata"]["annotations"][IMAGE_VOLUME] = f"{unit.name}:{path}"
         unit.claims.append(name)
         unit.annotate(options.FILL_VOLUMES, storage.add_mount(draft, unit, at, name, source, path))
 
 
 def _is_mounted(unit: Unit, path: str) -> bool:
+    """Return whether a path in the container is a mount, or lies below a writable mount."""
     mounts = unit.container.get("volumeMounts", ())
     tops = {PurePosixPath(m["mountPath"]): m.get("readOnly") for m in mounts}
     place = PurePosixPath(path)

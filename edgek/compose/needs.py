@@ -42,6 +42,7 @@ class Mount(NamedTuple):
     is_writable: bool
 
     def need(self) -> Need:
+        """Return this mount as something that a person can agree to."""
         return Need(MOUNT if self.is_writable else MOUNT_READ_ONLY, self.path)
 
 
@@ -58,7 +59,8 @@ def claim_paths(docs: Sequence[Doc]) -> dict[str, str]:
     volumes = {d["metadata"]["name"]: d["spec"] for d in docs if d["kind"] == "PersistentVolume"}
     found = {}
     for claim in (doc for doc in docs if doc["kind"] == "PersistentVolumeClaim"):
-        meta, volume = claim["metadata"], volumes.get(claim["spec"].get("volumeName"), {})
+        meta = claim["metadata"]
+        volume = volumes.get(claim["spec"].get("volumeName"), {})
         source = volume.get("hostPath") or volume.get("local") or {}
         marks = meta.get("annotations") or {}
         path = marks.get(FOLDER) or source.get("path")
@@ -70,7 +72,8 @@ def claim_paths(docs: Sequence[Doc]) -> dict[str, str]:
 def mounts(docs: Iterable[Doc], claims: dict[str, str]) -> Iterator[Mount]:
     """Yield the host paths and devices that containers mount. `claims` is from `claim_paths`."""
     for doc in docs:
-        pod, paths = pod_of(doc), {}
+        pod = pod_of(doc)
+        paths = {}
         for volume in pod.get("volumes", ()):
             if "hostPath" in volume:
                 paths[volume["name"]] = volume["hostPath"]["path"]
@@ -89,10 +92,12 @@ def settings(pods: Iterable[Doc]) -> set[Need]:
 
 
 def _containers(pod: Doc) -> list[Doc]:
+    """Return a pod's init containers and ordinary containers."""
     return [*pod.get("initContainers", ()), *pod.get("containers", ())]
 
 
 def _of_pod(pod: Doc) -> Iterator[str]:
+    """Yield each setting of a pod or its containers that gives access to the host."""
     yield from (key for key in ("hostNetwork", "hostPID") if pod.get(key))
     if runtime := pod.get("runtimeClassName"):
         yield f"runtime {runtime}"
@@ -105,6 +110,7 @@ def _of_pod(pod: Doc) -> Iterator[str]:
 
 
 def _of_container(container: Doc) -> Iterator[str]:
+    """Yield each setting of a container that gives access to the host."""
     context = container.get("securityContext", {})
     if context.get("privileged"):
         yield "privileged: true"

@@ -8,6 +8,7 @@ from edgek.document import Doc
 
 
 def place(draft: Draft) -> None:
+    """Give each pod the node or the affinity that its data, ports and peers call for."""
     _pin_host_data(draft)
     at_folders = {draft.units[key].owner for key, _ in draft.folders}
     free = [unit for unit in draft.units.values() if unit.owner not in at_folders]
@@ -59,9 +60,12 @@ def _node_for_host_paths(draft: Draft, unit: Unit) -> str:
 
 
 def _keep_ports_here(draft: Draft, unit: Unit) -> None:
-    """Clients know this host's address, so a service that has failed over comes back. A port at
-    one address, such as loopback, is of no use on another host."""
-    node, members = draft.site.node, [u for u in draft.units.values() if u.owner == unit.owner]
+    """Make a service that publishes ports prefer this node, or pin it here.
+
+    Clients know this host's address, so a service that has failed over comes back. A port at one
+    address, such as loopback, is of no use on another host."""
+    node = draft.site.node
+    members = [u for u in draft.units.values() if u.owner == unit.owner]
     may_leave = draft.site.host.as_docker and not any(member.claims for member in members)
     is_bound = any("hostIP" in port for port in unit.container["ports"])
     if may_leave and is_bound and "nodeSelector" not in unit.pod:
@@ -69,7 +73,8 @@ def _keep_ports_here(draft: Draft, unit: Unit) -> None:
         return
     if may_leave and "affinity" not in unit.pod and unit.workload["kind"] != "Job":
         spec = {"targets": {"selector": {"matchLabels": dict(unit.selector)}}, "rebalance": True}
-        name, at = f"{unit.name}-ports", unit.node["ports"]
+        name = f"{unit.name}-ports"
+        at = unit.node["ports"]
         draft.add("edgek.dev/v1", "WorkloadPolicy", name, at, unit.name, spec=spec)
     unit.pod["affinity"] = _near(node)
 
@@ -85,4 +90,5 @@ def _near(node: str) -> Doc:
 
 
 def _preferred(**term: Doc) -> Doc:
+    """Return an affinity that prefers one term, with the highest weight."""
     return {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, **term}]}

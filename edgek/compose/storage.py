@@ -73,6 +73,7 @@ def has_files(draft: Draft, path: str) -> bool:
 
 
 def mount(draft: Draft, unit: Unit) -> None:
+    """Add all volumes and mounts of a service to its pod."""
     service = unit.node
     for at in service["volumes"].each():
         found = {"bind": _bind, "volume": _volume, "tmpfs": _tmpfs}[at["type"].value]
@@ -94,7 +95,8 @@ def mount(draft: Draft, unit: Unit) -> None:
     if size := service["shm_size"]:
         add_mount(draft, unit, size, f"{unit.name}-shm", _memory(f"size={size.value}"), "/dev/shm")
     for at in service["devices"].each():
-        path, target = at["source"].value, at["target"].value or at["source"].value
+        path = at["source"].value
+        target = at["target"].value or at["source"].value
         if "w" not in at["permissions"].value:
             draft.warn(at, "the permissions have no effect: the container can write to the device")
         if not path.startswith("/"):
@@ -107,8 +109,11 @@ def mount(draft: Draft, unit: Unit) -> None:
 
 
 def _check_owner(draft: Draft, unit: Unit, at: Node) -> None:
-    """These images start as root and chown their data, which a login's folder does not allow."""
-    target, service = at["target"].value, unit.node
+    """Warn if a database keeps its data in a host path without a grant.
+
+    These images start as root and chown their data, which a login's folder does not allow."""
+    target = at["target"].value
+    service = unit.node
     if _DATABASE.match(target) and not (service["user"] or service["environment"]["PUID"]):
         message = "a database gives this folder to its own user, which needs a grant"
         draft.warn(at, message, "`edgek plan` prints the command; see Data in `edgek help compose`")
@@ -123,16 +128,21 @@ def host_source(draft: Draft, at: Node) -> str:
 
 
 def _folder(draft: Draft, unit: Unit, at: Node, part: str = "") -> tuple[str, Doc, str] | None:
-    if (found := draft.folders.get((unit.key, at["target"].value))) is None:
+    """Return the name, source and sub-path of a mount's folder claim, if it has such a claim."""
+    found = draft.folders.get((unit.key, at["target"].value))
+    if found is None:
         return None
-    name, part = found[0], posixpath.join(found[1], part).rstrip("/")
+    name = found[0]
+    part = posixpath.join(found[1], part).rstrip("/")
     return name, {"persistentVolumeClaim": {"claimName": name}}, part
 
 
 def add_mount(
     draft: Draft, unit: Unit, at: Node, name: str, source: Doc, target: str, part: str = ""
 ) -> str:
-    """Return the name that the volume has in the pod."""
+    """Add a volume to the pod, and mount it in the service's container.
+
+    Return the name that the volume has in the pod."""
     taken = {v["name"]: v for v in unit.pod.get("volumes", ())}
     if taken.get(name, {"name": name, **source}) != {"name": name, **source}:
         name = f"{name[:56].rstrip('-')}-{len(taken)}"
@@ -145,21 +155,26 @@ def add_mount(
 
 
 def _memory(flags: str) -> Doc:
+    """Return the source of an in-memory volume with these tmpfs options."""
     source: Doc = {"medium": "Memory", "mode": 0o1777}
-    if size := re.search(r"(?i)\bsize=(\d{1,18})([kmg]?)b?(,|$)", flags):
+    size = re.search(r"(?i)\bsize=(\d{1,18})([kmg]?)b?(,|$)", flags)
+    if size:
         source["sizeLimit"] = quantity(int(size[1]) << 10 * "_kmg".find(size[2].lower()))
-    if mode := re.search(r"\bmode=0*([0-7]{3,4})(,|$)", flags):
+    mode = re.search(r"\bmode=0*([0-7]{3,4})(,|$)", flags)
+    if mode:
         # Only root could use a directory that was meant for another owner.
         source["mode"] = 0o1777 if "uid=" in flags else int(mode[1], 8)
     return {"emptyDir": source}
 
 
 def _tmpfs(_draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
+    """Return the name, source and sub-path of the volume for a mount of type `tmpfs`."""
     flags = f"size={at['tmpfs']['size'].value},mode={at['tmpfs']['mode'].value or 0o1777:o}"
     return dns_name(unit.name + at["target"].value), _memory(flags), ""
 
 
 def claim(draft: Draft, origin: str, at: Node, size: str = "") -> tuple[str, Doc]:
+    """Add a claim named after `origin`, and return its name and its volume source."""
     name = dns_name(origin)
     requests = {"storage": size or CLAIM_SIZE}
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": requests}}
@@ -170,14 +185,19 @@ def claim(draft: Draft, origin: str, at: Node, size: str = "") -> tuple[str, Doc
 
 
 def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
-    key, part = at["source"].value, at["volume"]["subpath"].value or ""
+    """Return the name, source and sub-path for a mount of a named or anonymous volume."""
+    key = at["source"].value
+    part = at["volume"]["subpath"].value or ""
     if not key:
         if unit.workload["spec"].get("replicas", 1) > 1:
             draft.refuse(at, "the replicas would share it", "name the volume, or use `tmpfs`")
         return *claim(draft, unit.key + at["target"].value, at), part
     volume = draft.root["volumes"][key]
-    key, given = volume["name"].value or key, volume["driver_opts"].value or {}
-    name, flags, device = dns_name(key), given.get("o", ""), given.get("device", "")
+    key = volume["name"].value or key
+    given = volume["driver_opts"].value or {}
+    name = dns_name(key)
+    flags = given.get("o", "")
+    device = given.get("device", "")
     if volume["external"]:
         hint = f"create it in the namespace {draft.namespace}, or remove `external`"
         if name not in draft.site.host.claims:
@@ -186,14 +206,13 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     if volume["driver"].value not in (None, "local"):
         draft.refuse(volume["driver"], "there are no volume drivers", "remove it to get a claim")
     elif "bind" in flags:
-        found, link = (
-            _folder(draft, unit, at, part),
-            draft.links.get((unit.key, at["target"].value)),
-        )
+        found = _folder(draft, unit, at, part)
+        link = draft.links.get((unit.key, at["target"].value))
         return found or (*_host_path(draft, volume["driver_opts"], device, link), part)
     elif given.get("type", "").startswith("nfs"):
         server, _, path = device.rpartition(":")
-        server = named[1] if (named := re.search(r"\baddr=([^,]+)", flags)) else server
+        if address := re.search(r"\baddr=([^,]+)", flags):
+            server = address[1]
         only = {"readOnly": True} if "ro" in flags.split(",") else {}
         return name, {"nfs": {"server": server, "path": path, **only}}, part
     elif given.keys() - {"size"}:
@@ -204,6 +223,7 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
 
 
 def _host_path(draft: Draft, at: Node, path: str, leads_to: str | None) -> tuple[str, Doc]:
+    """Return the name and source of a hostPath volume. `leads_to` is a link's target."""
     if not path.startswith("/") and draft.site.host_dir is None:
         draft.refuse(at, "the project has no lasting folder here", "write an absolute path")
     whole = leads_to or posixpath.normpath(posixpath.join(draft.site.host_dir or "/", path))
@@ -211,6 +231,7 @@ def _host_path(draft: Draft, at: Node, path: str, leads_to: str | None) -> tuple
 
 
 def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
+    """Return the name, source and sub-path of the volume for a bind mount."""
     path = posixpath.normpath(at["source"].value)
     if _SOCKET.search(path):
         hint = socket_tools.advice(unit.key, unit.node["image"].value)
@@ -221,11 +242,13 @@ def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
         draft.warn(at["bind"]["create_host_path"], "it has no effect: a missing folder is created")
     if found := _folder(draft, unit, at):
         return found
-    relative, claimed = not path.startswith("/"), (unit.key, at["target"].value) in draft.claimed
+    relative = not path.startswith("/")
+    claimed = (unit.key, at["target"].value) in draft.claimed
     if not claimed and not (relative and draft.site.host_dir is None):
         return *_host_path(draft, at, path, draft.links.get((unit.key, at["target"].value))), ""
     try:
-        if not claimed and (files := dict(_files(draft, path))):
+        files = {} if claimed else dict(_files(draft, path))
+        if files:
             return _of_tree(draft, unit, at, path, files)
     except OSError as error:
         hint = "mount data from a named volume, or from an absolute path"
@@ -236,7 +259,9 @@ def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
 
 def _files(draft: Draft, top: str) -> Iterator[tuple[str, tuple[bytes, bool]]]:
     """Yield the path, content and executable bit of each file below `top`. Raises OSError."""
-    tree, parts, size = draft.site.tree, [""], 0
+    tree = draft.site.tree
+    parts = [""]
+    size = 0
     for part in parts:
         path = posixpath.normpath(posixpath.join(draft.folder, top, part))
         if (names := tree.names(path)) is not None:
@@ -251,11 +276,13 @@ def _files(draft: Draft, top: str) -> Iterator[tuple[str, tuple[bytes, bool]]]:
 def _of_tree(
     draft: Draft, unit: Unit, at: Node, path: str, files: dict[str, tuple[bytes, bool]]
 ) -> tuple[str, Doc, str]:
+    """Copy files into a ConfigMap or Secret, and return its name, source and sub-path."""
     single = "" in files
     if not single and not at["read_only"]:
         hint = "add `:ro`, or use a named volume if the service writes here"
         draft.warn(at, f"{path} has files, so it is mounted read-only", hint)
-    data, items = {}, []
+    data = {}
+    items = []
     for n, (part, (content, executable)) in enumerate(files.items()):
         part = part or posixpath.basename(path)
         key = _key(part) if _key(part) == part else f"{_key(part)}.{n}"
@@ -267,6 +294,7 @@ def _of_tree(
 
 
 def _content(draft: Draft, unit: Unit, at: Node, section: str) -> None:
+    """Mount one entry of a service's `secrets` or `configs`."""
     entry = draft.root[section][at["source"].value]
     kind = "Secret" if section == "secrets" else "ConfigMap"
     name = entry["name"].value or at["source"].value
@@ -285,6 +313,7 @@ def _content(draft: Draft, unit: Unit, at: Node, section: str) -> None:
 
 
 def _key(name: str) -> str:
+    """Turn a file name into a valid key of a ConfigMap or Secret."""
     return re.sub(r"[^\w.-]|^\.(?=\.|$)", "_", name[-200:], flags=re.ASCII)
 
 
@@ -292,12 +321,16 @@ def _holder(
     draft: Draft, unit: Unit, at: Node, kind: str, origin: str, data: dict[str, bytes], items: Any
 ) -> tuple[str, Doc]:
     """Add a Secret or ConfigMap, which is external if it has no data, and return its volume."""
-    name, fields = dns_name(origin), Doc()
+    name = dns_name(origin)
+    fields = Doc()
     text, binary = ("stringData", "data") if kind == "Secret" else ("data", "binaryData")
     for key, content in data.items():
-        field, value = binary, base64.b64encode(content).decode()
-        with suppress(UnicodeDecodeError):
-            field, value = text, content.decode()
+        try:
+            value = content.decode()
+            field = text
+        except UnicodeDecodeError:
+            value = base64.b64encode(content).decode()
+            field = binary
         fields.setdefault(field, {})[key] = value
     if data:
         unit.contents.append(draft.once("v1", kind, name, at, origin, **fields))

@@ -75,7 +75,8 @@ def translate(
     following.extend(draft)
     if draft.errors:
         raise invalid(draft.errors, project.file)
-    order = {kind: n for n, kind in enumerate((*_FIRST, *["Service"] * site.host.as_docker))}
+    first = (*_FIRST, "Service") if site.host.as_docker else _FIRST
+    order = {kind: n for n, kind in enumerate(first)}
     found = sorted(draft.objects.values(), key=lambda it: order.get(it[0]["kind"], len(order)))
     return [Written(doc, draft.place(doc, at.place.spot)) for doc, at in found]
 
@@ -85,10 +86,14 @@ def _unit(draft: Draft, key: str) -> Unit:
     if key in draft.units:
         return draft.units[key]
     services = draft.root["services"]
-    service, name = services[key], dns_name(key)
+    service = services[key]
+    name = dns_name(key)
     how, _, other = (service["network_mode"].value or "").partition(":")
     named = {at["container_name"].value: k for k, at in services.items() if not at["network_mode"]}
-    other = named.get(other, "") if how == "container" else other if how == "service" else ""
+    if how == "container":
+        other = named.get(other, "")
+    elif how != "service":
+        other = ""
     is_job = any(
         at["depends_on"][key]["condition"].value == _COMPLETED for _, at in services.items()
     )
@@ -111,7 +116,10 @@ def _unit(draft: Draft, key: str) -> Unit:
 
 
 def _workload(draft: Draft, service: Node, name: str, *, is_job: bool) -> Doc:
-    restart, replicas, spec = service["restart"], _replicas(service), Doc()
+    """Add and return a service's Deployment or Job, as yet without containers."""
+    restart = service["restart"]
+    replicas = _replicas(service)
+    spec = Doc()
     pod: Doc = {"containers": []}
     if is_job:
         rule = lifetime.restart_of(draft, service) if draft.site.host.as_docker else ""
@@ -132,13 +140,16 @@ def _workload(draft: Draft, service: Node, name: str, *, is_job: bool) -> Doc:
 
 
 def _replicas(service: Node) -> int:
+    """Return the number of replicas that a service asks for."""
     stated = (service["deploy"]["replicas"].value, service["scale"].value)
     return next((number for number in stated if number is not None), 1)
 
 
 def _gate(draft: Draft, unit: Unit) -> None:
+    """Translate `depends_on` into the annotation that makes a container wait."""
     for key, at in unit.node["depends_on"].items():
-        if (peer := draft.units.get(key)) is None or not _replicas(peer.node):
+        peer = draft.units.get(key)
+        if peer is None or not _replicas(peer.node):
             continue
         condition = _CONDITIONS[at["condition"].value]
         if peer.workload["kind"] == "Job":  # Its pod may be gone before this one is created.
@@ -150,14 +161,18 @@ def _gate(draft: Draft, unit: Unit) -> None:
 
 
 def _may_have_check(draft: Draft, service: Node) -> bool:
+    """Return whether a service has a health check, or may get its image's."""
     of_image = draft.site.host.as_docker and not lifetime.is_unchecked(service)
     return of_image or bool(containers.check_of(service))
 
 
 def _finish(draft: Draft, unit: Unit) -> None:
+    """Give a workload the hash of its configuration, and its strategy or its name as a Job."""
     members = [other for other in draft.units.values() if other.owner == unit.key]
-    spec, pod = unit.workload["spec"], unit.pod
-    if contents := [doc for member in members for doc in member.contents]:
+    spec = unit.workload["spec"]
+    pod = unit.pod
+    contents = [doc for member in members for doc in member.contents]
+    if contents:
         unit.annotate(CONFIG_HASH, _digest(contents))
     order = unit.node["deploy"]["update_config"]["order"].value
     lasting = {"persistentVolumeClaim", "hostPath", "nfs"}
@@ -177,6 +192,8 @@ def _finish(draft: Draft, unit: Unit) -> None:
 
 
 def _digest(value: Any) -> str:
-    """Those who may read pods see it, so it is short and slow to guess passwords with."""
+    """Return a hash of a JSON value.
+
+    Those who may read pods see it, so it is short and slow to guess passwords with."""
     text = json.dumps(value, sort_keys=True).encode()
     return hashlib.pbkdf2_hmac("sha256", text, b"edgek", 10_000, 4).hex()

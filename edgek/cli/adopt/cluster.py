@@ -25,16 +25,20 @@ POLL_S = 0.1
 
 
 def get(path: str) -> Doc:
-    """Each request has its own connection, since the agent may restart between two steps."""
+    """Return the agent's answer to a GET request.
+
+    Each request has its own connection, since the agent may restart between two steps."""
     with closing(Client()) as client:
         return client.get(path)
 
 
 def every(kind: str, namespace: str = "") -> dict[str, Doc]:
+    """Return all objects of a kind, by name."""
     return {doc["metadata"]["name"]: doc for doc in get(kinds.find(kind).path(namespace))["items"]}
 
 
 def workloads(namespace: str) -> list[Doc]:
+    """Return the Deployments and Jobs of a Compose project."""
     found = (doc for kind in ("Deployment", "Job") for doc in every(kind, namespace).values())
     return [doc for doc in found if PROJECT in (doc["metadata"].get("labels") or {})]
 
@@ -48,15 +52,18 @@ def containers_of(docs: Sequence[Doc]) -> Iterator[tuple[Doc, Doc]]:
 
 
 def images() -> list[Doc]:
+    """Return the images that edgek has."""
     return list(get(IMAGES)["items"])
 
 
 def host(namespace: str) -> Host:
+    """Return what a project already has in the cluster."""
     with closing(Client()) as client:
         return survey.host(client, local_node(), namespace, pulls=False)
 
 
 def apply(docs: Sequence[Doc], *own_files: ProjectRecord, **how: bool) -> Doc:
+    """Send objects to the agent to be applied, and return its answer."""
     records = list(map(project_record.encode, own_files))
     body = json.dumps(
         {"items": docs, "projectFiles": records, **how, "source": "edgek adopt"}
@@ -66,11 +73,13 @@ def apply(docs: Sequence[Doc], *own_files: ProjectRecord, **how: bool) -> Doc:
 
 
 def was_applied(record: Record) -> bool:
+    """Return whether the objects of this very take-over have reached the cluster."""
     namespace = every("Namespace").get(record.namespace, {"metadata": {}})
     return bool((namespace["metadata"].get("annotations") or {}).get(TOKEN) == record.token)
 
 
 def wait(is_done: Callable[[], object], timeout_s: float, problem: str, hint: str = "") -> None:
+    """Poll until `is_done` returns true. Raise Failure after the timeout, unless that is 0."""
     end = time.monotonic() + timeout_s
     while not is_done():
         if timeout_s and time.monotonic() > end:

@@ -23,6 +23,7 @@ from edgek.cli.adopt.docker import Container
 from edgek.cli.adopt.record import IN_DOCKER, Record
 from edgek.cli.failure import Failure
 from edgek.cli.manifests.compose import local_node
+from edgek.cli.manifests.survey import folder_arguments
 from edgek.compose.draft import Site, dns_name
 from edgek.compose.host import FILE, SPECIAL, Host, Ungranted
 from edgek.compose.translate import translate
@@ -76,7 +77,8 @@ class Plan:
         ungranted: Ungranted | None = None,
     ) -> list[Doc]:
         """Translate the project, with its images pinned to those that Docker runs."""
-        project, ran = self.source.project, {dns_name(s): i for s, i in self.images.items()}
+        project = self.source.project
+        ran = {dns_name(s): i for s, i in self.images.items()}
         declared = {image.written: image.volumes for image in ran.values()}
         host = evolve(host, volumes_of=lambda image, _pull: declared[image])
         site = Site(Tree(), project.folder, local_node(), host)
@@ -85,7 +87,8 @@ class Plan:
         for doc in docs:
             own = (ran[container["name"]] for container, _ in cluster.containers_of([doc]))
             pinned = (i for i in own if i.name != i.written and "@" not in i.written)
-            if first := [f"{i.written}={i.name.removeprefix(BY_DIGEST)}" for i in pinned]:
+            first = [f"{i.written}={i.name.removeprefix(BY_DIGEST)}" for i in pinned]
+            if first:
                 doc["metadata"].setdefault("annotations", {})[FIRST] = " ".join(first)
         return docs
 
@@ -97,8 +100,11 @@ def make(
     without: Collection[str],
     records: Mapping[str, Record],
 ) -> Plan:
-    """`name` is the project's in edgek. Raises Failure if it cannot be adopted."""
-    found, old = [each for each in every if each.project == project], records.get(project)
+    """Return the plan for taking over one of Docker's projects.
+
+    `name` is the project's in edgek. Raises Failure if it cannot be adopted."""
+    found = [each for each in every if each.project == project]
+    old = records.get(project)
     record = Record(project, dns_name(name), found[0].folder)
     record.policies = {each.id: each.policy for each in found}
     record.folders = {each.service: each.folders for each in found}
@@ -108,7 +114,8 @@ def make(
         running |= {*old.running}
         links.refuse_new(old, found)
     record.links = links.present(found)
-    record.running, record.token = sorted(running), os.urandom(8).hex()
+    record.running = sorted(running)
+    record.token = os.urandom(8).hex()
     newest = max(found, key=lambda container: container.doc["Created"])
     for flag, label in (("-f", "config_files"), ("--env-file", "environment_file")):
         record.options += (
@@ -135,23 +142,29 @@ def make(
         plan.doubts.append(
             f"The files do not match what runs, and edgek goes by them:{lines}\n{hint}"
         )
-    if (need := room_needed(plan)) > (free := shutil.disk_usage(STATE).free):
+    need = room_needed(plan)
+    free = shutil.disk_usage(STATE).free
+    if need > free:
         plan.doubts.append(f"It needs {binary_size(need)}, but {STATE} has {binary_size(free)}.")
     return plan
 
 
 def room_needed(plan: Plan) -> int:
+    """Return the bytes that the copies of the images and volumes will take."""
     images = {image.id: image.size_bytes for image in plan.images.values()}
     return sum(images.values()) + sum(volume.size_bytes for volume in plan.volumes.values())
 
 
 def _check_namespace(record: Record, old: Record | None, records: Mapping[str, Record]) -> None:
-    name, hint = record.namespace, "choose another name with -p NAME"
+    """Raise Failure if the namespace has another project, or an outdated copy of the data."""
+    name = record.namespace
+    hint = "choose another name with -p NAME"
     is_ours = old is not None and old.namespace == name
     others = (r for r in records.values() if r.project != record.project)
     if cluster.workloads(name) or any(other.namespace == name for other in others):
         raise Failure(f"edgek already has a project {name}", hint)
-    if not is_ours and (claims := cluster.every("PersistentVolumeClaim", name)):
+    claims = {} if is_ours else cluster.every("PersistentVolumeClaim", name)
+    if claims:
         raise Failure(f"the namespace {name} already has claims, such as {min(claims)}", hint)
     for held in cluster.host(name).folders.values():
         if (held.node, held.path) != (local_node(), held.folder):
@@ -160,7 +173,9 @@ def _check_namespace(record: Record, old: Record | None, records: Mapping[str, R
 
 
 def _check_containers(plan: Plan, every: Sequence[Container]) -> None:
-    kept, project = plan.source.containers, plan.record.project
+    """Refuse unhealthy or shared containers, and note neighbours and services left out."""
+    kept = plan.source.containers
+    project = plan.record.project
     for each in (c for c in kept if c.is_running and c.health in ("unhealthy", "restarting")):
         hint = f"mend it or its `healthcheck`, or add `--without {each.service}`"
         raise Failure(f"{each.service} is {each.health} in Docker, so it would not be ready", hint)
@@ -169,13 +184,15 @@ def _check_containers(plan: Plan, every: Sequence[Container]) -> None:
     for other in (c for c in every if c.project != project):
         if not other.is_running and other.policy != "always":
             continue
-        if shared := volumes & {mount["Name"] for mount in other.mounts("volume").values()}:
+        shared = volumes & {mount["Name"] for mount in other.mounts("volume").values()}
+        if shared:
             hint = "stop it for good, or share a folder in place of the volume"
             raise Failure(f"the container {other.name} uses its volume {min(shared)} too", hint)
         joined = other.doc["HostConfig"]["NetworkMode"].removeprefix("container:")
         if other.label("project") == project or any(joined in (c.id, c.name) for c in kept):
             raise Failure(f"the container {other.name} depends on it", "stop that first")
-        plan.neighbours += [other] * bool(networks & other.networks)
+        if networks & other.networks:
+            plan.neighbours.append(other)
     for service in plan.source.left_out:
         stops = "is stopped, and" if service in plan.record.running else "does not run, so it"
         plan.notes.append(f"{service} {stops} is left out. Its own volumes are not copied.")
@@ -184,12 +201,16 @@ def _check_containers(plan: Plan, every: Sequence[Container]) -> None:
 
 
 def _name_images(plan: Plan, images: Mapping[str, Doc]) -> None:
-    """A built image keeps its name, so that the next build can replace it. A pulled one is named
+    """Choose the name that each service's image gets in edgek.
+
+    A built image keeps its name, so that the next build can replace it. A pulled one is named
     after its digest, because an imported name hides the registry's tag from every project."""
     has_records = cluster.host(plan.record.namespace).as_docker
-    project, taken = plan.source.project, {(i["name"], i["id"]) for i in cluster.images()}
+    project = plan.source.project
+    taken = {(i["name"], i["id"]) for i in cluster.images()}
     for container in plan.source.containers:
-        image, service = images[container.doc["Image"]], container.service
+        image = images[container.doc["Image"]]
+        service = container.service
         written = project.doc["services"][service]["image"]
         name = image_names.full(written.partition("@")[0])
         may_pin = has_records and project.doc["services"][service].get("pull_policy") != "never"
@@ -207,10 +228,13 @@ def _name_images(plan: Plan, images: Mapping[str, Doc]) -> None:
 
 
 def _find_grants(plan: Plan) -> list[Doc]:
-    """Return the objects as they will be once the grants are given."""
+    """Add the grants that the project needs to the plan.
+
+    Return the objects as they will be once the grants are given."""
     from edgek.install.grants import ledger  # It loads only on Linux.
 
-    host, warnings = cluster.host(plan.record.namespace), [*plan.source.project.warnings]
+    host = cluster.host(plan.record.namespace)
+    warnings = [*plan.source.project.warnings]
     ungranted = Ungranted()
     lacks = cluster.apply(plan.objects(host, ungranted=ungranted), dryRun=True, plan=True)["lacks"]
     needed = list(ungranted.lacking)
@@ -232,7 +256,7 @@ def _find_grants(plan: Plan) -> list[Doc]:
     for lack in (lack for lack in lacks if lack["command"] not in plan.grants):
         if _had_in_docker(shlex.split(lack["command"]), plan.source.containers):
             plan.grants.append(lack["command"])
-        elif lack["blocks"] and " host folder " not in lack["command"]:
+        elif lack["blocks"] and not folder_arguments(lack):
             raise Failure(f"it needs {lack['what']}", f"run this first: {lack['command']}")
     host = evolve(
         host, claims={*host.claims, *_external(plan)}, granted=(*host.granted, *ungranted.lacking)
@@ -245,10 +269,12 @@ def _find_grants(plan: Plan) -> list[Doc]:
 def _external(plan: Plan) -> Iterator[str]:
     """Yield the claims that only the copy of a volume creates."""
     for key, volume in plan.source.project.doc["volumes"].items():
-        yield from [dns_name(volume.get("name") or key)] * bool(volume.get("external"))
+        if volume.get("external"):
+            yield dns_name(volume.get("name") or key)
 
 
 def _add_folder_grant(plan: Plan, path: Path, *, is_needed: bool) -> None:
+    """Add the command that grants a folder to the plan, with any doubt about that grant."""
     from edgek.install.grants import folder, ledger
 
     granted = [entry.grant for entry in ledger.recorded() if not entry.pending]
@@ -256,8 +282,11 @@ def _add_folder_grant(plan: Plan, path: Path, *, is_needed: bool) -> None:
     try:
         folder.TYPE.check(folder.describe_keeping(path, granted).grant(), granted)
     except folder.Exposed as risk:
-        close = f" To prevent that, first run `sudo chmod o= {shlex.quote(str(risk.closable))}`."
-        plan.doubts.append(f"{risk} Docker has that risk too.{close * bool(risk.closable)}")
+        doubt = f"{risk} Docker has that risk too."
+        if risk.closable:
+            closable = shlex.quote(str(risk.closable))
+            doubt += f" To prevent that, first run `sudo chmod o= {closable}`."
+        plan.doubts.append(doubt)
         command += " --trust-edgek"
     except InstallError as error:
         if is_needed:
@@ -276,7 +305,9 @@ def _binds(plan: Plan) -> Iterator[tuple[str, bool]]:
 
 
 def _had_in_docker(words: Sequence[str], kept: Sequence[Container]) -> bool:
-    """Root does not give a grant merely because the agent asks for it."""
+    """Return whether a container already had the access that a grant command gives.
+
+    Root does not give a grant merely because the agent asks for it."""
     for config in (each.doc["HostConfig"] for each in kept):
         match words:
             case ["sudo", "edgek", "host", "host-network", *_] if config["NetworkMode"] == "host":
@@ -301,18 +332,19 @@ def _find_volumes(plan: Plan, docs: Sequence[Doc]) -> None:
     }
     mounted: dict[str, dict[str, Doc]] = {}
     for container, pod in cluster.containers_of(docs):
-        sources, mounts = (
-            {v["name"]: v for v in pod.get("volumes", ())},
-            container.get("volumeMounts"),
-        )
+        sources = {v["name"]: v for v in pod.get("volumes", ())}
+        mounts = container.get("volumeMounts")
         mounted[container["name"]] = {
             os.path.normpath(mount["mountPath"]): sources[mount["name"]] for mount in mounts or ()
         }
     for each in kept:
         here = mounted[dns_name(each.service)]
         for target, mount in each.mounts("volume").items():
-            volume, place = volumes[mount["Name"]], here.get(target, {})
-            name, path, where = volume["Name"], volume["Mountpoint"], f"{each.service}'s {target}"
+            volume = volumes[mount["Name"]]
+            place = here.get(target, {})
+            name = volume["Name"]
+            path = volume["Mountpoint"]
+            where = f"{each.service}'s {target}"
             claim = place.get("persistentVolumeClaim", {}).get("claimName")
             if volume["Driver"] != "local" or "device" in (volume["Options"] or ()):
                 if claim in in_place or place.keys() & {"nfs", "hostPath"}:
@@ -334,6 +366,7 @@ def _find_volumes(plan: Plan, docs: Sequence[Doc]) -> None:
 
 @cache
 def _size(path: str, timeout_s: float | None) -> int | None:
+    """Return the bytes that a path takes on disk, or None if they cannot be measured in time."""
     argv = ["du", "--summarize", "--one-file-system", "--block-size=1", "--", path]
     with suppress(subprocess.TimeoutExpired, IndexError):
         return int(subprocess.run(argv, capture_output=True, timeout=timeout_s).stdout.split()[0])

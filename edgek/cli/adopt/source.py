@@ -39,9 +39,12 @@ def read(
     name: str,
     without: Collection[str],
 ) -> Source:
-    """`images` has the configuration of each id. Raises Invalid or Failure."""
+    """Load a project with the variables of the login that best explains its containers.
+
+    `images` has the configuration of each id. Raises Invalid or Failure."""
     files = newest.paths("project.config_files")
-    if (missing := [file for file in files if not os.path.isfile(file)]) or not files:
+    missing = [file for file in files if not os.path.isfile(file)]
+    if missing or not files:
         what = f"its file {missing[0]} is gone" if files else "Docker does not know its files"
         raise Failure(what, "run `docker compose up -d --force-recreate` in its folder first")
     tries = [
@@ -61,6 +64,7 @@ def _logins(folder: str) -> list[pwd.struct_passwd]:
 
 
 def _variables(login: pwd.struct_passwd, folder: str) -> dict[str, str]:
+    """Return the environment that a login would have in the project's folder."""
     values = login.pw_dir, login.pw_name, login.pw_name, folder
     return {**os.environ, **dict(zip(_OF_LOGIN, values, strict=True))}
 
@@ -74,6 +78,7 @@ def _read(
     without: Collection[str],
     variables: Mapping[str, str],
 ) -> Source:
+    """Load a project with one set of variables, and compare it with its containers."""
     files = newest.paths("project.config_files")
     env_files = newest.paths("project.environment_file")
     usual, defined = loading.outline(files, Tree(), variables, env_files)
@@ -81,7 +86,8 @@ def _read(
     # A service that has ended runs again only if another waits for that, as with `up`.
     awaited = {each for service in defined.keys() & running for each in defined[service].awaits}
     chosen = defined.keys() & {c.service for c in found} & {*running, *awaited} - {*without}
-    profiles = sorted({min(its) for service in chosen if (its := defined[service].profiles)})
+    profile_lists = (defined[service].profiles for service in chosen)
+    profiles = sorted({min(names) for names in profile_lists if names})
     left_out = sorted(
         service
         for service, (its, _) in defined.items()
@@ -99,7 +105,7 @@ def _read(
     request = selection.Request(find.compose_files_in(folder), env_files, folder)
     flags = {
         "-f": [folder] if files == selection.files_for(request, Tree(), variables) else files,
-        "-p": [name] * (name != usual),
+        "-p": [] if name == usual else [name],
         "--profile": profiles,
         "--without": left_out,
         "--env-file": [file for file in env_files if env_files != [f"{folder}/.env"]],

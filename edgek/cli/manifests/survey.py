@@ -70,6 +70,14 @@ def with_grants(lacks: list[Doc], ungranted: Mapping[str, Ungranted]) -> list[Do
     return lacks
 
 
+def folder_arguments(lack: Doc) -> list[str]:
+    """Return the arguments of a prerequisite's command, if that command grants a folder."""
+    match shlex.split(lack["command"]):
+        case ["sudo", "edgek", "host", folders.FOLDER, *arguments]:
+            return arguments
+    return []
+
+
 def _is_for(lack: Doc, top: Path) -> bool:
-    _, found, rest = lack["command"].partition(f" host {folders.FOLDER} ")
-    return bool(found) and any(Path(word).is_relative_to(top) for word in shlex.split(rest))
+    """Return whether a prerequisite is the grant of `top`, or of a folder below it."""
+    return any(Path(word).is_relative_to(top) for word in folder_arguments(lack))
