@@ -166,6 +166,10 @@ class StoreUnavailable(Unavailable):
     """The disk refuses writes. Reads still work, and no acknowledged write is lost."""
 
 
+class PathDenied(Unavailable):
+    """The permissions of a path on the host keep edgek out. A grant can open it."""
+
+
 class NetworkUnavailable(Unavailable):
     """The kernel refuses a link, a route or a table. What is installed keeps working."""
 

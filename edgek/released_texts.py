@@ -13,6 +13,9 @@ from collections.abc import Iterable
 # The writers build their messages from these parts.
 NO_SUCH_PATH = "find path: no such path"
 ROLLED_BACK = "an update was rolled back with its data"
+UNDONE = "a person undid the update with its data"
+MOVE_HOLD = "its volume is being moved"
+NO_REPOSITORY = "holds no restic repository"
 FOLDER_MISSING = "is missing, although pods have used it"
 RECOVERY_HOLD = "it is being recovered, at most until "
 NOT_RESTORED = "its data is another revision's, and "
@@ -73,6 +76,16 @@ def is_rollback(cause: str) -> bool:
     return cause == ROLLED_BACK
 
 
+def is_undone_by_hand(fault: str) -> bool:
+    """Return whether a group is rolled back because a person asked for it."""
+    return fault == UNDONE
+
+
+def is_hold_of_move(hold: str | None) -> bool:
+    """Return whether a volume is on hold because it is being moved."""
+    return hold == MOVE_HOLD
+
+
 def is_access_denied(problem: str) -> bool:
     """Return whether a node reports that it may not open a volume's path."""
     return problem.endswith("Permission denied")
@@ -90,7 +103,7 @@ def recovery_deadline(hold: str) -> str:
 
 def is_repository_missing(message: str) -> bool:
     """Return whether a host answered that there is no repository at a schedule's address."""
-    return "holds no restic repository" in message
+    return NO_REPOSITORY in message
 
 
 def is_about_empty_path(warning: str) -> bool:

@@ -6,6 +6,7 @@ One node writes it on every member in one commit, so it outlasts the policy and 
 
 from __future__ import annotations
 
+from edgek import released_texts
 from edgek.api import records
 from edgek.api.duration import Duration
 from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS, RESTORE, PolicyRollback
@@ -24,7 +25,7 @@ PHASES = (
 WAITING, FETCHING, STOPPING, SWITCHING, PROBATION, REVERTING, ROLLED_BACK, PASSED = PHASES
 # On a member: the number of a passed attempt to roll back. The leader may add why it refuses.
 UNDO = f"{records.PREFIX}undo"
-UNDONE = "a person undid the update with its data"  # the fault of that rollback
+UNDONE = released_texts.UNDONE  # the fault of that rollback
 
 
 @frozen(kw_only=True)

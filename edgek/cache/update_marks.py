@@ -23,7 +23,6 @@ from edgek.classes import asdict, evolve, frozen
 # update before the undo, and the names of the snapshots.
 RESTORE_RECORD = "record.edgek.dev/restore"
 # The message of a container that waits for a person. The cause, "; " and the remedy follow.
-NOT_RESTORED = "its data is another revision's, and "
 
 Find = Callable[[ObjectKey], Object | None]
 

@@ -59,7 +59,7 @@ def restored_by(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[Objec
     """Return the member whose rollback restored the claim, while it is rolled back."""
     namespace, is_all = (
         claim.key.namespace,
-        {loss.cause for loss in losses.of(claim)} == {groups.LOSS},
+        {loss.is_rollback() for loss in losses.of(claim)} == {True},
     )
     for update in map(update_of, groups.workloads(namespace, snapshot) if is_all else ()):
         if update and update.group and update.group.fault and claim.key.name in update.group.claims:

@@ -32,6 +32,7 @@ from __future__ import annotations
 from functools import lru_cache
 from urllib.parse import unquote
 
+from edgek import released_texts
 from edgek.api.machinery import unsupported
 from edgek.api.registry import KINDS, Kind
 from edgek.classes import evolve, frozen
@@ -117,7 +118,7 @@ def parse(method: str, path: str) -> Route:
             _allow(method, ("GET", "HEAD"))
             return Route("nodeproxy", KINDS.by_name["Node"], "", name, "proxy", rest=parts[5:])
     if len(parts) > SEGMENTS_MAX or "" in parts[:-1]:
-        raise NotFound("find path: no such path")
+        raise NotFound(released_texts.NO_SUCH_PATH)
     match parts:
         case ("api", "v1", *rest) if rest:
             return _resource(method, "", "v1", tuple(rest))
@@ -135,7 +136,7 @@ def parse(method: str, path: str) -> Route:
             _allow(method, ("GET", "HEAD"))
             return Route("page", page=page, rest=tuple(rest))
         case _:
-            raise NotFound("find path: no such path")
+            raise NotFound(released_texts.NO_SUCH_PATH)
 
 
 def is_upload(method: str, target: str) -> bool:

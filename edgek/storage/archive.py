@@ -457,7 +457,8 @@ def main(verb: str, root: str | None = None, *numbers: str) -> None:
         sys.exit(str(refused))
     except OSError as error:
         name = str(error.filename or "").removeprefix(f"{root}/")
-        sys.exit(f"{name!r}: {error.strerror}" if name else str(error.strerror))
+        print(f"{name!r}: {error.strerror}" if name else error.strerror, file=sys.stderr)
+        sys.exit(errno.ENOSPC if error.errno == errno.ENOSPC else 1)  # An import reads this code.
 
 
 if __name__ == "__main__":

@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api import updates
 from edgek.api.core import Node
 from edgek.api.groups import (
@@ -311,7 +312,7 @@ class Leader:
         """Return why the member does not get the template that it wants, or ""."""
         if not (self.group.fault and part.changes):
             return part.fault
-        if self.group.fault != UNDONE and part.uid != self.group.cause:
+        if not released_texts.is_undone_by_hand(self.group.fault) and part.uid != self.group.cause:
             for other in self.attempt.parts:
                 if other.uid == self.group.cause:
                     return f"{other.name} failed: {self.group.fault}"

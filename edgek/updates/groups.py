@@ -61,7 +61,6 @@ MEDIA = re.compile(
     r"|(audio|e)?books|comics|photos|pictures|downloads?|torrents)/?",
     re.IGNORECASE,
 )
-LOSS = "an update was rolled back with its data"
 
 
 class Wait(NamedTuple):

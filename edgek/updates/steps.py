@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from enum import Enum
 
+from edgek import released_texts
 from edgek.api import restarts
 from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
@@ -173,7 +174,7 @@ def _to_restore(
     return Step(
         Do.WAIT,
         why=(
-            f"{update_marks.NOT_RESTORED}{why}; choose its data with `edgek volume recover "
+            f"{released_texts.NOT_RESTORED}{why}; choose its data with `edgek volume recover "
             f"{top.key.namespace}/{foreign.claim}`, or keep what it has: "
             f"{command('rollout undo', top.key)}"
         ),
@@ -317,7 +318,7 @@ def restored(
             not top or not step.workload or top.key != step.workload.key for top in tops
         )
         if item.taken.served or is_shared:  # A loss keeps the replaced data until it is dismissed.
-            gap = Gap("an update was rolled back with its data", item.taken.at, now)
+            gap = Gap(released_texts.ROLLED_BACK, item.taken.at, now)
     return switch.switch(marked, snapshot, keep=False, gap=gap)
 
 

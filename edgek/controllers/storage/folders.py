@@ -39,7 +39,6 @@ from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage.space import report_on
 
 LEVEL = 4  # the feature level from which agents restore, replicate and move a folder
-MISSING = "is missing, although pods have used it"  # in a node's report
 
 
 def older_members(snapshot: Snapshot) -> list[str]:

@@ -11,6 +11,7 @@ import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 
+from edgek import released_texts
 from edgek.api.kinds.persistentvolume import NODE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
 from edgek.api.machinery import times
@@ -32,6 +33,9 @@ class Gap:
     cause: str  # a clause, such as "its replica on node n2 was promoted"
     since: float  # the time of the data that the claim goes on from
     until: float  # now; equal to `since` if that data is final
+
+    def is_rollback(self) -> bool:
+        return released_texts.is_rollback(self.cause)
 
 
 @frozen

@@ -18,6 +18,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
+from edgek import released_texts
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cache import claims
@@ -28,7 +29,6 @@ from edgek.controllers.storage import folders, switch
 from edgek.controllers.storage.known_copies import advice
 from edgek.store.api import Write
 
-HOLD_REASON = "its volume is being moved"
 CANCELLED = "it was cancelled"
 INCOMPLETE = "one of the volumes that move together was deleted or given another move"
 PROGRESS, PROBLEM = "Moving", "MoveStalled"  # a volume's status.reason, with a status.message
@@ -73,7 +73,7 @@ def members(move: Move, snapshot: Snapshot) -> list[PersistentVolume]:
 
 
 def is_held(volume: PersistentVolume) -> bool:
-    return volume.metadata.annotations.get(pv.HOLD) == HOLD_REASON
+    return released_texts.is_hold_of_move(volume.metadata.annotations.get(pv.HOLD))
 
 
 def why_over(move: Move, snapshot: Snapshot) -> str:
@@ -100,7 +100,7 @@ def cancel(move: Move, snapshot: Snapshot) -> tuple[Write, ...]:
 
 
 def hold(move: Move, snapshot: Snapshot) -> tuple[Write, ...]:
-    return switch.hold(members(move, snapshot), HOLD_REASON, snapshot)
+    return switch.hold(members(move, snapshot), released_texts.MOVE_HOLD, snapshot)
 
 
 def finish(move: Move, snapshot: Snapshot) -> tuple[Write, ...]:

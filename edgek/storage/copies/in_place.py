@@ -23,7 +23,10 @@ from edgek.storage.copies.wire import Failed
 _LOST = "lost+found"  # At the top of a part, it may belong to the file system.
 _NOBODY = 65534  # is also shown for an owner that the user namespace does not have
 _NAMES_MAX = 2000  # in one command
-DENIED = "denied"  # the hint of a failure that a grant would mend
+
+
+class Denied(Failed):
+    """A failure that a grant of the folder would mend."""
 
 
 def check(
@@ -49,12 +52,12 @@ def check(
     room = disk.f_bavail * disk.f_frsize
     tops = [f"{folder}/{part}" for part in parts if _is_directory(f"{folder}/{part}")]
     if not all(os.access(top, os.W_OK | os.X_OK) for top in tops or [nearest]):
-        raise Failed("edgek may not write there", DENIED)
+        raise Denied("edgek may not write there", "")
     for name, status in walk(folder, parts, spared):
         if status.st_dev != device and _is_other_file_system(f"{folder}/{name}"):
             raise Failed(f"{name!r} is on another file system", "unmount it")
         if not _may_replace(f"{folder}/{name}", status):
-            raise Failed(f"edgek may not replace {name!r}", DENIED)
+            raise Denied(f"edgek may not replace {name!r}", "")
         old, new = f"{folder}/{name}", f"{source}/{name}"
         if name.partition("/")[0] in unsaved:
             may_go = is_same(old, new) or is_partial_copy(old, new)

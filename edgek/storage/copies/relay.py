@@ -8,7 +8,7 @@ from contextlib import nullcontext, suppress
 
 import trio
 
-from edgek.errors import Conflict, EdgekError, Unavailable, first_of
+from edgek.errors import Conflict, EdgekError, PathDenied, Unavailable, first_of
 from edgek.runtime.exec.nsexec import STDERR, STDOUT, Session
 from edgek.storage.copies import wire
 from edgek.storage.copies.interface import Pause, Progress
@@ -211,4 +211,6 @@ def _ended(what: str) -> EdgekError:
 def _error(what: str, failure: Message) -> EdgekError:
     """Convert the failure that a worker or another node has reported to an exception."""
     kind = Conflict if failure.get("conflict") else Unavailable
+    if failure.get("denied"):
+        kind = PathDenied
     return kind(f"{what}: {failure['message']}", hint=failure["hint"])

@@ -53,12 +53,13 @@ def main() -> None:
             place = f"{os.fsdecode(error.filename)!r}: " if error.filename else ""
             message = f"{place}{error.strerror or error}"
             hint = ""
-            if do in QUERIES and isinstance(error, PermissionError):
-                hint = in_place.DENIED
+            is_denied = do in QUERIES and isinstance(error, PermissionError)
         else:
             message, hint = error.args
+            is_denied = isinstance(error, in_place.Denied)
         if do == "receive":
             wire.send("error", message=message, hint=hint)
         else:
-            os.write(2, json.dumps({"message": message, "hint": hint}).encode())
+            failure = {"message": message, "hint": hint, "denied": is_denied}
+            os.write(2, json.dumps(failure).encode())
         os._exit(1)  # A thread may still be waiting for rsync.

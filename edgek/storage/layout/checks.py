@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 from shlex import quote
 from typing import Any
 
+from edgek import released_texts
 from edgek.api import share
 from edgek.classes import field, frozen
-from edgek.controllers.storage.folders import MISSING
 from edgek.mounts.prepare import HOST_PATH_TYPES
 from edgek.storage.layout.mounts import (
     HostMount,
@@ -137,7 +137,7 @@ def static_path(
     if mount_point is not None:
         make = f"`sudo mkdir -p {shlex.quote(path)}`"
         empty = f", or to start empty, run {make}" if type_.startswith("Directory") else ""
-        return f"{path} {MISSING}. Put it back{empty}"
+        return f"{path} {released_texts.FOLDER_MISSING}. Put it back{empty}"
     if type_ in ("", "DirectoryOrCreate", "FileOrCreate") and facts.writable:
         return ""
     if type_ in ("", "DirectoryOrCreate", "Directory") and not facts.mount.is_remote:

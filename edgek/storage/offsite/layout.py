@@ -22,6 +22,8 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 from urllib.parse import quote
 
+from edgek import released_texts
+
 FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
 POINT, PARTIAL, EMPTY = "point", "partial", "empty"
@@ -90,7 +92,11 @@ def gap_tags(gaps: Sequence[tuple[str, bool]]) -> list[str]:
 
 def other_notes(notes: Sequence[str], volumes: Collection[str]) -> list[str]:
     """Return those of a backup's `volumeWarnings` that are not about one of these volumes."""
-    return [note for note in notes if not any(f"volume {name} " in note for name in volumes)]
+    return [
+        note
+        for note in notes
+        if not any(released_texts.is_about_volume(note, name) for name in volumes)
+    ]
 
 
 def points(saved: Sequence[Saved]) -> list[Point]:

@@ -4,7 +4,6 @@ and safe."""
 from __future__ import annotations
 
 import errno
-import os
 from functools import partial
 from pathlib import Path
 
@@ -128,7 +127,7 @@ class Import:
         if self.owner:
             argv += map(str, self.owner)
         code, output, errors = await programs.run(self.context.pod_io.start_as_root, argv, archive)
-        if code and errors.endswith(os.strerror(errno.ENOSPC)):
+        if code == errno.ENOSPC:
             problem = f"it needs more than the {binary_size(usable)} that are available"
             raise Unavailable(f"nothing was imported: {problem}", hint=FREE_SPACE)
         if code:

@@ -15,6 +15,7 @@ from functools import partial
 
 import trio
 
+from edgek import released_texts
 from edgek.admission import gate
 from edgek.api.codec import unstructure
 from edgek.api.core import Namespace, Node
@@ -65,11 +66,9 @@ from edgek.storage.operations.context import (
 )
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Create, Document, Write
-from edgek.updates.groups import LOSS
 
 COMMITS_MAX = 5  # when a volume changes between reading and writing it
 SETTLE_S, POLL_S = 10.0, 0.2  # Nothing signals that a peer has acknowledged a write.
-_NO_ROUTE = "no such path"
 _OLDER = "it runs an older version of edgek, which cannot recover a claim; upgrade it"
 
 
@@ -104,7 +103,10 @@ async def listing(
         if with_backups:
             nursery.start_soon(off_site)
         items, silent = await gather(context, partial(own_items, context, key), others)
-    silent = [{**s, "message": _OLDER} if _NO_ROUTE in s["message"] else s for s in silent]
+    silent = [
+        {**s, "message": _OLDER} if released_texts.is_unknown_route(s["message"]) else s
+        for s in silent
+    ]
     snapshot = context.cache.snapshot
     now = context.now()
     claim = _claim(context, key)
@@ -136,7 +138,7 @@ def _listed(
     since = recovery.lost_since(claim, copy, snapshot, now, copies)
     item = {**_described(copy), "losesSince": _wire_time(since)}
     own = [loss for loss in losses.of(claim) if (loss.node, loss.copy) == (copy.node, copy.name)]
-    if any(loss.cause == LOSS for loss in own):
+    if any(loss.is_rollback() for loss in own):
         item["failedUpdate"] = True
     item["lostWrites"] = [
         {"since": times.epoch_to_wire(loss.since), "until": times.epoch_to_wire(loss.until)}

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import trio
 
+from edgek import released_texts
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import Node
 from edgek.api.groups import PROBATION, REVERTING, STOPPING, Group
@@ -247,7 +248,7 @@ def _restored(
         spent = tuple(evolve(each, attempt=0) for each in marks.snapshots)
         marks = evolve(marks, epoch=new.epoch(), snapshots=spent, problem="")
         marked.append(_marked(new, step.group, marks))
-    gap = Gap(groups.LOSS, since, now)
+    gap = Gap(released_texts.ROLLED_BACK, since, now)
     return switch.switch(marked, snapshot, keep=False, gap=gap)
 
 

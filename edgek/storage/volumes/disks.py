@@ -7,6 +7,7 @@ while, and calls fail at once, so that a dead server occupies at most one helper
 
 from __future__ import annotations
 
+import errno
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
@@ -17,7 +18,7 @@ from typing import Any, TypeVar
 import trio
 
 from edgek.api.grant import Grant
-from edgek.errors import Unavailable
+from edgek.errors import PathDenied, Unavailable
 from edgek.mounts.rootwork import RootWork, TimedOut
 from edgek.mounts.usage import parse_du
 from edgek.storage.layout import mounts, on_disk
@@ -131,7 +132,8 @@ class Disks:
         request = {"do": verb, "path": path, **arguments}
         (answer,) = await self._helper().ask([request], on_disk, timeout_s or INSPECT_TIMEOUT_S)
         if "error" in answer:
-            raise Unavailable(answer["error"])
+            kind = PathDenied if answer.get("errno") == errno.EACCES else Unavailable
+            raise kind(answer["error"])
         return answer["ok"]
 
     def _helper(self) -> RootWork:

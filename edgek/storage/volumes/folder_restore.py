@@ -23,11 +23,10 @@ from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import folder_restore, folders, project_files
 from edgek.controllers.storage.folder_restore import Findings
 from edgek.controllers.storage.project_files import Scope
-from edgek.errors import Conflict, EdgekError, Unavailable
+from edgek.errors import Conflict, EdgekError, PathDenied, Unavailable
 from edgek.mounts.folders import command, to_grant
 from edgek.storage.context import Context
 from edgek.storage.copies.differences import Differences, listed, shortened
-from edgek.storage.copies.in_place import DENIED
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import Snapshots
 from edgek.storage.layout import checks, mounts
@@ -328,7 +327,7 @@ class FolderRestore:
         try:
             inspection = await volumes.disks.inspect(volumes.reach(path))
         except Unavailable as error:
-            is_denied = error.message.endswith("Permission denied")
+            is_denied = isinstance(error, PathDenied)
             raise Unavailable(error.message, hint=grant if is_denied else "") from error
         point = volumes.state.static[used.metadata.uid or ""]["mount"] if used else None
         problem = checks.disk(inspection)
@@ -409,7 +408,7 @@ def _advising_grant(volume: PersistentVolume, path: str) -> Iterator[None]:
     try:
         yield
     except EdgekError as error:
-        hint = _grant_hint(volume, path) if error.hint == DENIED else error.hint
+        hint = _grant_hint(volume, path) if isinstance(error, PathDenied) else error.hint
         raise Unavailable(error.message, hint=hint) from error
 
 

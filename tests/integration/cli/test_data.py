@@ -36,6 +36,17 @@ async def test_the_printed_commands_are_accepted(edgek):  # noqa: F811
     assert "logs created" in await edgek(*line.split(), stdin=text.encode())
 
 
+def test_apply_finds_the_warning_by_its_successor_whatever_it_says():
+    class Client:
+        def get(self, path):
+            cause = {"state": "Warning", "kind": "PersistentVolumeClaim", "namespace": "blog"}
+            successor = {"namespace": "site", "name": "db"}
+            return {"causes": [cause | {"name": "db", "reason": "other", "successor": successor}]}
+
+    assert renames.lines(Client(), [{"namespace": "site", "name": "db"}])
+    assert not renames.lines(Client(), [{"namespace": "site", "name": "db2"}])
+
+
 def test_apply_repeats_only_the_warning_about_its_new_claims():
     class Client:
         def get(self, path):

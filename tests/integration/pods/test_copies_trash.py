@@ -1,5 +1,6 @@
 """What goes to the trash instead of away, and the check for room, with real workers and disks."""
 
+import errno
 import json
 import os
 import shutil
@@ -205,7 +206,7 @@ def test_an_import_stops_before_the_file_that_has_no_room(tmp_path):
     (tmp_path / "source").mkdir()
     (tmp_path / "source/rows").write_bytes(b"x" * 1000)
     data = b"".join(archive.pack(str(tmp_path / "source")))
-    for limit, code in ((999, 1), (1000, 0)):
+    for limit, code in ((999, errno.ENOSPC), (1000, 0)):
         argv = [sys.executable, "-I", archive.__file__, "unpack", tmp_path / str(limit), str(limit)]
         done = subprocess.run(argv, input=data, capture_output=True, check=False)
         assert (done.returncode, b"No space left" in done.stderr) == (code, bool(code))

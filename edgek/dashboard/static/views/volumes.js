@@ -1,6 +1,7 @@
 // Volumes: use against request, node, replicas and moves. #/volumes/NAMESPACE/CLAIM browses the files.
 import { useList, useLive, useMay } from "../api.js";
 import { Badge, Empty, ErrorNote, Loading, Meter, ObjectLink, age, bytes, html, quantity, useEffect, useState } from "../lib.js";
+import { sizesOfMove } from "../released-texts.js";
 import { NamespacePicker, collection, useNamespace } from "../namespaces.js";
 import { Verdict } from "../verdicts.js";
 import { Files, filesHref } from "./volume-files.js";
@@ -25,7 +26,7 @@ function Move({ volume }) {
   if (!target) return null;
   const { reason, message } = volume.status ?? {};
   const text = reason === "Moving" || reason === "MoveStalled" ? message : "starting";
-  const [done, total] = /\((.+) of (.+)\)$/.exec(text)?.slice(1).map((size) => quantity(size.replace(" bytes", ""))) ?? [];
+  const [done, total] = sizesOfMove(text).map((size) => quantity(size));
   return html`<div class="notice move ${reason === "MoveStalled" ? "bad" : "warn"}">
     Moving to ${target}: ${text}
     ${total > 0 && html`<progress value=${done} max=${total} aria-label="Progress of the move" />`}

@@ -2,6 +2,7 @@
 
 import pytest
 
+from edgek import released_texts
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
@@ -153,7 +154,11 @@ def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mo
     own = claim_yaml(meta={"annotations": marks}, storageClassName="edgek-folder")
     bench.apply(own, *[workload_yaml(replicas=0)] * is_mounted)
     bench.run_all()
-    gone = {"name": bound(bench).key.name, "path": "/srv/a", "problem": f"/srv/a {folders.MISSING}"}
+    gone = {
+        "name": bound(bench).key.name,
+        "path": "/srv/a",
+        "problem": f"/srv/a {released_texts.FOLDER_MISSING}",
+    }
     report(bench, "n1", volumes=[gone])
     assert any(place.is_data() for place in places.of(bench.snapshot)) == is_mounted
     remedy = registry.settled(claim(bench), bench.snapshot, bench.now).remedy

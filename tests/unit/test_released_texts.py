@@ -1,0 +1,77 @@
+"""What f31e0e0 writes is understood. The texts are spelled out, so a reworded constant fails."""
+
+import pytest
+
+from edgek import released_texts as texts
+
+AT = "2026-12-01T10:00:00Z"
+NO_ENDPOINT = "sensor queue: Service redis has no ready endpoint"
+OUTSIDE = "10.0.0.9 is not announced: it is not in this host's lb_pool or in an IPAddressPool"
+NO_CDI = 'RuntimeClass "nvidia" needs a CDI spec with a GPU of this node'
+NO_PORT = "1 node(s) didn't have free ports for the requested pod ports"
+NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such image (HTTP 401)"
+
+
+@pytest.mark.parametrize(
+    ("read", "text", "fact"),
+    [
+        (texts.is_unknown_route, "find path: no such path", True),
+        (texts.refusing_budget, "The disruption budget db needs 2 healthy pods ", "db"),
+        (texts.exceeded_quota, "exceeded quota: small, requested: pods=1", "small"),
+        (texts.is_rollback, "an update was rolled back with its data", True),
+        (texts.is_undone_by_hand, "a person undid the update with its data", True),
+        (texts.is_hold_of_move, "its volume is being moved", True),
+        (texts.is_access_denied, "/home/pi/data: Permission denied", True),
+        (texts.is_folder_missing, "/a is missing, although pods have used it. Put it back", True),
+        (texts.recovery_deadline, f"it is being recovered, at most until {AT}", AT),
+        (texts.is_repository_missing, "/mnt/usb holds no restic repository on this host", True),
+        (texts.is_about_empty_path, "path /srv/photos has no files", True),
+        (texts.is_not_restored, "its data is another revision's, and ", True),
+        (texts.hook_start, f"its postStart hook has been running since {AT}", AT),
+        (texts.is_after_boot, "this host was started anew: its containers do not run yet", True),
+        (texts.needs_login, NO_LOGIN, True),
+        (texts.is_rate_limited, "wait for the rate limit to end; ", True),
+        (texts.lacks_cdi_spec, NO_CDI, True),
+        (texts.names_something_missing, 'secret "db" not found', True),
+        (texts.lacks_free_port, NO_PORT, True),
+        (texts.counts_cordoned_nodes, "1 node(s) were unschedulable", True),
+        (texts.is_overloaded, "maxReplicas is 3, and the load stays well over its target", True),
+        (texts.has_no_ready_pod, "no pod is ready", True),
+        (texts.silent_nodes, "sensor load: no answer from n2, n3", ["n2", "n3"]),
+        (texts.starved_ingress, "(ingress web): it has had no reading for more than ", "web"),
+        (texts.unread_pod, "sensor load: port 9090 of pod web-0: refused", "web-0"),
+        (texts.unread_service, NO_ENDPOINT, "redis"),
+        (texts.unread_service, "sensor jobs: /stats at Service api (10.0.0.1:80): ", "api"),
+        (texts.lacks_endpoint, NO_ENDPOINT, True),
+        (texts.is_served_by_edgek, "edgek serves 1 of 2 listeners", True),
+        (texts.announced_epochs, "10.0.0.9 (epoch 2), ::9 (epoch 1)", {"10.0.0.9": 2, "::9": 1}),
+        (texts.is_outside_pools, OUTSIDE, True),
+    ],
+)
+def test_a_fact_is_read_only_from_its_text(read, text, fact):
+    assert read(text) == fact
+    assert not read("its replica on node n2 was promoted")
+
+
+def test_a_text_counts_only_for_the_object_that_it_names():
+    renamed = "nothing uses its data, and the new claim site/db2 has taken its place"
+    assert texts.names_successor(renamed, "site", "db2")
+    assert not texts.names_successor(renamed, "site", "db")
+    refused = "HAProxy refuses a part of Ingress a/web2, Ingress a/api: Ingress a/web, bad"
+    assert texts.refuses_route_of(refused, "Ingress a/api")
+    assert not texts.refuses_route_of(refused, "Ingress a/web")
+    assert texts.announcement_problems(f"other; {OUTSIDE}", ["10.0.0.9"]) == [OUTSIDE]
+    assert not texts.announcement_problems(OUTSIDE, [])
+
+
+def test_texts_are_split_into_their_parts():
+    assert texts.split_hint("failed (hint: wait (a bit))") == ("failed", "wait (a bit)")
+    assert texts.split_hint("failed (twice)") == ("failed (twice)", "")
+    key = texts.missing_key("couldn't find key url in Secret shop/db")
+    assert key.groupdict() == {"key": "url", "kind": "Secret", "name": "db"}
+    failing = f"Ingress a/api: x; y (since {AT}) | Ingress a/web: down; start it (since {AT})"
+    failure = texts.backend_failure(failing, "Ingress a/web")
+    assert failure == {"fault": "down", "remedy": "start it", "since": AT}
+    closed = {name: f"container {name} cannot open the device /dev/dri," for name in "ab"}
+    assert texts.devices_by_container("; ".join(closed.values())) == closed
+    assert texts.scheduling_obstacle(f"1 node(s) were unschedulable, {NO_PORT}") == "Port"
