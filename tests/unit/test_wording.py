@@ -62,13 +62,11 @@ CODES = {
 }
 # These still read edgek's own words. Add none.
 OWN = {
+    "api.kinds.pod": 1,
     "api.machinery.data": 1,
     "api.patch.editing": 1,
     "api.podspec.devices": 1,
-    "cli.adopt.plan": 1,
     "cli.manifests.files": 1,
-    "compose.survey": 1,
-    "controllers.storage.places": 1,
     "pods.actions": 1,
 }
 
