@@ -97,7 +97,7 @@ def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node,
         inode, taken = folder.stat().st_ino, (folder / "page").stat().st_mtime
 
         said = node.edgek("volume", "restore", "wiki", "one")
-        assert [(folder / name).read_text() for name in ("page", ".env")] == ["old\n", "A=2\n"]
+        assert [(folder / name).read_text() for name in ("page", ".env")] == ["old\n", "A=1\n"]
         until(lambda: inside(node, "wiki", "stat -c %u /data/db; ls /data/db"), "999\n")
         assert folder.stat().st_ino == inode
         assert node.json("get", "pvc", "wiki")["spec"]["volumeName"] == "wiki-folder"

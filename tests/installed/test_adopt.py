@@ -69,6 +69,7 @@ CLIENTS = {
 }
 WRITER = """while sleep 0.2; do n=$(date +%s%3N)
   timeout 3 CLIENT "insert into t values ($n)" 2> /dev/null && echo $n >> /var/NAME.log
+  sync /var/NAME.log
 done"""
 UNIT = "[Service]\nExecStart=sh /var/NAME.sh\n[Install]\nWantedBy=multi-user.target\n"
 POLICIES = "docker inspect -f '{{.Id}} {{.Name}} {{.HostConfig.RestartPolicy}}' $(docker ps -aq)"
@@ -80,7 +81,8 @@ def write(host: Host, path: str, text: str) -> None:
 
 
 def acknowledged(host: Host, project: str) -> list[int]:
-    return [int(row) for row in host.run(f"cat /var/{project}.log").split()]
+    # A power cut can leave zeros in the place of the line that was not synced yet.
+    return [int(row) for row in host.run(f"cat /var/{project}.log").replace("\0", "").split()]
 
 
 def assert_nothing_is_lost(host: Host) -> None:

@@ -82,6 +82,9 @@ class Member:
 
     wake = notice
 
+    def hold(self, *, commits: bool = False) -> None:
+        """It has no work to pause while it catches up."""
+
     def gossip(self) -> None:
         for item in self.core.to_send():
             if isinstance(item, Datagram):
