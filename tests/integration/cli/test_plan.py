@@ -10,7 +10,7 @@ from tests.support.apikit import obj, pod
 from tests.support.gatewaykit import gateway, gateway_class
 from tests.support.memberkit import node
 from tests.unit.cli.test_tree import write
-from tests.unit.server.test_lacks import balancer, claim, ingress
+from tests.unit.server.test_prerequisites import balancer, claim, ingress
 
 
 async def test_the_printed_commands_leave_nothing_to_list(edgek, tmp_path):  # noqa: F811
