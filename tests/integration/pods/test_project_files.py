@@ -269,6 +269,7 @@ async def test_an_edit_that_the_trash_lacks_is_not_overwritten(site, monkeypatch
 async def test_an_edit_between_the_comparison_and_the_trash_is_a_loss(site, monkeypatch):
     await site.create(".", WRITTEN)
     await site.switch(moved=True)
+    await trio.sleep(1.1)  # The time at which the data left is recorded in whole seconds.
     edit_before("check", site, monkeypatch, {"late.env": "mine"})
     await site.place()
     (loss,) = losses.of(site.claim())
