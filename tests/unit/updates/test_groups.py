@@ -288,7 +288,7 @@ def test_a_member_that_has_completed_counts_as_ready():
 
 
 def test_a_stored_record_is_read_and_written_as_it_was():
-    text = (Path(__file__).parents[4] / "fixtures/groups/v1.json").read_text()
+    text = (Path(__file__).parents[3] / "fixtures/groups/v1.json").read_text()
     update = merged({f"{PREFIX}n1": text})
     assert (update.group.phase, update.group.claims) == ("Probation", ("tables",))
     assert [t.spec.containers[0].image for t in update.templates()] == ["web:1", "web:2"]

@@ -24,7 +24,7 @@ from edgek.backup import admit, plan
 from edgek.behaviours.registry import explain
 from edgek.controllers.runtime.writes import put_status
 from edgek.updates import probation, steps
-from edgek.updates.saved_config import for_pod
+from edgek.updates.saved_config import PREFIX, for_pod
 from tests.support.controllerkit import Bench
 from tests.support.storagekit import manifest
 from tests.unit.updates.test_restarts import policy, rest, secret, settings, web
@@ -34,7 +34,7 @@ pytestmark = pytest.mark.slow
 PROBATION_S = 60
 RULE = {"rollback": {"probation": f"{PROBATION_S}s"}, "restartOnChange": False}
 TOGETHER = policy(together=True, **RULE)
-FIXTURE = Path(__file__).parents[4] / "fixtures/saved/v1.json"
+FIXTURE = Path(__file__).parents[3] / "fixtures/saved/v1.json"
 
 
 def service(value, kind="Deployment"):
@@ -148,7 +148,7 @@ def test_a_rollback_and_its_values_outlast_the_policy():
 @pytest.mark.parametrize("rules", [policy(**RULE), policy(together=True)])
 def test_nothing_is_saved_without_both_fields(rules):
     site = Site(rules, settings(), *service("old"))
-    assert (site.copies(), saved_config.PREFIX in str(site.web)) == ([], False)
+    assert (site.copies(), PREFIX in str(site.web)) == ([], False)
 
 
 def test_values_that_come_with_the_policy_are_not_taken_for_the_old_ones():
