@@ -107,22 +107,44 @@ def encode(record: ProjectRecord) -> dict[str, str]:
 
 def decode(data: Any) -> ProjectRecord:
     """Return the record in a Secret's data. Raises ValueError, which never quotes the data."""
-    try:
-        index = json.loads(b64decode(data["record"], validate=True))
-        record = _from_index(index, data) if index["version"] == VERSION else None
-    except (AttributeError, KeyError, RecursionError, TypeError, ValueError):
-        raise ValueError("the record is malformed") from None
-    if record is None:
+    index = _read_index(data)
+    if index.get("version") != VERSION:
         raise ValueError(f"the record's format is not version {VERSION}")
+    try:
+        record = _from_index(index, data)
+    except KeyError as error:
+        raise ValueError(f"the key `record` lacks the field `{error.args[0]}`") from None
+    except (AttributeError, TypeError):
+        raise ValueError("the key `record` has a field of the wrong type") from None
     if not all(map(_is_inside, (*record.files, *record.root_names))):
         raise ValueError("the record has a path that is not inside the project's folder")
     return record
 
 
+def _read_key(data: Any, key: str) -> bytes:
+    """Return the bytes under one key of a Secret's data. Raises ValueError."""
+    try:
+        return b64decode(data[key], validate=True)
+    except (KeyError, TypeError, ValueError):
+        raise ValueError(f"the key `{key}` is missing or is not base64") from None
+
+
+def _read_index(data: Any) -> Doc:
+    """Return the JSON object under the key `record`. Raises ValueError."""
+    text = _read_key(data, "record")
+    try:
+        index = json.loads(text)
+    except (RecursionError, ValueError):
+        index = None
+    if not isinstance(index, dict):
+        raise ValueError("the key `record` is not a JSON object")
+    return index
+
+
 def _from_index(index: Doc, data: Mapping[str, str]) -> ProjectRecord:
     """Build a record from its JSON object and its files, and check the type of each value."""
     files = {
-        path: b64decode(data[f"file-{number}"], validate=True)
+        path: _read_key(data, f"file-{number}")
         for number, path in enumerate(_require_strings(index["files"]))
     }
     return ProjectRecord(

@@ -17,12 +17,12 @@ from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import DISMISSED, Object
-from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.explain.settled import Caution
+from edgek.projects.project import compose_name
 
 
 def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution]:
@@ -93,7 +93,7 @@ def _namesakes(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Persi
 
 def _is_volume(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
     is_folder = any(volume.is_folder() for volume in claims.volumes_of(claim, snapshot))
-    return COMPOSE_PROJECT in claim.metadata.labels and not is_folder
+    return bool(compose_name(claim)) and not is_folder
 
 
 def _mounts(spec: PodSpec) -> dict[tuple[str, str], str]:

@@ -17,7 +17,6 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.policies import policy_for
@@ -27,6 +26,7 @@ from edgek.controllers.storage.replicas import replicas_of
 from edgek.controllers.workloads.snapshots import restoring
 from edgek.explain.settled import UNSETTLED, Caution, Settled
 from edgek.mounts import folders
+from edgek.projects.project import compose_name
 
 WAIVER_LEVEL = 4
 _AS_CLAIM = "make it a claim, as `edgek help protecting-data` shows"
@@ -59,7 +59,7 @@ def in_compose(place: Place, snapshot: Snapshot) -> str:
         if top := folders.of_project(Path(place.path), user):
             grant = folders.command(top, keep_owners=True)
             return f"on node {place.node}, run `{grant}`, {folders.APPLY_AGAIN}"
-        if COMPOSE_PROJECT in user.metadata.labels:
+        if compose_name(user):
             if not (target := _target(place, user)):
                 return _APPLY
             key = f"x-edgek: {{data: {{{json.dumps(target, ensure_ascii=False)}: true}}}}"

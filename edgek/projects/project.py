@@ -14,6 +14,7 @@ from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import frozen
 from edgek.controllers.policies import policy_for
+from edgek.projects import stopping
 
 if TYPE_CHECKING:
     from edgek.api.project_record import ProjectRecord
@@ -34,6 +35,12 @@ class Project:
     def workloads(self) -> list[AnyWorkload]:
         """Return the project's workloads and CronJobs, ordered by kind and name."""
         return sorted(_workloads(self.snapshot, self.name, _kinds()), key=lambda w: w.key)
+
+    def stoppable(self) -> list[AnyWorkload]:
+        """Return the workloads that stop and start with the whole project."""
+        kinds = [WORKLOADS[kind] for kind in stopping.KINDS]
+        found = _workloads(self.snapshot, self.name, kinds)
+        return [workload for workload in found if not workload.metadata.owner_references]
 
     def pods(self, workload: AnyWorkload) -> list[Pod]:
         """Return the pods that a workload selects, or those of a CronJob's Jobs."""

@@ -61,11 +61,6 @@ def plan_start(
                 yield Step(workload, pods_to_delete=exited)
 
 
-def stops_with_project(workload: Document) -> bool:
-    """Return whether stopping or starting a whole project includes this workload."""
-    return workload["kind"] in KINDS and not has_owner(workload)
-
-
 def has_owner(workload: Document) -> bool:
     return bool(workload["metadata"].get("ownerReferences"))
 

@@ -21,7 +21,6 @@ from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import references
 from edgek.api.podspec import state as podstate
-from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.restarts import CONFIG_HASH, restarts_of
 from edgek.api.updates import PASSED, ROLLED_BACK, update_of, wanted
 from edgek.api.workload import WORKLOADS, Workload
@@ -31,6 +30,7 @@ from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit, with_annotations
+from edgek.projects.project import compose_name
 from edgek.store.api import Write
 from edgek.updates import probation
 from edgek.updates.restarts import QUIET_S
@@ -123,7 +123,7 @@ def _is_tied(workload: Workload, key: ObjectKey, snapshot: Snapshot) -> bool:
     """Return whether a change of the object comes with a new template."""
     obj = snapshot.find(key)
     is_hashed = CONFIG_HASH in workload.template().metadata.annotations
-    is_of_project = is_hashed and obj is not None and COMPOSE_PROJECT in obj.metadata.labels
+    is_of_project = is_hashed and obj is not None and bool(compose_name(obj))
     return is_of_project or f"{key.kind} {key.name}" in restarts_of(workload).versions
 
 

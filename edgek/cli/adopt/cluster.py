@@ -17,9 +17,9 @@ from edgek.cli.host.image import PATH as IMAGES
 from edgek.cli.manifests import survey
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.objects.apply_request import PATH as APPLY
-from edgek.compose.draft import PROJECT
 from edgek.compose.host import Host
 from edgek.document import Doc
+from edgek.projects.membership import compose_project
 
 POLL_S = 0.1
 
@@ -40,7 +40,7 @@ def every(kind: str, namespace: str = "") -> dict[str, Doc]:
 def workloads(namespace: str) -> list[Doc]:
     """Return the Deployments and Jobs of a Compose project."""
     found = (doc for kind in ("Deployment", "Job") for doc in every(kind, namespace).values())
-    return [doc for doc in found if PROJECT in (doc["metadata"].get("labels") or {})]
+    return [doc for doc in found if compose_project(doc)]
 
 
 def containers_of(docs: Sequence[Doc]) -> Iterator[tuple[Doc, Doc]]:

@@ -19,6 +19,7 @@ from edgek.compose.project import Project
 from edgek.compose.trust import Guard, is_within, resolve_trusted
 from edgek.compose.variables import SECRET_NAME
 from edgek.document import Doc
+from edgek.projects.membership import compose_project
 
 _READS = (needs.READ, needs.VARIABLE)
 _APPLYING = ("apply", "create", "replace", "render", "convert")  # Output may be applied later.
@@ -66,22 +67,20 @@ class Consent:
         """Return the one project that mounts the folder or a part of it, or the folder's name."""
         folder, names = self.guard.folder, set()
         if self._cluster:
-            for doc in filter(exposure.project_of, self._cluster.users):
+            for doc in filter(compose_project, self._cluster.users):
                 mounts = needs.mounts([doc], self._cluster.claims)
                 if any(
                     m.is_writable and is_within(self.guard.resolve(m.path), [folder])
                     for m in mounts
                 ):
-                    names.add(exposure.project_of(doc))
+                    names.add(compose_project(doc))
         return names.pop() if len(names) == 1 else dns_name(os.path.basename(folder))
 
     def is_written_by_project(self) -> bool:
         """Return whether a Compose service can write here. It may have removed the Compose file."""
         if not self._cluster:
             return False
-        mounted = self._writable(
-            filter(exposure.project_of, self._cluster.users), self._cluster.claims
-        )
+        mounted = self._writable(filter(compose_project, self._cluster.users), self._cluster.claims)
         return bool(self.guard.exposed_by(mounted | self._once_writable(self.guard.folder)))
 
     def is_written_by_pod(self) -> bool:

@@ -12,13 +12,13 @@ from typing import NamedTuple
 
 from edgek.api.kinds.persistentvolume import ONLY, PROVISIONED_BY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
-from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.compose import needs
 from edgek.compose.needs import Need
 from edgek.document import Doc
+from edgek.projects.membership import compose_project
 
 _APPLY = "/apis/edgek.dev/v1/apply"
 _KINDS = ("Pod", "Deployment", "Job", "CronJob", "PersistentVolumeClaim", "PersistentVolume")
@@ -32,11 +32,13 @@ class Cluster(NamedTuple):
     folder_claims: list[Doc]  # those on a whole folder, and not on one file in it
 
     def of_project(self, project: str) -> list[Doc]:
-        return [doc for doc in self.users if project_of(doc) == project]
+        return [doc for doc in self.users if compose_project(doc) == project]
 
     def has_unused_claim(self, folder: str) -> bool:
         """Return whether a project without workloads has left a claim on this folder."""
-        names = (project_of(doc) for doc in self.folder_claims if _marks(doc)[FOLDER] == folder)
+        names = (
+            compose_project(doc) for doc in self.folder_claims if _marks(doc)[FOLDER] == folder
+        )
         return any(name and not self.of_project(name) for name in names)
 
 
@@ -46,12 +48,6 @@ class Record(NamedTuple):
     writable: list[str]
     agreed: list[Need]
     has_reads: bool  # If not, the project is older than its record, which lacks the files it reads.
-
-
-def project_of(doc: Doc) -> str:
-    """Return the Compose project of an object, or ""."""
-    meta = doc["metadata"]
-    return str(meta["namespace"]) if COMPOSE_PROJECT in (meta.get("labels") or {}) else ""
 
 
 def cluster() -> Cluster:
@@ -128,7 +124,7 @@ def is_applied(docs: Sequence[Doc]) -> bool:
 
 
 def _is_same(preview: Doc) -> bool:
-    if preview["kind"] == "Deployment" and preview["before"] and project_of(preview["before"]):
+    if preview["kind"] == "Deployment" and preview["before"] and compose_project(preview["before"]):
         # `adopt` and `stop` leave marks outside the template, which an apply removes.
         return bool(preview["before"]["spec"]["template"] == preview["after"]["spec"]["template"])
     return bool(preview["outcome"] == "unchanged")

@@ -16,6 +16,7 @@ from edgek.cli.client.selection import chosen
 from edgek.cli.client.targets import Target
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.projects.membership import compose_project
 
 _CASCADE = {"background": "Background", "foreground": "Foreground", "orphan": "Orphan"}
 _PROTECTED = ("persistentvolumeclaims", "persistentvolumes")  # They stay while they are in use.
@@ -119,11 +120,9 @@ def delete(
 
 def _warn_of_pull(doc: dict[str, Any], target: Target, namespace: str) -> None:
     """The recorded digests of a Compose service go with it, while its data stays."""
-    from edgek.api.podspec.options import COMPOSE_PROJECT
-
     for each in doc["spec"]["template"]["spec"]["containers"]:
         pulls = each.get("imagePullPolicy") == "Always" and "@" not in each["image"]
-        if pulls and COMPOSE_PROJECT in doc["metadata"].get("labels", ()):
+        if pulls and compose_project(doc):
             warn(
                 f"{target}: the next apply pulls {each['image']}, and starts even a newer or "
                 "failed image on the data, with no rollback; to avoid that, first remove "

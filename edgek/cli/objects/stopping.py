@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -61,6 +62,8 @@ def stop(timeout_s: float, **opts: Any) -> None:
     for target in map(_target, workloads):
         _wait_for_pods(client, target, deadline)
         output.write(f"{target} stopped\n")
+    if _is_whole_project(opts):
+        _warn_of_rest(client, opts["namespace"])
 
 
 @click.command(
@@ -78,8 +81,8 @@ def start(**opts: Any) -> None:
     client = Client()
     by_name = not (opts["everything"] or opts["selector"] or opts["files"])
 
-    def peers_of(workload: Document) -> Iterator[Doc]:
-        return _workloads(client, (), (), _target(workload).namespace, everything=True)
+    def peers_of(workload: Document) -> list[Doc]:
+        return _of_project(client, _target(workload).namespace)
 
     def pods_of(workload: Document) -> list[Doc]:
         target = _target(workload)
@@ -110,12 +113,49 @@ def start_with(docs: Sequence[Doc], previews: Sequence[Doc], projects: Sequence[
 
 def _asked(client: Client, **opts: Any) -> list[Doc]:
     """Return the workloads that the command line chooses. Raises Failure if there are none."""
-    found = list(_workloads(client, **opts))
+    if _is_whole_project(opts):
+        found = _of_project(client, opts["namespace"])
+    else:
+        found = list(_workloads(client, **opts))
     if not found:
         raise Failure(
             f"no workloads found in {opts['namespace']}", "list them: edgek get deploy -A"
         )
     return found
+
+
+def _is_whole_project(opts: dict[str, Any]) -> bool:
+    """Return whether the command line has --all, and nothing that narrows it."""
+    return opts["everything"] and not (opts["args"] or opts["files"] or opts["selector"])
+
+
+def _of_project(client: Client, name: str) -> list[Doc]:
+    """Return the workloads that stop and start with a project."""
+    from edgek.api.codec import unstructure
+    from edgek.cli.client import projects
+
+    return [unstructure(workload) for workload in projects.named(client, name).stoppable()]
+
+
+def _warn_of_rest(client: Client, name: str) -> None:
+    """Name the workloads that still run in a stopped project, since they may write to its data."""
+    from edgek.cli.client import projects
+    from edgek.projects import state
+
+    project = projects.named(client, name)
+    try:
+        states = {w.key: state.of_workload(w, project.pods(w)) for w in project.workloads()}
+    except Failure as failure:
+        if failure.reason != "Forbidden":
+            raise
+        return
+    for key in (key for key in states if states[key] == state.RUNNING):
+        target = Target(kinds.find(key.kind), key.name)
+        warning = f"{target} does not stop with its project"
+        if key.kind == "CronJob":
+            patch = json.dumps({"spec": {"suspend": True}})
+            warning += f"; to suspend it, run: edgek patch {target.at(name)} -p '{patch}'"
+        sys.stderr.write(f"Warning: {warning}\n")
 
 
 def _workloads(
@@ -126,7 +166,7 @@ def _workloads(
     selector: str = "",
     everything: bool = False,
 ) -> Iterator[Doc]:
-    """Yield the chosen workloads. Without a kind, --all and -l choose from the whole project."""
+    """Yield the chosen workloads. Without a kind, -l chooses from the whole project."""
     if not (args or files or selector or everything):
         raise Failure("specify which workloads", "give KIND/NAME, -f FILE, -l LABELS or --all")
     given = args or (() if files else [",".join(stopping.KINDS)])

@@ -35,7 +35,8 @@ async def serve(context: Context, _route: Route, request: Request) -> Reply:
 def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_pods: bool) -> Doc:
     """Return the answer's entry for a project of which the client sees these workloads."""
     docs = [unstructure(workload) for workload in workloads]
-    stoppable = list(filter(stopping.stops_with_project, docs))
+    uids = {workload.metadata.uid for workload in project.stoppable()}
+    stoppable = [doc for doc in docs if doc["metadata"]["uid"] in uids]
     pods = {w.metadata.uid: project.pods(w) if shows_pods else [] for w in workloads}
 
     def pod_documents(workload: Document) -> Iterator[Document]:
@@ -52,7 +53,7 @@ def _project_item(project: Project, workloads: Sequence[AnyWorkload], *, shows_p
             "name": workload.key.name,
             "state": state.of_workload(workload, pods[workload.metadata.uid]),
             "pods": [pod.key.name for pod in pods[workload.metadata.uid]],
-            **plans([doc] if stopping.stops_with_project(doc) else [], by_name=True),
+            **plans([doc] if workload.metadata.uid in uids else [], by_name=True),
         }
         for workload, doc in zip(workloads, docs, strict=True)
     ]

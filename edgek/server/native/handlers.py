@@ -116,10 +116,13 @@ def _record_writes(
 
     if not isinstance(stated, list):
         raise BadRequest("read projectFiles: expected a list")
-    try:
-        records = [project_record.decode(data) for data in stated]
-    except ValueError as error:
-        raise BadRequest(f"read projectFiles: {error}") from None
+    records = []
+    for number, data in enumerate(stated):
+        try:
+            records.append(project_record.decode(data))
+        except ValueError as error:
+            remedy = "apply with an edgek command of the agent's version, or omit projectFiles"
+            raise BadRequest(f"read projectFiles[{number}]: {error}; {remedy}") from None
     # An overlay may have moved a project's objects to another namespace.
     namespaces = {item.key.namespace for item in items} - {""}
     snapshot, author = context.cache.snapshot, request.user.name

@@ -20,11 +20,12 @@ from edgek.api.machinery import times
 from edgek.cache import claims
 from edgek.classes import asdict, frozen
 from edgek.controllers.runtime.writes import with_annotations
-from edgek.controllers.storage import folder_restore, folders, project_files
+from edgek.controllers.storage import folder_restore, folders
 from edgek.controllers.storage.folder_restore import Findings
-from edgek.controllers.storage.project_files import Scope
 from edgek.errors import Conflict, EdgekError, PathDenied, Unavailable
 from edgek.mounts.folders import command, to_grant
+from edgek.projects import spared_files
+from edgek.projects.spared_files import Scope
 from edgek.storage.context import Context
 from edgek.storage.copies.differences import Differences, listed, shortened
 from edgek.storage.copies.node import NodeCopies
@@ -81,8 +82,8 @@ class FolderRestore:
         if claim is None or volume.is_folder() or not folders.left_by(volume, snapshot):
             return new
         present = await self._volumes.data_of(volume)
-        pattern = project_files.pattern(claim, snapshot)
-        scope = project_files.rewound(
+        pattern = spared_files.pattern(claim, snapshot)
+        scope = spared_files.rewound(
             folders.rewound_parts(volume, claim, snapshot),
             await self._find(pattern, present) if pattern else [],
             folders.written_paths(claim, snapshot),
@@ -103,10 +104,10 @@ class FolderRestore:
     async def check_target(self, volume: PersistentVolume, node: str) -> None:
         """Raise Unavailable if an older member would drop files of a volume that moves home."""
         snapshot = self._context.snapshot
-        if node not in levels.lacking(project_files.LEVEL, snapshot.list(Member)):
+        if node not in levels.lacking(spared_files.LEVEL, snapshot.list(Member)):
             return
         source = str(await self._volumes.ensure(volume))
-        if names := await self._find(project_files.USUAL_NAMES, source):
+        if names := await self._find(spared_files.USUAL_NAMES, source):
             raise Unavailable(
                 f"node {node} runs an older version of edgek, which would not put "
                 f"{listed(shortened(names))} into the folder",
@@ -183,7 +184,7 @@ class FolderRestore:
         is_in_trash = used is not None and (has_begun or _is_intact(used))
         unsaved = []
         if replaces and not is_in_trash:  # An earlier attempt may have spared these.
-            unsaved = await self._find(project_files.USUAL_NAMES, plan.folder)
+            unsaved = await self._find(spared_files.USUAL_NAMES, plan.folder)
         await self._check_files(
             volume, plan.path, plan.scope, plan.source, replaces=replaces, unsaved=unsaved
         )
@@ -274,7 +275,7 @@ class FolderRestore:
         snapshot = self._context.snapshot
         claim = claims.claim_named_by(volume, snapshot)
         # If the claim was deleted meanwhile, any folder may be the root of a project.
-        pattern = project_files.pattern(claim, snapshot) if claim else project_files.USUAL_NAMES
+        pattern = spared_files.pattern(claim, snapshot) if claim else spared_files.USUAL_NAMES
         if not pattern:
             return Scope(parts)
         with _advising_grant(volume, path):
@@ -282,7 +283,7 @@ class FolderRestore:
         if not is_rewind:
             return Scope(parts, own)
         written = folders.written_paths(claim, snapshot) if claim else set()
-        return project_files.rewound(parts, own, written)
+        return spared_files.rewound(parts, own, written)
 
     async def _compare(
         self, volume: PersistentVolume, scope: Scope, source: str, saved: PersistentVolume | None

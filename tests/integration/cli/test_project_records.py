@@ -1,8 +1,13 @@
 """What `edgek apply` records of a project's folder, against a real API server."""
 
 from base64 import b64decode
+from contextlib import closing
+
+import trio
 
 from edgek.api import project_record
+from edgek.cli.client import projects
+from edgek.cli.client.http import Client
 from tests.integration.cli.test_trust import app
 from tests.integration.cli.test_trust import site as site
 from tests.integration.cli.test_verbs import edgek as edgek
@@ -39,6 +44,21 @@ async def test_an_apply_records_only_the_files_and_variables_that_it_used(site, 
     assert store.revision() == before
     words = f"get secret -n kube-system {KEY.name} -o jsonpath={{.data.file-1}}".split()
     assert b64decode((await site.invoke(*words)).stdout) == b"FROM scratch"
+
+
+async def test_a_command_gets_a_project_by_its_name(site):
+    site.write({"compose.yaml": app("image: app")})
+    await site.does("apply")
+    record = stored(site)
+
+    def check():
+        with closing(Client()) as client:
+            project, absent = projects.named(client, "site"), projects.named(client, "absent")
+            assert [workload.key.name for workload in project.workloads()] == ["app"]
+            assert project.own_files() == record
+            assert (absent.workloads(), absent.own_files()) == ([], None)
+
+    await trio.to_thread.run_sync(check)
 
 
 async def test_what_is_left_out_is_named(site):

@@ -1,5 +1,7 @@
 """`edgek stop`, `start` and `logs --all` on a Compose project, against a real API server."""
 
+import shlex
+
 import pytest
 import trio
 
@@ -54,6 +56,15 @@ async def test_a_project_gets_back_what_it_had(edgek, folder):
     assert state(edgek) == RUNNING
     await edgek("start", "-n", "blog", "deploy/spare")
     assert state(edgek) == RUNNING | {"spare": 1}
+
+
+async def test_stop_names_what_goes_on_running(edgek):
+    await edgek("apply", "-f", str(edgek.file))
+    await edgek("create", "cronjob", "dump", "--image", "dump", "--schedule", "0 3 * * *")
+    said = await edgek("stop", "--all")
+    assert "cronjob.batch/dump does not stop with its project" in said
+    await edgek(*shlex.split(said.partition("run: edgek ")[2]))
+    assert await edgek("stop", "--all") == "deployment.apps/web stopped\n"
 
 
 async def test_stop_waits_for_the_pods(edgek):

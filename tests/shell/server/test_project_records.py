@@ -12,8 +12,8 @@ from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS
 from edgek.api.meta import ObjectKey
 from edgek.controllers.lifecycle import namespace
-from edgek.controllers.storage import project_files
 from edgek.peers import imports
+from edgek.projects import spared_files
 from edgek.server.native.insight import caught_up
 from edgek.store.api import Apply, Delete
 from tests.shell.server.test_roles import NATIVE, SIZE, binding, cluster, doc, path, pod
@@ -43,7 +43,7 @@ def stored(it):
 
 
 def spared(it):
-    pattern = project_files.pattern(structure_lenient(CLAIM), it.world.cache.snapshot)
+    pattern = spared_files.pattern(structure_lenient(CLAIM), it.world.cache.snapshot)
     names = (".git", "app.env", "a+b.yml", "rows.db")
     return {name for name in names if re.fullmatch(pattern, name)}
 
@@ -102,6 +102,20 @@ async def test_a_path_outside_the_folder_refuses_the_whole_apply(name):
         before = it.world.store.revision()
         assert await apply(it, "", files={name: b""}) == 400
         assert it.world.store.revision() == before
+
+
+@pytest.mark.parametrize(
+    ("damage", "place"),
+    [
+        ({"record": "sesame"}, "the key `record` is missing or is not base64"),
+        ({"record": "c2VzYW1l"}, "the key `record` is not a JSON object"),
+        ({"record": "eyJ2ZXJzaW9uIjogMX0="}, "the key `record` lacks the field `files`"),
+        ({"file-0": None}, "the key `file-0` is missing or is not base64"),
+    ],
+)
+def test_a_malformed_record_is_refused_with_the_place(damage, place):
+    with pytest.raises(ValueError, match=f"^{place}$"):
+        project_record.decode(SAMPLE["data"] | damage)
 
 
 async def test_nothing_is_recorded_beside_an_older_member():

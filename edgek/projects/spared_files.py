@@ -9,12 +9,12 @@ import re
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 
-from edgek.api import project_record
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, PersistentVolumeClaim
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import frozen
 from edgek.compose.host import SOURCE
+from edgek.projects.project import Project
 
 # Below this feature level, an agent never replaces the usual names at the top of any folder.
 LEVEL = 5
@@ -39,7 +39,7 @@ def pattern(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     is_root = marks.get(SOURCE) == marks.get(ONLY, ".")
     if not is_root:
         return ""
-    record = project_record.read(snapshot.find(project_record.key_of(claim.key.namespace)))
+    record = Project(claim.key.namespace, snapshot).own_files()
     if record is None or not record.by_administrator:
         return USUAL_NAMES
     recorded = "|".join(map(re.escape, (".git", *record.root_names)))
