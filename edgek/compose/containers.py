@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from signal import Signals
+from typing import NamedTuple
 
 from edgek.api.podspec import options
 from edgek.api.podspec.validation_security import capability
@@ -17,16 +18,27 @@ _SECRET_VALUE = re.compile(r"(?i)://[^/@:]{0,200}:[^/@]{1,200}@|(password|pwd|to
 _SIGNALS = {str(signal.value): signal.name for signal in Signals}
 _PULL = {"always": "Always", "never": "Never"}
 _NEVER = 1_000_000  # Failures of a startup probe before a restart, which Compose never makes.
-# The limit in `deploy.resources.limits`, its older key, and the older key of its reservation.
-_AMOUNTS = {
-    "cpu": ("cpus", "cpus", ""),
-    "memory": ("memory", "mem_limit", "mem_reservation"),
-    "pids": ("pids", "pids_limit", ""),
+
+
+class _ResourceKeys(NamedTuple):
+    """The keys with which a Compose service limits or reserves one resource."""
+
+    in_deploy: str  # under `limits` and `reservations` of `deploy.resources`
+    old_limit: str
+    old_reservation: str = ""
+
+
+_RESOURCES = {
+    "cpu": _ResourceKeys("cpus", "cpus"),
+    "memory": _ResourceKeys("memory", "mem_limit", "mem_reservation"),
+    "pids": _ResourceKeys("pids", "pids_limit"),
 }
 
 
 def describe(draft: Draft, unit: Unit) -> None:
-    service, container = unit.node, unit.container
+    """Fill in a service's container: its image, command, variables, probes, rights and limits."""
+    service = unit.node
+    container = unit.container
     draft.put(container, "image", service["image"])
     # The default for `latest` is Always, with which any restart could upgrade a database.
     container["imagePullPolicy"] = _PULL.get(service["pull_policy"].value, "IfNotPresent")
@@ -36,36 +48,56 @@ def describe(draft: Draft, unit: Unit) -> None:
             draft.refuse(entrypoint, "an empty entrypoint needs a command", "add `command`")
         entrypoint, command = command, entrypoint
     for field, words in (("command", entrypoint), ("args", command)):
-        draft.put(container, field, words, _words(draft, unit, field, words))
+        draft.put(container, field, words, _arguments(draft, unit, field, words))
     for field, key in (("workingDir", "working_dir"), ("stdin", "stdin_open"), ("tty", "tty")):
         draft.put(container, field, service[key])
-    if signal := service["stop_signal"]:
+    for step in (
+        _set_stopping,
+        _set_environment,
+        _set_probes,
+        _set_user,
+        _set_security_context,
+        _set_process_options,
+        _set_resources,
+        _set_gpus,
+    ):
+        step(draft, unit)
+    if unit.hidden:
+        name = f"{unit.name}-env"
+        at = service["environment"]
+        unit.contents.append(draft.add("v1", "Secret", name, at, unit.name, stringData=unit.hidden))
+
+
+def _set_stopping(draft: Draft, unit: Unit) -> None:
+    """Set the container's stop signal, and raise the pod's grace period to the service's."""
+    if signal := unit.node["stop_signal"]:
         name = _SIGNALS.get(signal.value, "SIG" + signal.value.upper().removeprefix("SIG"))
-        draft.put(container, "lifecycle", signal, {"stopSignal": name})
-    grace = service["stop_grace_period"].value
+        draft.put(unit.container, "lifecycle", signal, {"stopSignal": name})
+    grace = unit.node["stop_grace_period"].value
     grace = max(unit.pod.get("terminationGracePeriodSeconds", 0), 10 if grace is None else grace)
     unit.pod["terminationGracePeriodSeconds"] = math.ceil(grace)
-    for step in (_environment, _health, _user, _rights, _resources, _gpus):
-        step(draft, unit)
-    if hidden := unit.hidden:
-        name, at = f"{unit.name}-env", service["environment"]
-        unit.contents.append(draft.add("v1", "Secret", name, at, unit.name, stringData=hidden))
 
 
-def _words(draft: Draft, unit: Unit, field: str, at: Node) -> list[str]:
-    """A word with a password is read from the Secret when the container starts."""
-    words, passwords = at.value or (), draft.passwords_in(at)
-    split = not all(any(p in word for word in words) for p in passwords)  # by spaces or quotes
-    return [
-        f"$({_hide(draft, unit, f'EDGEK_{field.upper()}_{n}', at, word)})"
-        if split or any(password in word for password in passwords)
-        else literal(word)
-        for n, word in enumerate(words)
-    ]
+def _arguments(draft: Draft, unit: Unit, field: str, at: Node) -> list[str]:
+    """Return the words of a command, escaped for the container's `command` or `args`.
+
+    A word with a password is read from the Secret when the container starts."""
+    words = at.value or ()
+    passwords = draft.passwords_in(at)
+    # Spaces or quotes can spread a password over several words. Then every word is hidden.
+    is_split = not all(any(password in word for word in words) for password in passwords)
+    arguments = []
+    for index, word in enumerate(words):
+        if is_split or any(password in word for password in passwords):
+            variable = _add_secret_variable(draft, unit, f"EDGEK_{field.upper()}_{index}", at, word)
+            arguments.append(f"$({variable})")
+        else:
+            arguments.append(literal(word))
+    return arguments
 
 
-def _hide(draft: Draft, unit: Unit, key: str, at: Node, value: str) -> str:
-    """Set a variable from the service's Secret, and return its name."""
+def _add_secret_variable(draft: Draft, unit: Unit, key: str, at: Node, value: str) -> str:
+    """Give the container a variable whose value is in the service's Secret. Return its name."""
     unit.hidden[key] = value
     draft.mark(unit.hidden, key, at)
     source = {"secretKeyRef": {"name": f"{unit.name}-env", "key": key}}
@@ -73,12 +105,13 @@ def _hide(draft: Draft, unit: Unit, key: str, at: Node, value: str) -> str:
     return key
 
 
-def _environment(draft: Draft, unit: Unit) -> None:
+def _set_environment(draft: Draft, unit: Unit) -> None:
+    """Set the container's variables. Those that may be secret go into the service's Secret."""
     of_files = set(unit.node["env_file"].value or ())
     for key, at in unit.node["environment"].items():
         by_name = key in of_files or SECRET_NAME.search(key)
         if at and (by_name or _SECRET_VALUE.search(at.value) or draft.passwords_in(at)):
-            _hide(draft, unit, key, at, at.value)
+            _add_secret_variable(draft, unit, key, at, at.value)
         else:
             draft.append(unit.container, "env", at, {"name": key, "value": literal(at.value)})
 
@@ -91,16 +124,18 @@ def check_of(service: Node) -> list[str]:
     return words if form == "CMD" else ["/bin/sh", "-c", " ".join(words)]
 
 
-def _health(draft: Draft, unit: Unit) -> None:
+def _set_probes(draft: Draft, unit: Unit) -> None:
+    """Translate `healthcheck` into a readiness probe, and `start_period` into a startup probe."""
     check = unit.node["healthcheck"]
-    if not (command := [literal(word) for word in check_of(unit.node)]):
+    command = [literal(word) for word in check_of(unit.node)]
+    if not command:
         return
     test = check["test"]
     if draft.passwords_in(test) and test.value[0] == "CMD":  # Its image may have no shell.
         message = "viewers can read it, and its variable may be a password"
         draft.warn(test, message, "write the test as one string, if the image has a shell")
     elif draft.passwords_in(test):
-        name = _hide(draft, unit, "EDGEK_HEALTHCHECK", test, check_of(unit.node)[-1])
+        name = _add_secret_variable(draft, unit, "EDGEK_HEALTHCHECK", test, check_of(unit.node)[-1])
         command[-1] = f'eval "${name}"'
     probe: Doc = {
         "exec": {"command": command},
@@ -111,13 +146,16 @@ def _health(draft: Draft, unit: Unit) -> None:
     draft.put(unit.container, "readinessProbe", check, probe)
     early = math.ceil(check["start_interval"].value or 5)
     if check["start_period"] and early < probe["periodSeconds"]:
-        faster = {"exec": {"command": [*command]}, "periodSeconds": early}
-        draft.put(
-            unit.container, "startupProbe", check, probe | faster | {"failureThreshold": _NEVER}
-        )
+        faster = {
+            "exec": {"command": [*command]},
+            "periodSeconds": early,
+            "failureThreshold": _NEVER,
+        }
+        draft.put(unit.container, "startupProbe", check, probe | faster)
 
 
-def _user(draft: Draft, unit: Unit) -> None:
+def _set_user(draft: Draft, unit: Unit) -> None:
+    """Translate `user` and `group_add` into the user and groups that the container runs as."""
     user = unit.node["user"]
     ids = [part for part in (user.value or "").split(":") if part]
     if user.value and user.value.startswith(":"):
@@ -140,9 +178,11 @@ def _is_number(text: str) -> bool:
     return re.fullmatch(r"[0-9]{1,10}", text) is not None
 
 
-def _rights(draft: Draft, unit: Unit) -> None:
+def _set_security_context(draft: Draft, unit: Unit) -> None:
+    """Translate `cap_add`, `cap_drop`, `privileged`, `read_only` and `security_opt`."""
     service = unit.node
-    context, capabilities = unit.container.get("securityContext", {}), Doc()
+    context = unit.container.get("securityContext", {})
+    capabilities: Doc = {}
     for key in ("add", "drop"):
         names = service[f"cap_{key}"]
         draft.put(capabilities, key, names, [capability(name) for name in names.value or ()])
@@ -166,6 +206,11 @@ def _rights(draft: Draft, unit: Unit) -> None:
             case _:
                 draft.warn(option, "it has no effect in a rootless container")
     draft.put(unit.container, "securityContext", service, context)
+
+
+def _set_process_options(draft: Draft, unit: Unit) -> None:
+    """Translate the service's `pid`, `init`, `ulimits` and `sysctls`."""
+    service = unit.node
     if service["pid"].value == "host":
         draft.put(unit.pod, "hostPID", service["pid"], True)
     elif service["pid"]:
@@ -181,12 +226,14 @@ def _rights(draft: Draft, unit: Unit) -> None:
         draft.append(unit.pod.setdefault("securityContext", {}), "sysctls", at, entry)
 
 
-def _resources(draft: Draft, unit: Unit) -> None:
-    """A limit reserves nothing in Compose, but in Kubernetes it is the default of the request."""
+def _set_resources(draft: Draft, unit: Unit) -> None:
+    """Set the container's limits and requests for CPU, memory and processes.
+
+    A limit reserves nothing in Compose, but in Kubernetes it is the default of the request."""
     stated = unit.node["deploy"]["resources"]
-    for name, (key, old_limit, old_request) in _AMOUNTS.items():
-        limit = stated["limits"][key] or unit.node[old_limit]
-        request = stated["reservations"][key] or unit.node[old_request]
+    for name, keys in _RESOURCES.items():
+        limit = stated["limits"][keys.in_deploy] or unit.node[keys.old_limit]
+        request = stated["reservations"][keys.in_deploy] or unit.node[keys.old_reservation]
         for field, at in (("limits", limit), ("requests", request)):
             if at and at.value > 0:
                 amounts = unit.container.setdefault("resources", {})
@@ -195,26 +242,31 @@ def _resources(draft: Draft, unit: Unit) -> None:
 
 
 def quantity(amount: float, of: str = "memory") -> str:
+    """Return an amount of a resource as a Kubernetes quantity, such as "500m" or "2Gi"."""
     if of == "cpu":
         return f"{max(round(amount * 1000), 1)}m"
     units = (("Gi", 1 << 30), ("Mi", 1 << 20), ("", 1))
     return next(f"{int(amount) // size}{unit}" for unit, size in units if int(amount) % size == 0)
 
 
-def _gpus(draft: Draft, unit: Unit) -> None:
-    """As in Docker, the GPUs are shared with other containers, so no limit asks for them."""
+def _set_gpus(draft: Draft, unit: Unit) -> None:
+    """Translate `runtime` and requests for GPUs into a runtime class and NVIDIA_VISIBLE_DEVICES.
+
+    As in Docker, the GPUs are shared with other containers, so no limit asks for them."""
     service = unit.node
     asked = service["gpus"] or service["deploy"]["resources"]["reservations"]["devices"]
     if asked or service["runtime"].value not in (None, "runc", "crun"):
         name = "nvidia" if asked else None
         draft.put(unit.pod, "runtimeClassName", asked or service["runtime"], name)
     visible: list[str] = []
-    for device in asked.each() if isinstance(asked.value, list) else ():
+    devices = asked.each() if isinstance(asked.value, list) else ()
+    for device in devices:
         if device["driver"].value not in (None, "nvidia"):
             draft.refuse(
                 device, "only the driver nvidia is known", "list the device under `devices`"
             )
-        count, ids = str(device["count"].value), device["device_ids"].value
+        count = str(device["count"].value)
+        ids = device["device_ids"].value
         first = range(min(int(count), 64)) if _is_number(count) else ()
         visible += map(str, ids if isinstance(ids, list) else first)
     if asked and service["environment"]["NVIDIA_VISIBLE_DEVICES"].value is None:

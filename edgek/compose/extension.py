@@ -31,7 +31,7 @@ _WORDS = {"true": True, "false": False, **BOOLEAN_WORDS}
 
 
 def prepare(draft: Draft) -> None:
-    """Check the types, and choose the bind mounts that become claims. Raises Invalid."""
+    """Validate `x-edgek`, and record the bind mounts that it makes claims. Raises Invalid."""
     _check(draft, draft.root[KEY], _PROJECT)
     for _, service in draft.root["services"].items():
         _check(draft, service[KEY], _SERVICE)
@@ -42,16 +42,19 @@ def prepare(draft: Draft) -> None:
 
 
 def _check(draft: Draft, at: Node, form: Any) -> None:
-    """Variables give text, so a number or a flag may be text."""
+    """Refuse each key or value under `at` that does not fit the form.
+
+    Variables give text, so a number or a flag may be text."""
     value = at.value
     if isinstance(form, dict) and isinstance(value, dict):
-        for key, each in at.items():
-            if (inner := form.get(key, form.get("*"))) is None:
-                draft.refuse(each, "unknown key", did_you_mean(key, form) or ", ".join(form))
-            elif each.value is None:
-                draft.refuse(each, "it has no value", "give it one, or remove it")
+        for key, entry in at.items():
+            inner = form.get(key, form.get("*"))
+            if inner is None:
+                draft.refuse(entry, "unknown key", did_you_mean(key, form) or ", ".join(form))
+            elif entry.value is None:
+                draft.refuse(entry, "it has no value", "give it one, or remove it")
             else:
-                _check(draft, each, inner)
+                _check(draft, entry, inner)
     elif isinstance(form, dict):
         if value is not None:
             draft.refuse(at, "expected a mapping", "see `edgek help compose`")
@@ -60,49 +63,61 @@ def _check(draft: Draft, at: Node, form: Any) -> None:
             Quantity.parse(str(value))
         except ValueError:
             draft.refuse(at, "expected a size such as 20Gi")
-    elif form is not object and not (
-        str(value).lower() in _WORDS if form is bool else type(value) in (form, str) and value != ""
-    ):
+    elif form is not object and not _is_scalar_of(form, value):
         draft.refuse(at, f"expected {_EXPECTED[form]}")
 
 
+def _is_scalar_of(form: type, value: Any) -> bool:
+    """Return whether a value is acceptable where a `str`, an `int` or a `bool` is expected."""
+    if form is bool:
+        return str(value).lower() in _WORDS
+    return type(value) in (form, str) and value != ""
+
+
 def extend(draft: Draft) -> None:
-    """Call it when every unit has its mounts, and before pods are pinned to their data."""
-    found = labels.read(draft)
+    """Apply `x-edgek` and Traefik's labels: claim sizes, replicas, waivers, placement and routes.
+    Call this when every unit has its mounts, and before pods are pinned to their data."""
+    all_routers = labels.read(draft)
     sizes: dict[str, Quantity] = {}
     for unit in draft.units.values():
         for target, at in unit.node[KEY]["claims"].items():
-            _size(draft, unit, target, at, sizes)
+            _set_claim_size(draft, unit, target, at, sizes)
         _replicate(draft, unit)
-        _waive(draft, unit)
-        found += filter(None, [_router(draft, unit, found)])
+        _waive_protection(draft, unit)
+        if router := _router(draft, unit, all_routers):
+            all_routers.append(router)
         for key, at in setting(draft, unit, "nodeSelector").items():
             if unit.pod.setdefault("nodeSelector", {}).setdefault(key, at.value) != at.value:
                 draft.refuse(at, "a service in the same pod asks for another value")
             draft.mark(unit.pod["nodeSelector"], key, at)
         if at := setting(draft, unit, "nodeName"):
             _pin(draft, unit, at)
-    routers.publish(draft, found)
+    routers.publish(draft, all_routers)
 
 
 def setting(draft: Draft, unit: Unit, key: str) -> Node:
+    """Return a key of the service's `x-edgek`, or else that of the project's."""
     own = unit.node[KEY][key]
     return draft.root[KEY][key] if own.value is None else own
 
 
 def answers(unit: Unit) -> dict[str, bool]:
-    """By path in the container, whether the person has called it data."""
+    """Return `x-edgek.data`: for each path in the container, whether the user calls it data."""
     given = unit.node[KEY]["data"].items()
     return {posixpath.normpath(path): _WORDS[str(at.value).lower()] for path, at in given}
 
 
-def _waive(draft: Draft, unit: Unit) -> None:
-    """A path at which nothing is mounted is a VOLUME of the image."""
+def _waive_protection(draft: Draft, unit: Unit) -> None:
+    """Add a WorkloadPolicy that waives protection for what `x-edgek.data` marks as not data.
+
+    A path at which nothing is mounted is a VOLUME of the image."""
     mounts = {posixpath.normpath(m["mountPath"]): m for m in unit.container.get("volumeMounts", ())}
-    volumes, places = {v["name"]: v for v in unit.pod.get("volumes", ())}, set[str]()
+    volumes = {volume["name"]: volume for volume in unit.pod.get("volumes", ())}
+    places: set[str] = set()
     for path, at in unit.node[KEY]["data"].items():
         path = posixpath.normpath(path)
-        mount, is_data = mounts.get(path, {}), answers(unit)[path]
+        mount = mounts.get(path, {})
+        is_data = answers(unit)[path]
         volume = volumes.get(mount.get("name"), {})
         if not path.startswith("/") or (is_data and not mount):
             hint = "write the path in the container, and list it under `volumes`"
@@ -117,33 +132,39 @@ def _waive(draft: Draft, unit: Unit) -> None:
             places.add(volume.get("persistentVolumeClaim", {}).get("claimName", path))
     if places:
         spec = {"targets": {"selector": {"matchLabels": dict(unit.selector)}}}
-        name, at = f"{unit.name}-unprotected", unit.node[KEY]["data"]
+        name = f"{unit.name}-unprotected"
+        at = unit.node[KEY]["data"]
         waiver = {**spec, "unprotected": sorted(places)}
         draft.add("edgek.dev/v1", "WorkloadPolicy", name, at, unit.name, spec=waiver)
 
 
 def _pin(draft: Draft, unit: Unit, at: Node) -> None:
-    """Pin a pod, and all that share a claim with it."""
+    """Pin a service's pod to the node that `at` names, with all pods linked to it by claims."""
     if unit.pod.get("nodeName", at.value) != at.value:
         message = f"{unit.key} shares a volume or a network with a service on another node"
         draft.refuse(at, message, "give them the same nodeName")
         return
     group = [unit]
-    for each in group:
-        draft.put(each.pod, "nodeName", at)
-        if each.host_data is not None and draft.site.node not in ("", at.value):
+    for member in group:
+        draft.put(member.pod, "nodeName", at)
+        if member.host_data is not None and draft.site.node not in ("", at.value):
             message = f"this is the path on {at.value}: no files are copied from {draft.site.node}"
-            draft.warn(each.host_data, message)
+            draft.warn(member.host_data, message)
         units = draft.units.values()
-        linked = (u for u in units if u.owner == each.owner or {*u.claims} & {*each.claims})
+        linked = (u for u in units if u.owner == member.owner or {*u.claims} & {*member.claims})
         group += [other for other in linked if other not in group]
 
 
-def _size(draft: Draft, unit: Unit, target: str, at: Node, sizes: dict[str, Quantity]) -> None:
-    """Mounts can share a claim, which then gets the largest of their sizes."""
+def _set_claim_size(
+    draft: Draft, unit: Unit, target: str, at: Node, sizes: dict[str, Quantity]
+) -> None:
+    """Give the claim mounted at `target` the size from `x-edgek.claims`.
+
+    Mounts can share a claim, which then gets the largest of their sizes."""
     mounts = {m["mountPath"]: m["name"] for m in unit.container.get("volumeMounts", ())}
     claims = {v["name"]: v.get("persistentVolumeClaim", {}) for v in unit.pod.get("volumes", ())}
-    if (name := claims.get(mounts.get(target), {}).get("claimName")) not in draft.claims:
+    name = claims.get(mounts.get(target), {}).get("claimName")
+    if name not in draft.claims:
         hint = "write the path in the container, as it stands in `volumes`"
         draft.refuse(at, "the service has no bind mount or volume of its own there", hint)
         return
@@ -151,8 +172,14 @@ def _size(draft: Draft, unit: Unit, target: str, at: Node, sizes: dict[str, Quan
     sizes[name] = max(size, sizes.get(name, size))
     draft.put(draft.claims[name]["spec"]["resources"]["requests"], "storage", at, str(sizes[name]))
     metadata = draft.claims[name]["metadata"]
-    if marks := {k: v for k, v in metadata.pop("annotations", {}).items() if k != ANY_SIZE}:
-        metadata["annotations"] = marks
+    annotations = {k: v for k, v in metadata.pop("annotations", {}).items() if k != ANY_SIZE}
+    if annotations:
+        metadata["annotations"] = annotations
+    _warn_of_uncopied_files(draft, unit, target, at)
+
+
+def _warn_of_uncopied_files(draft: Draft, unit: Unit, target: str, at: Node) -> None:
+    """Warn if the bind mount at `target` has files, since the claim in its place starts empty."""
     for mount in unit.node["volumes"].value:
         if (mount["type"], mount["target"]) == ("bind", target):
             path = posixpath.normpath(posixpath.join(draft.folder, mount["source"]))
@@ -163,7 +190,9 @@ def _size(draft: Draft, unit: Unit, target: str, at: Node, sizes: dict[str, Quan
 
 
 def _replicate(draft: Draft, unit: Unit) -> None:
-    if (at := setting(draft, unit, "replica")).value is None:
+    """Add a VolumeReplica for each of the service's claims, if `x-edgek.replica` is set."""
+    at = setting(draft, unit, "replica")
+    if at.value is None:
         return
     if unit.host_data is not None:
         draft.warn(
@@ -177,31 +206,35 @@ def _replicate(draft: Draft, unit: Unit) -> None:
 
 
 def _router(draft: Draft, unit: Unit, others: list[routers.Router]) -> routers.Router | None:
+    """Return the router that the service's `x-edgek.host` asks for, or None without that key."""
     given = unit.node[KEY]
-    if not (host := given["host"]):
-        for key in (key for key in _ROUTE if given[key].value is not None):
-            draft.refuse(given[key], "it is a setting of a route", "add `host`")
+    host = given["host"]
+    if not host:
+        for key in _ROUTE:
+            if given[key].value is not None:
+                draft.refuse(given[key], "it is a setting of a route", "add `host`")
         return None
     if any(other.unit is unit and other.restricted for other in others):
         message = "this route would lack the restrictions in the service's labels"
         draft.refuse(host, message, "add the host name to the router's rule instead")
-    tls, notes = _WORDS.get(str(given["tls"].value).lower(), True), {}
+    tls = _WORDS.get(str(given["tls"].value).lower(), True)
+    annotations = {}
     if issuer := given["issuer"]:
-        notes["cert-manager.io/cluster-issuer"] = issuer.value
+        annotations["cert-manager.io/cluster-issuer"] = issuer.value
         if not tls:
             draft.refuse(issuer, "a route without TLS has no certificate", "remove `tls`")
     if login := given["login"]:
-        notes |= {f"{NGINX}auth-type": "basic", f"{NGINX}auth-secret": login.value}
+        annotations |= {f"{NGINX}auth-type": "basic", f"{NGINX}auth-secret": login.value}
     port = routers.port_of(draft, unit, given["port"], host, "add `port`")
     return routers.Router(
-        unit.name,
-        host,
-        [Match(host.value.lower())],
-        len(f"Host(`{host.value}`)"),
-        {443} if tls else {80, 443},
-        unit,
-        port,
-        notes,
-        tls,
-        bool(login),
+        name=unit.name,
+        at=host,
+        matches=[Match(host.value.lower())],
+        priority=len(f"Host(`{host.value}`)"),
+        ports={443} if tls else {80, 443},
+        unit=unit,
+        port=port,
+        annotations=annotations,
+        certified=tls,
+        restricted=bool(login),
     )

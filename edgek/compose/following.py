@@ -19,31 +19,40 @@ _FOLLOW = {"false": PIN, "tell": TELL, "apply": APPLY}  # The most cautious one 
 
 
 def extend(draft: Draft) -> None:
-    """Change the project's policy, or give each service its own if they differ. Of services in one
-    pod, the most cautious decides."""
-    order, pods = [*_FOLLOW.values()], dict[str, Doc]()
+    """Write the settings for image updates into the project's WorkloadPolicy, or into a policy for
+    each pod if they differ. Of the services in one pod, the most cautious decides."""
+    order = list(_FOLLOW.values())
+    specs: dict[str, Doc] = {}
     for unit in draft.units.values():
-        own = _own(draft, unit)
+        own = _policy_fields(draft, unit)
         if unit.workload["kind"] != "Job":
-            both = (pods.get(unit.owner, own), own)
-            pods[unit.owner] = min(both, key=lambda it: order.index(it["images"]["follow"]))
-    if not (first := next((it for it in pods.values() if "rollback" in it), None)):
+            both = (specs.get(unit.owner, own), own)
+            specs[unit.owner] = min(both, key=lambda spec: order.index(spec["images"]["follow"]))
+    first = next((spec for spec in specs.values() if "rollback" in spec), None)
+    if first is None:
         return
-    if (found := draft.objects.get(("WorkloadPolicy", "images"))) is None:
+    project_policy = draft.objects.get(("WorkloadPolicy", "images"))
+    if project_policy is None:
         draft.refuse(draft.root, "`update` in x-edgek needs feature level 4", "upgrade every host")
-    elif all(each == first for each in pods.values()):
-        found[0]["spec"] |= first
+    elif all(other == first for other in specs.values()):
+        project_policy[0]["spec"] |= first
     else:
-        del found[0]["spec"]["images"]
-        for unit in (draft.units[key] for key in pods):
-            spec = {"targets": {"selector": {"matchLabels": dict(unit.selector)}}, **pods[unit.key]}
+        del project_policy[0]["spec"]["images"]
+        for key in specs:
+            unit = draft.units[key]
+            spec = {
+                "targets": {"selector": {"matchLabels": dict(unit.selector)}},
+                **specs[unit.key],
+            }
             name = f"{unit.name}-images"
             draft.add("edgek.dev/v1", "WorkloadPolicy", name, unit.node, unit.name, spec=spec)
 
 
-def _own(draft: Draft, unit: Unit) -> Doc:
-    own = _given(draft, unit.node["x-edgek"]["update"])
-    given = _given(draft, draft.root["x-edgek"]["update"]) | own
+def _policy_fields(draft: Draft, unit: Unit) -> Doc:
+    """Return the WorkloadPolicy fields for one service's image updates. If the service opts out of
+    updates, annotate its workload with the reason."""
+    own = _update_settings(draft, unit.node["x-edgek"]["update"])
+    given = _update_settings(draft, draft.root["x-edgek"]["update"]) | own
     follow = _FOLLOW.get(str(given["follow"].value).lower()) if "follow" in given else None
     if given and follow is None:
         at = given.get("follow", next(iter(given.values())))
@@ -51,27 +60,34 @@ def _own(draft: Draft, unit: Unit) -> Doc:
         draft.refuse(at, "expected tell, apply or false" if "follow" in given else missing)
     spared = "`update: false`" if follow == PIN else ""
     if "follow" not in own and _label(unit, MONITOR_ONLY) in ("true", "t", "1"):
-        follow, spared = TELL if follow == APPLY else follow, "Watchtower's label monitor-only=true"
+        if follow == APPLY:
+            follow = TELL
+        spared = "Watchtower's label monitor-only=true"
     if "follow" not in own and _label(unit, ENABLE) in ("false", "f", "0"):
-        follow, spared = PIN, "Watchtower's label enable=false"
+        follow = PIN
+        spared = "Watchtower's label enable=false"
     if spared and ("WorkloadPolicy", "images") in draft.objects:
         unit.workload["metadata"].setdefault("annotations", {})[SPARED] = spared
     if follow in (None, PIN):
         return {"images": {"follow": PIN}}
-    images, rollback = Doc(follow=follow), Doc(probation=PROBATION, data=RESTORE)
-    for key in (key for key in _KEYS[1:] if key in given):
-        draft.put(rollback if key == "probation" else images, key, given[key])
+    images = Doc(follow=follow)
+    rollback = Doc(probation=PROBATION, data=RESTORE)
+    for key in _KEYS:
+        if key != "follow" and key in given:
+            draft.put(rollback if key == "probation" else images, key, given[key])
     return {"images": images, "rollback": rollback}
 
 
-def _given(draft: Draft, at: Node) -> dict[str, Node]:
+def _update_settings(draft: Draft, at: Node) -> dict[str, Node]:
+    """Return the settings under `update`, and refuse unknown keys. A scalar means `follow`."""
     if not isinstance(at.value, dict):
         return {} if at.value is None else {"follow": at}
-    for key, each in at.items():
+    for key, setting in at.items():
         if key not in _KEYS:
-            draft.refuse(each, "unknown key", did_you_mean(key, _KEYS) or ", ".join(_KEYS))
-    return {key: each for key, each in at.items() if key in _KEYS}
+            draft.refuse(setting, "unknown key", did_you_mean(key, _KEYS) or ", ".join(_KEYS))
+    return {key: setting for key, setting in at.items() if key in _KEYS}
 
 
 def _label(unit: Unit, key: str) -> str:
+    """Return the value of a service's label in lower case, without quotes around it."""
     return str(unit.node["labels"][key].value).strip(" \"'").lower()

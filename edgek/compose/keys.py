@@ -43,14 +43,17 @@ class Unused(NamedTuple):
 
 
 def _keys(table: dict[str, Any]) -> dict[str, Any]:
+    """Expand a table whose keys list several names, separated by spaces, to one entry per name."""
     return {key: form for keys, form in table.items() for key in keys.split()}
 
 
 def _refused(hint: str) -> Unused:
+    """Return the form of a key that is refused with this hint."""
     return Unused(hint, refused=True)
 
 
 def as_written(value: Any) -> Any:
+    """Return the value unchanged. This is the form of a key that is checked later."""
     return value
 
 

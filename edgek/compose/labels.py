@@ -46,6 +46,7 @@ class _Group:
     labels: dict[str, Node]
 
     def __getitem__(self, key: str) -> Node:
+        """Return the label with this key, or an empty node at the group's place."""
         return self.labels.get(key, Node(None, self.at.place, self.at.path))
 
 
@@ -65,15 +66,16 @@ def read(draft: Draft) -> list[routers.Router]:
     lists += [g["chain.middlewares"] for g in groups["middlewares"].values()]
     used = {name for at in lists for name in _names(at)}
     for name, group in groups["middlewares"].items():
-        _middleware(draft, name, group, groups)
+        _add_middleware(draft, name, group, groups)
         if name not in used:
             hint = f"other projects can name it {draft.namespace}-{dns_name(name)}@kubernetescrd"
             draft.warn(group.at, "no router of this project names it, so it applies to none", hint)
-    found = (_router(draft, name, group, groups) for name, group in groups["routers"].items())
-    return [router for router in found if router]
+    translated = (_router(draft, name, group, groups) for name, group in groups["routers"].items())
+    return [router for router in translated if router]
 
 
-def _groups(draft: Draft, unit: Unit) -> dict[tuple[str, str], _Group]:
+def _traefik_labels(draft: Draft, unit: Unit) -> dict[str, Node]:
+    """Return a service's Traefik labels by their keys in lower case, and warn of other labels."""
     labels: dict[str, Node] = {}
     for key, at in (*unit.node["labels"].items(), *unit.node["deploy"]["labels"].items()):
         if not key.lower().startswith("traefik."):
@@ -81,15 +83,22 @@ def _groups(draft: Draft, unit: Unit) -> dict[tuple[str, str], _Group]:
                 draft.warn(unit.node, "labels other than Traefik's have no effect")
         elif labels.setdefault(key.lower(), at).value != at.value:
             draft.refuse(at, "this label is given twice", "remove one")
+    return labels
+
+
+def _groups(draft: Draft, unit: Unit) -> dict[tuple[str, str], _Group]:
+    """Return a service's Traefik labels, grouped by section and name. Report unsupported ones."""
+    labels = _traefik_labels(draft, unit)
     enable = labels.pop("traefik.enable", None)
     if enable is not None and not _flag(draft, enable):
         return {}
-    found: dict[tuple[str, str], _Group] = {}
+    groups: dict[tuple[str, str], _Group] = {}
     for key, at in labels.items():
         if parts := _LABEL.fullmatch(key):
             section, name, rest = parts.groups()
-            found.setdefault((section, name), _Group(unit, at, {})).labels[rest] = at
-            if hints := [hint for p, hint in _NO_EFFECT.items() if re.fullmatch(p, rest)]:
+            groups.setdefault((section, name), _Group(unit, at, {})).labels[rest] = at
+            hints = [hint for pattern, hint in _NO_EFFECT.items() if re.fullmatch(pattern, rest)]
+            if hints:
                 draft.warn(at, "it has no effect", hints[0])
             elif not re.fullmatch(_HONOURED[section], rest):
                 hint = "check access in the application if it restricts any, and remove it"
@@ -97,122 +106,157 @@ def _groups(draft: Draft, unit: Unit) -> dict[tuple[str, str], _Group]:
         elif not key.startswith(("traefik.docker.", "traefik.swarm.")):
             hint = "write traefik.http.routers.NAME.rule, or publish TCP and UDP with `ports`"
             draft.refuse(at, "only Traefik's HTTP routers, services and middlewares are read", hint)
-    if enable is not None and all(section != "routers" for section, _ in found):
+    if enable is not None and all(section != "routers" for section, _ in groups):
         draft.warn(enable, "the service has no router, and there is no default rule")
-    return found
+    return groups
 
 
 def _flag(draft: Draft, at: Node) -> bool:
-    if (text := (at.value or "").strip().lower()) not in _FLAGS:
+    """Return a label's value as a boolean. Any other value is refused, and counts as false."""
+    text = (at.value or "").strip().lower()
+    if text not in _FLAGS:
         draft.refuse(at, "expected true or false")
     return _FLAGS.get(text, False)
 
 
 def _items(text: str) -> list[str]:
+    """Split text at commas, and return the stripped items that are not empty."""
     return [item.strip() for item in text.split(",") if item.strip()]
 
 
 def _names(at: Node) -> list[str]:
+    """Return the names that a label lists, in lower case and without @docker or @swarm."""
     return [re.sub(r"@(docker|swarm)$", "", name) for name in _items((at.value or "").lower())]
 
 
-def _defined(draft: Draft, at: Node, groups: _Groups, also: str = "") -> list[str]:
-    """Return the middlewares in a list. An empty list is most often a variable that is not set."""
+def _checked_middlewares(draft: Draft, at: Node, groups: _Groups, also: str = "") -> list[str]:
+    """Return the middlewares that a label lists. Refuse any that the project does not define,
+    unless it matches the pattern `also`, and an empty list, which most often is an unset
+    variable."""
     hint = "define it in labels, or let the router name a Middleware: NAMESPACE-NAME@kubernetescrd"
     names = _names(at)
-    for name in names if names or at.value is None else ["''"]:
+    is_empty = at.value is not None and not names
+    to_check = ["''"] if is_empty else names
+    for name in to_check:
         if name not in groups["middlewares"] and not (also and re.fullmatch(also, name)):
-            draft.refuse(
-                at, f"the project defines no middleware {name}, which may be a login", hint
-            )
+            message = f"the project defines no middleware {name}, which may be a login"
+            draft.refuse(at, message, hint)
     return names
 
 
 def _router(draft: Draft, name: str, group: _Group, groups: _Groups) -> routers.Router | None:
-    rule, priority, entry_points = group["rule"], group["priority"], group["entrypoints"]
+    """Return the router that a group of labels describes, or None after refusing its rule, priority
+    or service."""
+    rule = group["rule"]
+    priority = group["priority"]
     try:
         matches = parse(rule.value or "")
     except ValueError as error:
         hint = "join Host, Path and PathPrefix with && and ||; for clients, use ipallowlist"
         draft.refuse(rule, str(error) if rule else "the router has no rule", hint)
         return None
-    if not re.fullmatch(r"-?[0-9]{1,19}", rank := priority.value or "0"):
+    rank = priority.value or "0"
+    if not re.fullmatch(r"-?[0-9]{1,19}", rank):
         draft.refuse(priority, "expected a whole number")
         return None
     tls = any(key.startswith("tls.") for key in group.labels)
-    tls |= "tls" in group.labels and _flag(draft, group["tls"])
+    if "tls" in group.labels and _flag(draft, group["tls"]):
+        tls = True
+    ports = _entry_ports(draft, group["entrypoints"], tls=tls)
+    target = _target(draft, group, groups)
+    if target is None:
+        return None
+    port = routers.port_of(draft, target.unit, target[_PORT], rule, f"add the label {_PORT}")
+    scheme = target[_SCHEME].value or "http"
+    if scheme not in _PROTOCOLS:
+        draft.refuse(target[_SCHEME], "expected http, https or h2c")
+    own = groups["middlewares"]
+    names = _checked_middlewares(draft, group["middlewares"], groups, r"[a-z0-9.-]+@kubernetescrd")
+    refs = (f"{draft.namespace}-{dns_name(n)}@kubernetescrd" if n in own else n for n in names)
+    annotations = {
+        MIDDLEWARES: ",".join(refs),
+        f"{NGINX}backend-protocol": _PROTOCOLS.get(scheme, ""),
+    }
+    guarded = any(n not in own or any(k.startswith(_GUARDS) for k in own[n].labels) for n in names)
+    return routers.Router(
+        name=dns_name(name),
+        at=rule,
+        matches=matches,
+        priority=int(rank) or len(rule.value),
+        ports=ports,
+        unit=target.unit,
+        port=port,
+        annotations={key: value for key, value in annotations.items() if value},
+        certified=tls or ports == {443},
+        restricted=guarded,
+    )
+
+
+def _entry_ports(draft: Draft, entry_points: Node, *, tls: bool) -> set[int]:
+    """Return the public ports that a router's entry points name. Refuse a router without any."""
     named = "web,websecure" if entry_points.value is None else entry_points.value
-    if not (ports := {*public_ports(named)} - ({80} if tls else set())):
+    ports = set(public_ports(named))
+    if tls:
+        ports.discard(80)
+    if not ports:
         hint = "keep a route private with ipallowlist"
         message = "expected the public ports' names: websecure, or web for a router without TLS"
         draft.refuse(entry_points, message, hint)
-    if (target := _target(draft, group, groups)) is None:
-        return None
-    port = routers.port_of(draft, target.unit, target[_PORT], rule, f"add the label {_PORT}")
-    if (scheme := target[_SCHEME].value or "http") not in _PROTOCOLS:
-        draft.refuse(target[_SCHEME], "expected http, https or h2c")
-    own = groups["middlewares"]
-    names = _defined(draft, group["middlewares"], groups, r"[a-z0-9.-]+@kubernetescrd")
-    refs = (f"{draft.namespace}-{dns_name(n)}@kubernetescrd" if n in own else n for n in names)
-    notes = {MIDDLEWARES: ",".join(refs), f"{NGINX}backend-protocol": _PROTOCOLS.get(scheme, "")}
-    guarded = any(n not in own or any(k.startswith(_GUARDS) for k in own[n].labels) for n in names)
-    return routers.Router(
-        dns_name(name),
-        rule,
-        matches,
-        int(rank) or len(rule.value),
-        ports,
-        target.unit,
-        port,
-        {key: value for key, value in notes.items() if value},
-        tls or ports == {443},
-        guarded,
-    )
+    return ports
 
 
 def _target(draft: Draft, router: _Group, groups: _Groups) -> _Group | None:
     """Return the Traefik service that a router names, or else the only one of its container."""
-    services, at = groups["services"], router["service"]
-    found = [group for group in services.values() if group.unit is router.unit]
-    found = found or [_Group(router.unit, router.at, {})]
+    services = groups["services"]
+    at = router["service"]
+    candidates = [group for group in services.values() if group.unit is router.unit]
+    candidates = candidates or [_Group(router.unit, router.at, {})]
     if at:
-        found = [services[name] for name in _names(at) if name in services]
-    if len(found) == 1:
-        return found[0]
+        candidates = [services[name] for name in _names(at) if name in services]
+    if len(candidates) == 1:
+        return candidates[0]
     hint = f"set the router's `service` to a NAME with the label traefik.http.services.NAME.{_PORT}"
     draft.refuse(at, "the router leads to no single service of this project", hint)
     return None
 
 
-def _middleware(draft: Draft, name: str, group: _Group, groups: _Groups) -> None:
-    name, spec = dns_name(name), Doc()
+def _add_middleware(draft: Draft, name: str, group: _Group, groups: _Groups) -> None:
+    """Add the Middleware that a group of labels describes."""
+    name = dns_name(name)
+    spec: Doc = {}
     draft.add(Middleware.API_VERSION, Middleware.KIND, name, group.at, group.unit.name, spec=spec)
     for key, at in group.labels.items():
         if key == "basicauth.users":
-            _set(draft, spec, "basicauth.secret", at, _users(draft, name, at))
+            _set_field(draft, spec, "basicauth.secret", at, _add_users_secret(draft, name, at))
         elif key in ("basicauth.usersfile", "basicauth.secret"):
             draft.refuse(at, "edgek cannot read Traefik's files", "list them in basicauth.users")
         elif key == "forwardauth.address":
-            _set(draft, spec, key, at, _login_server(draft, at))
+            _set_field(draft, spec, key, at, _login_server(draft, at))
         elif key == "chain.middlewares":
-            _set(draft, spec, key, at, [{"name": dns_name(n)} for n in _defined(draft, at, groups)])
+            chain = [{"name": dns_name(link)} for link in _checked_middlewares(draft, at, groups)]
+            _set_field(draft, spec, key, at, chain)
         else:
-            _set(draft, spec, key, at, at.value or "")
+            _set_field(draft, spec, key, at, at.value or "")
 
 
-def _set(
+def _set_field(
     draft: Draft, holder: Doc, key: str, at: Node, value: Any, of: Any = MiddlewareSpec
 ) -> None:
-    """Write a label's value with its field's spelling and type. The kind refuses what it lacks."""
-    first, _, rest = key.partition(".") if attrs.has(of) else (key, "", "")
-    known: Doc = {f.wire: f.type for f in fields.table(of)} if attrs.has(of) else {first: str}
+    """Write a label's value into a Middleware's spec at the dotted `key`, with the spelling and
+    type of that field in the class `of`. Unknown fields are left for validation to refuse."""
+    if attrs.has(of):
+        first, _, rest = key.partition(".")
+        known: Doc = {field.wire: field.type for field in fields.table(of)}
+    else:  # The keys of a mapping may contain dots.
+        first, rest = key, ""
+        known = {key: str}
     known |= dict.fromkeys(" ".join(getattr(of, "UNSUPPORTED", ())).split())
     name = next((wire for wire in known if wire.lower() == first), first)
     inner: Any = known.get(name)
     draft.mark(holder, name, at)
     if rest and (attrs.has(inner) or get_origin(inner) is Mapping):
         if isinstance(holder.setdefault(name, {}), dict):
-            _set(draft, holder[name], rest, at, value, inner)
+            _set_field(draft, holder[name], rest, at, value, inner)
     elif rest:
         holder[name] = {rest: value}
     elif attrs.has(inner) and _FLAGS.get(value.lower()):  # as in `compress=true`
@@ -225,8 +269,8 @@ def _set(
         holder[name] = value if inner is str else _FLAGS.get(value.lower(), value)
 
 
-def _users(draft: Draft, name: str, at: Node) -> str:
-    """Return the name of a Secret with the users."""
+def _add_users_secret(draft: Draft, name: str, at: Node) -> str:
+    """Add a Secret with the users of a `basicauth.users` label, and return its name."""
     from edgek.routes.logins import password_file  # It is slow to import, and few need it.
 
     lines = "".join(f"{user}\n" for user in _items(at.value or ""))
@@ -240,9 +284,12 @@ def _users(draft: Draft, name: str, at: Node) -> str:
 
 
 def _login_server(draft: Draft, at: Node) -> str:
-    """The proxy does not look up Compose's names, and needs a Service with an address."""
+    """Return a `forwardauth.address`, rewritten to a Service if it names a Compose service.
+
+    The proxy does not look up Compose's names, and needs a Service with an address."""
     url: str = at.value or ""
-    if not (parts := re.fullmatch(r"(https?)://([\w.-]+)(?::([0-9]{1,5}))?([/?].*)?", url)):
+    parts = re.fullmatch(r"(https?)://([\w.-]+)(?::([0-9]{1,5}))?([/?].*)?", url)
+    if not parts:
         return url
     scheme, host, port, path = parts.groups("")
     for unit in draft.units.values():

@@ -12,11 +12,12 @@ _ALIASES = {"false": "no", "none": "no", "any": "always", "unless-stopped": "alw
 
 
 def restart_of(draft: Draft, service: Node) -> str:
-    """Return the service's rule, as the annotation `options.RESTART` has it."""
+    """Return the service's restart rule, in the form of the annotation `options.RESTART`."""
     policy = service["deploy"]["restart_policy"]
     at = policy["condition"] if policy else service["restart"]
     word, _, limit = (at.value or "unset").partition(":")
-    word, limit = _ALIASES.get(word, word), str(policy["max_attempts"].value or limit).lstrip("0")
+    word = _ALIASES.get(word, word)
+    limit = str(policy["max_attempts"].value or limit).lstrip("0")
     rule = f"{word}:{limit}" if word == "on-failure" and limit else word
     if re.fullmatch(options.RESTART_RULE, rule, re.ASCII):
         return rule
@@ -31,6 +32,7 @@ def is_unchecked(service: Node) -> bool:
 
 
 def annotate(draft: Draft, unit: Unit) -> None:
+    """Annotate the pod with the service's restart rule and the settings of its health check."""
     if not draft.site.host.as_docker or unit.workload["kind"] == "Job":
         return
     unit.annotate(options.RESTART, f"{unit.name}={restart_of(draft, unit.node)}")

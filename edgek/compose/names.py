@@ -12,13 +12,17 @@ OVERRIDES = [f"{p}compose.override.{end}" for p in ("", "docker-") for end in ("
 def files_in(names: Collection[str]) -> list[str]:
     """Returns a folder's Compose file and then its override file, as far as they exist."""
     first = [name for name in _FILES if name in names][:1]
-    return first and first + [name for name in OVERRIDES if name in names][:1]
+    if not first:
+        return []
+    return first + [name for name in OVERRIDES if name in names][:1]
 
 
 def is_compose_name(name: str) -> bool:
+    """Return whether a file's name is like compose.yaml or docker-compose.prod.yml."""
     return re.fullmatch(r"(docker-)?compose([.-].*)?\.ya?ml", name) is not None
 
 
 def is_compose(doc: object) -> bool:
+    """Return whether a parsed document is a Compose file rather than a manifest."""
     keys = doc.keys() if isinstance(doc, dict) else set()
     return bool(keys & {"services", "include"}) and not keys & {"kind", "apiVersion"}

@@ -20,7 +20,9 @@ _LAN = "see `edgek help lan` for an address on the LAN"
 
 
 def connect(draft: Draft, unit: Unit) -> None:
-    service, mode = unit.node, unit.node["network_mode"]
+    """Translate a service's network mode, networks, DNS names, published ports and resolver."""
+    service = unit.node
+    mode = service["network_mode"]
     if mode.value == "host":
         draft.put(unit.pod, "hostNetwork", mode, True)
     elif mode.value == "none":
@@ -37,18 +39,23 @@ def connect(draft: Draft, unit: Unit) -> None:
             "podSelector": {"matchLabels": {"k8s-app": "kube-dns"}},
         }
         spec["egress"] = [{"to": peers}, {"to": [resolver], "ports": dns}]
-    for step in (_names, _ports, _resolver, defaults.apply):
-        step(draft, unit)
+    _add_service(draft, unit)
+    _set_hostname(draft, unit)
+    _publish_ports(draft, unit)
+    _add_extra_hosts(draft, unit)
+    _set_resolver(draft, unit)
+    defaults.apply(draft, unit)
 
 
 def _shared_name(draft: Draft, key: str) -> str:
     """Return the name by which other projects know a network, or "" if it is the project's own."""
     network = draft.root["networks"][key]
-    return network["name"].value or (key if network["external"] else "")
+    default_name = key if network["external"] else ""
+    return network["name"].value or default_name
 
 
 def has_peers(draft: Draft, unit: Unit) -> bool:
-    """Return whether another service, of any project, may know it by its address."""
+    """Return whether the service may share a network with another pod, of any project."""
     keys = {*(unit.node["networks"].value or ())}
     others = (other for other in draft.units.values() if other.owner != unit.owner)
     shares = any(keys.intersection(other.node["networks"].value or ()) for other in others)
@@ -56,13 +63,15 @@ def has_peers(draft: Draft, unit: Unit) -> bool:
 
 
 def _is_internal(draft: Draft, unit: Unit) -> bool:
+    """Return whether the service has networks, and all of them are `internal`."""
     keys = unit.node["networks"].value or ()
     return bool(keys) and all(draft.root["networks"][key]["internal"] for key in keys)
 
 
 def _join(draft: Draft, unit: Unit, key: str, at: Node) -> Doc:
-    """Return the selector of the network's members."""
-    network, shared = draft.root["networks"][key], _shared_name(draft, key)
+    """Put the pod into a network with a label and a NetworkPolicy. Return the members' selector."""
+    network = draft.root["networks"][key]
+    shared = _shared_name(draft, key)
     if network["driver"].value not in (None, "bridge", "overlay"):
         draft.refuse(network["driver"], "there are no network drivers", _LAN)
     for address in filter(None, (at["ipv4_address"], at["ipv6_address"])):
@@ -81,7 +90,8 @@ def _join(draft: Draft, unit: Unit, key: str, at: Node) -> Doc:
     return peer
 
 
-def _names(draft: Draft, unit: Unit) -> None:
+def _add_service(draft: Draft, unit: Unit) -> None:
+    """Add the headless Service through which the service's name and aliases resolve."""
     service = unit.node
     names = [unit.key, service["container_name"].value, service["hostname"].value]
     names += [a for _, at in service["networks"].items() for a in at["aliases"].value or ()]
@@ -94,20 +104,27 @@ def _names(draft: Draft, unit: Unit) -> None:
         ALIASES: {name.lower() for name in names if name} - {unit.name},
         NETWORKS: {_shared_name(draft, key) for key in networks} - {""},
     }
-    annotations = {key: ",".join(sorted(found)) for key, found in lists.items() if found}
+    annotations = {key: ",".join(sorted(values)) for key, values in lists.items() if values}
     draft.put(metadata, "annotations", service, annotations)
-    if (hostname := service["hostname"]) and not unit.pod.get("hostNetwork"):
+
+
+def _set_hostname(draft: Draft, unit: Unit) -> None:
+    """Set the pod's host name from `hostname`, and warn if the container will see another."""
+    hostname = unit.node["hostname"]
+    if hostname and not unit.pod.get("hostNetwork"):
         unit.pod["hostname"] = dns_name(hostname.value.partition(".")[0])
-        if (inside := defaults.hostname(draft, unit)).lower() != hostname.value.lower():
+        inside = defaults.hostname(draft, unit)
+        if inside.lower() != hostname.value.lower():
             draft.warn(hostname, f"inside the container, it is {inside}")
 
 
-def _ports(draft: Draft, unit: Unit) -> None:
+def _publish_ports(draft: Draft, unit: Unit) -> None:
+    """Translate `ports` into host ports, and let their traffic through the NetworkPolicies."""
     for at in unit.node["ports"].each():
-        target, address = at["target"].value, (at["host_ip"].value or "").removeprefix("::ffff:")
-        protocol = (
-            {} if at["protocol"].value == "tcp" else {"protocol": at["protocol"].value.upper()}
-        )
+        target = at["target"].value
+        address = (at["host_ip"].value or "").removeprefix("::ffff:")
+        protocol_name = at["protocol"].value
+        protocol = {} if protocol_name == "tcp" else {"protocol": protocol_name.upper()}
         published = int((at["published"].value or "0").partition("-")[0])
         if unit.node["network_mode"].value in ("host", "none") or _is_internal(draft, unit):
             draft.warn(at, "as in Docker, it has no effect on this service's network")
@@ -123,27 +140,37 @@ def _ports(draft: Draft, unit: Unit) -> None:
                 draft.admit(unit, at, {"port": target, **protocol}, _FAMILIES.get(address, ""))
 
 
-def _resolver(draft: Draft, unit: Unit) -> None:
-    service, config, mode = unit.node, Doc(), unit.node["network_mode"].value
-    for host, addresses in service["extra_hosts"].items():
+def _add_extra_hosts(draft: Draft, unit: Unit) -> None:
+    """Translate `extra_hosts` into the pod's host aliases."""
+    for host, addresses in unit.node["extra_hosts"].items():
         for at in addresses.each():
             if at.value == "host-gateway":
                 unit.annotate(options.HOST_NAMES, host.lower())
-            elif old := [a for a in unit.pod.get("hostAliases", ()) if a["ip"] == at.value]:
-                old[0]["hostnames"].append(host.lower())
+                continue
+            same_ip = [old for old in unit.pod.get("hostAliases", ()) if old["ip"] == at.value]
+            if same_ip:
+                same_ip[0]["hostnames"].append(host.lower())
             else:
-                draft.append(
-                    unit.pod, "hostAliases", at, {"ip": at.value, "hostnames": [host.lower()]}
-                )
+                alias = {"ip": at.value, "hostnames": [host.lower()]}
+                draft.append(unit.pod, "hostAliases", at, alias)
+
+
+def _set_resolver(draft: Draft, unit: Unit) -> None:
+    """Translate `dns` and `dns_search` into the pod's DNS configuration and policy."""
+    service = unit.node
+    mode = service["network_mode"].value
+    config: Doc = {}
     draft.put(config, "nameservers", service["dns"], (service["dns"].value or [])[:3])
     draft.put(config, "searches", service["dns_search"])
     if draft.site.host.as_docker and mode not in ("host", "none") and unit.owner == unit.key:
         config["options"] = [{"name": "ndots", "value": "1"}]  # See `podstate.has_docker_names`.
     draft.put(unit.pod, "dnsConfig", service, config)
+    if not service["dns"]:
+        return
     keys = service["networks"].value or ()
     alone = all(other.owner == unit.owner for other in draft.units.values())
-    if service["dns"] and (not keys or (alone and not any(_shared_name(draft, k) for k in keys))):
+    if not keys or (alone and not any(_shared_name(draft, key) for key in keys)):
         unit.pod["dnsPolicy"] = "None"
-    elif service["dns"]:
+    else:
         message = "these servers are asked only if the cluster's, which knows the peers, is silent"
         draft.warn(service["dns"], message)

@@ -41,6 +41,8 @@ def collect(project: Project, tree: Tree) -> ProjectRecord:
 
 @frozen
 class _Collector:
+    """Gathers the files of a project's record, and the reasons why others are left out."""
+
     folder: str
     real_folder: str  # without links
     files: dict[str, bytes] = Factory(dict)
@@ -67,7 +69,8 @@ class _Collector:
 
     def add(self, path: str, content: bytes | None) -> None:
         """Record a file, or the reason to leave it out. `content` is None if it was not read."""
-        name, target = self.relative(path), self._target(path)
+        name = self.relative(path)
+        target = self._target(path)
         if name in self.files:
             return
         if os.path.isfile(path):

@@ -27,27 +27,28 @@ class Parser:
     def value(self, data: Any, place: Place, spot: Spot, path: str = "") -> Value:
         """Returns parsed YAML with its variables substituted. `spot` is that of its key."""
         tag = self.tags.get(place.spot)
-        made = Value(data, FileSpot(spot, self.file), path, replaces=tag is not None)
+        result = Value(data, FileSpot(spot, self.file), path, replaces=tag is not None)
         if tag == "!reset":
-            made.data = _ABSENT
+            result.data = _ABSENT
         elif isinstance(data, str):
-            made.data = substitute(data, self.known, made, self.report)
+            result.data = substitute(data, self.known, result, self.report)
         elif isinstance(data, list):
             pairs = enumerate(zip(data, place.items, strict=True))
-            made.data = [self.value(v, at, at.spot, item(path, n)) for n, (v, at) in pairs]
-            made.data = [each for each in made.data if each.data is not _ABSENT]
+            result.data = [self.value(v, at, at.spot, item(path, n)) for n, (v, at) in pairs]
+            result.data = [child for child in result.data if child.data is not _ABSENT]
             # The words of a command lose their places, so the list has their passwords too.
-            passwords = {p for each in made.data for p in self.report.passwords_in(each)}
-            self.report.passwords_in(made).extend(passwords)
+            passwords = {p for child in result.data for p in self.report.passwords_in(child)}
+            self.report.passwords_in(result).extend(passwords)
         elif isinstance(data, dict):
-            made.data = {
+            result.data = {
                 key: self.value(data[key], at, key_spot, item(path, key[:80]))
                 for key, (key_spot, at) in place.keys.items()
             }
-        return made
+        return result
 
     def long(self, form: Any, value: Value) -> list[Value]:
-        """Returns the value in its form: none if it is wrong, and several for a range of ports."""
+        """Convert a value to its long form. The result is empty if the value is refused, and has
+        several values for a range of ports."""
         self.report.spend(value, len(value.data) if isinstance(value.data, str) else 0)
         try:
             if value.data is _ABSENT or form is as_written:
@@ -55,66 +56,75 @@ class Parser:
             if isinstance(form, Short) and not isinstance(value.data, dict | list):
                 long = value.made(form.expand(forms.text(value.data)))
                 long.replaces = value.replaces
-                several = long.data if isinstance(form.form, dict) else None
-                parts = several if isinstance(several, list) else [long]
-                return [each for part in parts for each in self.long(form.form, part)]
+                is_several = isinstance(form.form, dict) and isinstance(long.data, list)
+                parts = long.data if is_several else [long]
+                return [converted for part in parts for converted in self.long(form.form, part)]
             if isinstance(form, Short | Always):
                 return self.long(form.form, value)
             if callable(form):
                 return [evolve(value.made(form(value.plain())), replaces=True)]
-            return [evolve(value, data=self._inside(form, value))]
+            return [evolve(value, data=self._contents(form, value))]
         except ValueError as error:
             self.report.refuse(value, *error.args)
             return []
 
-    def _inside(self, form: Any, value: Value) -> Any:
+    def _contents(self, form: Any, value: Value) -> Any:
+        """Convert the entries of a list or a mapping, or return the marker of an unused key."""
         if isinstance(form, Unused):
             return form if value.data else _ABSENT
         if isinstance(form, list):
             if not isinstance(value.data, list):
                 raise ValueError("expected a list", 'begin each entry with "- "')
-            return [each for entry in value.data for each in self.long(form[0], entry)]
+            return [converted for entry in value.data for converted in self.long(form[0], entry)]
         if isinstance(form, Pairs) and isinstance(value.data, list):
-            found: dict[str, Value] = {}
-            for entry in value.data:
-                for pair in self.long(lambda data: form.split(forms.text(data)), entry):
-                    for each in self.long(form.form, entry.made(pair.data[1])):
-                        merge(found, pair.data[0], each)
-            return found
+            return self._pairs(form, value.data)
         if not isinstance(value.data, dict | None):
             raise ValueError("expected a mapping", 'write each entry as "key: value"')
         return self._mapping({"*": form.form} if isinstance(form, Pairs) else form, value)
 
+    def _pairs(self, form: Pairs, entries: list[Value]) -> dict[str, Value]:
+        """Convert a list of entries such as NAME=VALUE into a mapping."""
+        mapping: dict[str, Value] = {}
+        for entry in entries:
+            for pair in self.long(lambda data: form.split(forms.text(data)), entry):
+                for converted in self.long(form.form, entry.made(pair.data[1])):
+                    merge(mapping, pair.data[0], converted)
+        return mapping
+
     def _mapping(self, form: dict[str, Any], value: Value) -> dict[str, Value]:
-        found: dict[str, Value] = {}
+        """Convert each entry of a mapping by its key's form, add defaults, and refuse unknown
+        keys."""
+        mapping: dict[str, Value] = {}
         given = value.data or {}
         if "*" not in form:
             given = {k: v for k, v in given.items() if v.data is not None or k not in form}
-        for key, each in form.items():
-            if isinstance(each, Always) and (key not in given or given[key].data is _ABSENT):
-                if each.default is None:
+        for key, inner in form.items():
+            if isinstance(inner, Always) and (key not in given or given[key].data is _ABSENT):
+                if inner.default is None:
                     raise ValueError(f"expected the key {key}")
-                given[key] = value.made(each.default)
+                given[key] = value.made(inner.default)
         for key, entry in given.items():
             if key in form or "*" in form:
-                for each in self.long(form.get(key, form.get("*")), entry):
-                    if each.data is not None or "*" in form:
-                        found[key] = each
+                for converted in self.long(form.get(key, form.get("*")), entry):
+                    if converted.data is not None or "*" in form:
+                        mapping[key] = converted
             elif not key.startswith("x-") or re.sub("[^a-z]", "", key.lower()) == "xedgek":
                 self.report.refuse(entry, "unknown key", did_you_mean(key, form))
-        return found
+        return mapping
 
 
 def drop_unused(value: Value, report: Report) -> None:
     """Removes and reports the keys that edgek does not use."""
     if isinstance(value.data, list):
-        for each in value.data:
-            drop_unused(each, report)
+        for child in value.data:
+            drop_unused(child, report)
     elif isinstance(value.data, dict):
-        for key, each in list(value.data.items()):
-            if not isinstance(each.data, Unused):
-                drop_unused(each, report)
-            elif value.data.pop(key).data.refused:
-                report.refuse(each, "is not supported", each.data.hint)
-            elif each.data is not _ABSENT:
-                report.warn(each, "has no effect", each.data.hint)
+        for key, child in list(value.data.items()):
+            if not isinstance(child.data, Unused):
+                drop_unused(child, report)
+                continue
+            del value.data[key]
+            if child.data.refused:
+                report.refuse(child, "is not supported", child.data.hint)
+            elif child.data is not _ABSENT:
+                report.warn(child, "has no effect", child.data.hint)

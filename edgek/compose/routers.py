@@ -28,6 +28,7 @@ class Router:
 
 
 def publish(draft: Draft, routers: list[Router]) -> None:
+    """Add an Ingress for each router, and ask for each host name's certificate once."""
     if sum(len(router.matches) for router in routers) > MATCHES_MAX:
         draft.refuse(routers[-1].at, f"the project has more than {MATCHES_MAX} routes", "split it")
         return
@@ -37,45 +38,57 @@ def publish(draft: Draft, routers: list[Router]) -> None:
     plain = {match for router in routers if 80 in router.ports for match in router.matches}
     certified = {""}
     for router in routers:
-        doc = _ingress(draft, router, redirects=plain.isdisjoint(router.matches))
-        if router.certified and (hosts := {match.host for match in router.matches} - certified):
+        doc = _add_ingress(draft, router, redirects=plain.isdisjoint(router.matches))
+        hosts = {match.host for match in router.matches} - certified
+        if router.certified and hosts:
             doc["spec"]["tls"] = [{"hosts": sorted(hosts)}]
             certified |= hosts
 
 
 def _check_order(draft: Draft, first: Router, second: Router) -> None:
-    """Traefik asks `first` before `second`, whereas the proxy goes by `Match.rank`."""
+    """Warn or refuse if `second` would get requests that Traefik gives to `first`.
+
+    Traefik asks `first` before `second`, whereas the proxy goes by `Match.rank`."""
     for a, b in product(first.matches, second.matches):
         if a.overlap(b) and b.rank() >= a.rank():
-            note = draft.refuse if first.restricted or a == b else draft.warn
+            report = draft.refuse if first.restricted or a == b else draft.warn
             message = f"{second.name} would get requests for {b.host}{b.path} in its place"
-            note(first.at, message, "edgek prefers a host name, then an exact or a longer path")
+            report(first.at, message, "edgek prefers a host name, then an exact or a longer path")
             return
 
 
-def _ingress(draft: Draft, router: Router, *, redirects: bool) -> Doc:
-    notes, paths = dict(router.annotations), dict[str, list[Doc]]()
+def _add_ingress(draft: Draft, router: Router, *, redirects: bool) -> Doc:
+    """Add a router's Ingress and return it. With `redirects`, an HTTPS router redirects HTTP."""
+    annotations = dict(router.annotations)
+    paths: dict[str, list[Doc]] = {}
     if router.ports == {443} and redirects:
-        notes[f"{NGINX}force-ssl-redirect"] = "true"
+        annotations[f"{NGINX}force-ssl-redirect"] = "true"
     elif len(router.ports) == 1:
-        notes[f"{TRAEFIK}router.entrypoints"] = "web" if 80 in router.ports else "websecure"
-        if MIDDLEWARES not in notes:  # An Ingress without any is served on the other port too.
-            name, spec = "only-its-entry-point", {"chain": Doc()}
+        annotations[f"{TRAEFIK}router.entrypoints"] = "web" if 80 in router.ports else "websecure"
+        # An Ingress without any middleware is served on the other port too.
+        if MIDDLEWARES not in annotations:
+            name = "only-its-entry-point"
+            spec: Doc = {"chain": {}}
             draft.once(Middleware.API_VERSION, Middleware.KIND, name, router.at, name, spec=spec)
-            notes[MIDDLEWARES] = f"{draft.namespace}-{name}@kubernetescrd"
+            annotations[MIDDLEWARES] = f"{draft.namespace}-{name}@kubernetescrd"
     service = draft.service_for(router.unit, router.port, router.at)
     for host, path, exact in router.matches:
         entry: Doc = {"path": path, "pathType": "Exact" if exact else "Prefix"}
         if router.restricted and not exact and path != "/":
             # Traefik's /admin covers /admin.php too, which must not fall to an open route.
             entry = {"path": path.replace(".", r"\.") + ".*", "pathType": "ImplementationSpecific"}
-            notes[f"{NGINX}use-regex"] = "true"
+            annotations[f"{NGINX}use-regex"] = "true"
         entry["backend"] = {"service": {"name": service, "port": {"number": router.port}}}
         paths.setdefault(host, []).append(entry)
-    rules = [(Doc(host=h) if h else {}) | Doc(http={"paths": p}) for h, p in paths.items()]
-    spec, of = Doc(rules=rules), router.unit.name
-    doc = draft.add("networking.k8s.io/v1", "Ingress", router.name, router.at, of, spec=spec)
-    draft.put(doc["metadata"], "annotations", router.at, notes)
+    rules = []
+    for host, entries in paths.items():
+        rule: Doc = {"host": host} if host else {}
+        rule["http"] = {"paths": entries}
+        rules.append(rule)
+    owner = router.unit.name
+    spec = {"rules": rules}
+    doc = draft.add("networking.k8s.io/v1", "Ingress", router.name, router.at, owner, spec=spec)
+    draft.put(doc["metadata"], "annotations", router.at, annotations)
     return doc
 
 
@@ -87,7 +100,8 @@ def port_of(draft: Draft, unit: Unit, given: Node, at: Node, hint: str) -> int:
         draft.refuse(given, "expected a port number")
         return 0
     exposed = (text for text in unit.node["expose"].value or () if not text.endswith("udp"))
-    ports = [int(found[0]) for text in exposed if (found := re.match(r"[0-9]{1,5}", text))]
+    numbers = (re.match(r"[0-9]{1,5}", text) for text in exposed)
+    ports = [int(number[0]) for number in numbers if number]
     ports += [p["target"] for p in unit.node["ports"].value or () if p["protocol"] == "tcp"]
     if not ports:
         draft.refuse(at, "the service declares no port, and its image is not read", hint)

@@ -29,6 +29,7 @@ _OTHER = "if the socket is optional, remove this mount"
 
 
 def advice(service: str, image: str) -> str:
+    """Return what to use instead of a service that mounts Docker's socket, and how to omit it."""
     name = re.sub(r"@.*|:[^/]*$", "", image).lower()
     instead = next((text for tool, text in _INSTEAD.items() if re.search(tool, name)), _OTHER)
     return (

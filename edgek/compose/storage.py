@@ -29,7 +29,7 @@ _NOT_CONTENT = (".git", ".gitkeep", ".gitignore", ".keep")
 
 
 class BindClaim(NamedTuple):
-    """The claim that stands in for a bind mount's folder."""
+    """The claim that is mounted instead of a bind mount's folder."""
 
     name: str
     origin: str  # what the name is made from

@@ -27,47 +27,56 @@ class Value:
     def made(self, data: Any) -> Value:
         """Returns plain data as a value at this place."""
         if isinstance(data, dict):
-            data = {key: self.made(each) for key, each in data.items()}
+            data = {key: self.made(child) for key, child in data.items()}
         elif isinstance(data, list):
-            data = [self.made(each) for each in data]
+            data = [self.made(child) for child in data]
         return Value(data, self.spot, self.path)
 
     def entries(self, key: str) -> dict[str, Value]:
-        found = self._child(key)
-        return found if isinstance(found, dict) else {}
+        """Return the mapping under a key, or an empty mapping if there is none."""
+        child = self._child(key)
+        return child if isinstance(child, dict) else {}
 
     def items(self, key: str) -> list[Value]:
-        found = self._child(key)
-        return found if isinstance(found, list) else []
+        """Return the list under a key, or an empty list if there is none."""
+        child = self._child(key)
+        return child if isinstance(child, list) else []
 
     def _child(self, key: str) -> Any:
+        """Return the data of the value under a key, or None."""
         return self.data[key].data if self._has(key) else None
 
     def _has(self, key: str) -> bool:
+        """Return whether this value is a mapping with that key."""
         return isinstance(self.data, dict) and key in self.data
 
     def get(self, key: str, default: Any = None) -> Any:
+        """Return the plain data under a key, or the default."""
         return self.data[key].plain() if self._has(key) else default
 
     def plain(self) -> Any:
+        """Return the data as ordinary dicts, lists and scalars, without places."""
         if isinstance(self.data, dict):
-            return {key: each.plain() for key, each in self.data.items()}
-        return [each.plain() for each in self.data] if isinstance(self.data, list) else self.data
+            return {key: child.plain() for key, child in self.data.items()}
+        return [child.plain() for child in self.data] if isinstance(self.data, list) else self.data
 
     def place(self) -> Place:
+        """Return the positions in the files of this value and of everything inside it."""
         if isinstance(self.data, dict):
             return Place(self.spot, {key: (v.spot, v.place()) for key, v in self.data.items()})
         items = self.data if isinstance(self.data, list) else []
-        return Place(self.spot, items=[each.place() for each in items])
+        return Place(self.spot, items=[child.place() for child in items])
 
 
 def merge(into: dict[str, Value], key: str, later: Value) -> None:
-    """Mappings are merged, lists are joined, and anything else is replaced."""
+    """Merge a later value into `into[key]`.
+
+    Mappings are merged, lists are joined, and anything else is replaced."""
     first = into.get(key)
     old = None if first is None or later.replaces else first.data
     if isinstance(old, dict) and isinstance(later.data, dict):
-        for name, each in later.data.items():
-            merge(old, name, each)
+        for name, child in later.data.items():
+            merge(old, name, child)
     elif isinstance(old, list) and isinstance(later.data, list):
         old += later.data
     else:
@@ -83,18 +92,22 @@ class Report:
     passwords: dict[tuple[str, int, int], list[str]] = Factory(dict)
 
     def refuse(self, at: Value, message: str, hint: str = "") -> None:
+        """Record an error at a value's place. Raises Invalid once there are ERRORS_MAX errors."""
         self.errors.append(FieldError(at.path, message, hint, at.spot.file, *at.spot))
         if len(self.errors) >= ERRORS_MAX:
             self.check()
 
     def warn(self, at: Value, message: str, hint: str = "") -> None:
+        """Record a warning at a value's place, unless there are ERRORS_MAX already."""
         if len(self.warnings) < ERRORS_MAX:
             self.warnings.append(FieldError(at.path, message, hint, at.spot.file, *at.spot))
 
     def passwords_in(self, at: Value) -> list[str]:
+        """Return the list of likely passwords substituted into a value. Callers may add to it."""
         return self.passwords.setdefault((at.spot.file, *at.spot), [])
 
     def spend(self, at: Value, size: int) -> None:
+        """Count a value against the project's size budget. Raises Invalid if that is exceeded."""
         self.spent += size + VALUE_BYTES
         if self.spent > BYTES_MAX:
             self.refuse(at, f"the project expands to more than {BYTES_MAX} bytes", "split it")
