@@ -26,6 +26,7 @@ class Container:
     doc: Doc  # of `docker inspect`
 
     def label(self, key: str) -> str:
+        """Return the value of the label `com.docker.compose.KEY`, or ""."""
         return str((self.doc["Config"]["Labels"] or {}).get(LABEL + key, ""))
 
     @property
@@ -38,15 +39,19 @@ class Container:
 
     @property
     def project(self) -> str:
-        """A container of `docker compose run` is no part of its project."""
+        """The name of the container's Compose project, or "".
+
+        A container of `docker compose run` is no part of its project."""
         return "" if self.label("oneoff") == "True" else self.label("project")
 
     @property
     def service(self) -> str:
+        """The name of the container's Compose service, or ""."""
         return self.label("service")
 
     @property
     def folder(self) -> str:
+        """The working directory of the container's Compose project, or ""."""
         return self.label("project.working_dir")
 
     @property
@@ -55,17 +60,21 @@ class Container:
 
     @property
     def health(self) -> str:
+        """The status of the health check, "" without a check, or "restarting"."""
         state = self.doc["State"]
         return "restarting" if state["Restarting"] else state.get("Health", {}).get("Status", "")
 
     @property
     def policy(self) -> str:
+        """The restart policy, as `docker update --restart` takes it."""
         policy = self.doc["HostConfig"]["RestartPolicy"]
         retries = policy["MaximumRetryCount"]
-        return (policy["Name"] or "no") + f":{retries}" * bool(retries)
+        name: str = policy["Name"] or "no"
+        return f"{name}:{retries}" if retries else name
 
     @property
     def folders(self) -> list[str]:
+        """The host paths of the container's bind mounts, sorted."""
         return sorted(mount["Source"] for mount in self.mounts("bind").values())
 
     @property
@@ -74,16 +83,17 @@ class Container:
         return {*self.doc["NetworkSettings"]["Networks"]} - {"bridge", "host", "none"}
 
     def paths(self, key: str) -> list[str]:
-        return [os.path.join(self.folder, each) for each in self.label(key).split(",") if each]
+        """Return the paths that a Compose label lists, joined to the project's folder."""
+        return [os.path.join(self.folder, path) for path in self.label(key).split(",") if path]
 
     def mounts(self, kind: str) -> dict[str, Doc]:
-        """Return those of the kind "bind" or "volume", by their path in the container."""
-        found = (mount for mount in self.doc["Mounts"] if mount["Type"] == kind)
-        return {os.path.normpath(mount["Destination"]): mount for mount in found}
+        """Return the mounts of the kind "bind" or "volume", by their path in the container."""
+        of_kind = (mount for mount in self.doc["Mounts"] if mount["Type"] == kind)
+        return {os.path.normpath(mount["Destination"]): mount for mount in of_kind}
 
 
 def run(*words: str, timeout_s: float | None = None) -> str:
-    """Raises Failure."""
+    """Run `docker` with these arguments, and return its output. Raises Failure."""
     try:
         done = subprocess.run(
             ["docker", *words],
@@ -101,18 +111,21 @@ def run(*words: str, timeout_s: float | None = None) -> str:
 
 
 def inspect(kind: str, names: Iterable[str]) -> list[Doc]:
+    """Return what `docker KIND inspect` says about each of the named objects."""
     unique = sorted(set(names))
     return list(json.loads(run(kind, "inspect", "--", *unique))) if unique else []
 
 
 def containers(*options: str, timeout_s: float | None = None) -> list[Container]:
+    """Return the containers that `docker ps` lists with these options, sorted by name."""
     ids = run("ps", "--quiet", "--no-trunc", *options, timeout_s=timeout_s).split()
-    return sorted(map(Container, inspect("container", ids)), key=lambda each: each.name)
+    return sorted(map(Container, inspect("container", ids)), key=lambda container: container.name)
 
 
 def of_project(name: str) -> list[Container]:
-    found = containers("--all", "--filter", f"label={LABEL}project={name}")
-    return [container for container in found if container.project]
+    """Return a Compose project's containers, including stopped ones."""
+    labelled = containers("--all", "--filter", f"label={LABEL}project={name}")
+    return [container for container in labelled if container.project]
 
 
 def of_compose() -> list[Container]:
@@ -125,17 +138,19 @@ def of_compose() -> list[Container]:
 def refuse_its_data(folder: str, *, is_new: bool) -> None:
     """Raise Failure if Docker writes to the files of the project in this folder, or has volumes of
     it that edgek would replace with empty claims."""
-    found = [c for c in of_compose() if os.path.realpath(c.folder) == os.path.realpath(folder)]
+    in_folder = [c for c in of_compose() if os.path.realpath(c.folder) == os.path.realpath(folder)]
     adopt = f"sudo edgek adopt {shlex.quote(os.path.abspath(folder))}"
-    for each in found:
-        if each.is_running and any(mount["RW"] for mount in each.mounts("bind").values()):
-            raise Failure(f"Docker runs {each.name} on the same data", f"run: {adopt}")
-    for each in (c for c in found if c.mounts("volume") and is_new):
+    for container in in_folder:
+        if container.is_running and any(mount["RW"] for mount in container.mounts("bind").values()):
+            raise Failure(f"Docker runs {container.name} on the same data", f"run: {adopt}")
+    with_volumes = [container for container in in_folder if container.mounts("volume")]
+    if is_new and with_volumes:
+        first = with_volumes[0]
         hint = (
             f"to keep that data, run `{adopt}` while the project runs in Docker; "
             "to start without it, run `docker compose down` first"
         )
-        raise Failure(f"Docker's container {each.name} has volumes, which edgek would lack", hint)
+        raise Failure(f"Docker's container {first.name} has volumes, which edgek would lack", hint)
 
 
 def check() -> None:
@@ -158,37 +173,45 @@ def set_policies(policies: Mapping[str, str]) -> None:
         run("update", f"--restart={policy}", *(id for id in policies if policies[id] == policy))
 
 
-def _in_order(found: Sequence[Container], needs: Needs) -> Iterator[list[Container]]:
-    """Yield groups that wait only for earlier ones."""
-    order = TopologicalSorter({each.service: needs.get(each.service, ()) for each in found})
+def _in_start_order(members: Sequence[Container], needs: Needs) -> Iterator[list[Container]]:
+    """Yield the containers in groups, each of which depends only on earlier groups."""
+    order = TopologicalSorter(
+        {container.service: needs.get(container.service, ()) for container in members}
+    )
     order.prepare()
     while services := order.get_ready():
-        if group := [each for each in found if each.service in services]:
+        if group := [container for container in members if container.service in services]:
             yield group
         order.done(*services)
 
 
-def stop(found: Sequence[Container], needs: Needs) -> None:
+def stop(members: Sequence[Container], needs: Needs) -> None:
     """Stop the containers so that no reboot starts them, each before those that it needs."""
-    set_policies({each.id: "no" for each in found})
-    for group in reversed(list(_in_order(found, needs))):
-        run("stop", *(each.id for each in group))
+    set_policies({container.id: "no" for container in members})
+    for group in reversed(list(_in_start_order(members, needs))):
+        run("stop", *(container.id for container in group))
 
 
-def start(found: Sequence[Container], needs: Needs) -> None:
-    """Start all that can be started. Raises Failure for the others."""
+def start(members: Sequence[Container], needs: Needs) -> None:
+    """Start the containers in the order of their dependencies. Raises Failure at the end if some
+    did not start."""
     awaited = {name for on in needs.values() for name in on if on[name] == "service_healthy"}
     problems = []
-    for group in _in_order(found, needs):
+    for group in _in_start_order(members, needs):
         try:
-            run("start", *(each.id for each in group))
+            run("start", *(container.id for container in group))
         except Failure as failure:
             problems.append(failure.message)
-        ids, end = [c.id for c in group if c.service in awaited], time.monotonic() + HEALTH_S
-        while time.monotonic() < end and any(
-            now.is_running and now.health == "starting"
-            for now in map(Container, inspect("container", ids))
-        ):
-            time.sleep(0.2)
+        _await_health_checks([container.id for container in group if container.service in awaited])
     if problems:
         raise Failure("\n".join(problems))
+
+
+def _await_health_checks(ids: Sequence[str]) -> None:
+    """Wait up to HEALTH_S until no running container among these has the health "starting"."""
+    deadline = time.monotonic() + HEALTH_S
+    while time.monotonic() < deadline:
+        latest = map(Container, inspect("container", ids))
+        if not any(container.is_running and container.health == "starting" for container in latest):
+            return
+        time.sleep(0.2)

@@ -49,30 +49,45 @@ Say = Callable[[str], None]
 
 
 def edgek_has_data(record: Record) -> bool:
+    """Return whether the project's current data is in edgek's claims rather than in Docker."""
     if record.state == ADOPTING:  # The agent need not be asked before the volumes are copied.
         return bool(record.started) and cluster.was_applied(record)
     return record.state not in (IN_DOCKER, STARTING_DOCKER)
 
 
 def doubts(record: Record) -> Iterator[str]:
-    """Yield what a person has to accept first. Raises Failure if the project cannot go back."""
-    found = _containers(record)
-    links.refuse_new(record, found)
-    for each in (c for c in found if c.folders != record.folders.get(c.service, c.folders)):
-        now, before = (
-            ", ".join(f) or "nothing" for f in (each.folders, record.folders[each.service])
-        )
-        yield f"{each.name} now mounts {now}, and no longer {before}."
+    """Yield the risks of going back, for the user to accept. Raises Failure if it is impossible."""
+    containers = _containers(record)
+    links.refuse_new(record, containers)
+    for container in containers:
+        recorded = record.folders.get(container.service, container.folders)
+        if container.folders != recorded:
+            now = ", ".join(container.folders) or "nothing"
+            before = ", ".join(recorded) or "nothing"
+            yield f"{container.name} now mounts {now}, and no longer {before}."
     if not edgek_has_data(record):
         return
     _check_hosts(record.namespace)
     workloads = cluster.workloads(record.namespace)
-    for marks in (doc["metadata"].get("annotations") or {} for doc in workloads):
-        if CREATOR in marks:
+    for workload in workloads:
+        annotations = workload["metadata"].get("annotations") or {}
+        if CREATOR in annotations:
             hint = "take it out of that repository first"
-            raise Failure(f"the GitSource {marks[CREATOR]} would start it again", hint)
-    if names := record.started_again(found):
+            raise Failure(f"the GitSource {annotations[CREATOR]} would start it again", hint)
+    if names := record.started_again(containers):
         yield f"Docker has run {', '.join(names)} since. What it wrote to volumes is set aside."
+    yield from _doubts_about_claims(record, containers)
+    if record.state == GOING_BACK:
+        return
+    if changed := _changed_images(record, containers, workloads):
+        yield (
+            f"Docker's image of {', '.join(changed)} may not be the one that last wrote the data. "
+            "An older program can fail on newer data, or damage it."
+        )
+
+
+def _doubts_about_claims(record: Record, containers: Sequence[Container]) -> Iterator[str]:
+    """Yield a warning for each claim whose data cannot go back, and if Docker lacks the room."""
     claims = cluster.every("PersistentVolumeClaim", record.namespace)
     for name in record.claims.keys() - claims.keys():
         yield f"The claim {name} is gone, so Docker gets its data of the day of the take-over."
@@ -82,62 +97,58 @@ def doubts(record: Record) -> Iterator[str]:
     if record.claims:
         report = cluster.get(f"{BASE}/status?namespace={record.namespace}")["items"]
         need = sum(item["usedBytes"] or 0 for item in report if item["claim"] in record.claims)
-        place = _volume(record, min(record.claims), found).parent
-        if need > (free := shutil.disk_usage(place).free):
+        place = _volume_directory(record, min(record.claims), containers).parent
+        free = shutil.disk_usage(place).free
+        if need > free:
             yield f"Its volumes need {binary_size(need)}, but {place} has {binary_size(free)}."
-    if record.state != GOING_BACK and (changed := _changed_images(record, found, workloads)):
-        yield (
-            f"Docker's image of {', '.join(changed)} may not be the one that last wrote the data. "
-            "An older program can fail on newer data, or damage it."
-        )
 
 
-def _changed_images(record: Record, found: Sequence[Container], docs: Sequence[Doc]) -> list[str]:
+def _changed_images(
+    record: Record, containers: Sequence[Container], docs: Sequence[Doc]
+) -> list[str]:
+    """Return the services whose image has changed since the take-over, in edgek or in Docker."""
     names = {}  # by container: the name under which adopting would have imported its image
     for doc in docs:
         workload = cast("Workload", structure_lenient(doc))
         pinned = digests.run_by(as_run(workload).template(), digests.record_of(workload))
-        for each, _ in cluster.containers_of([doc]):
-            image = each["image"]
+        for container, _ in cluster.containers_of([doc]):
+            image = container["image"]
             digest = pinned.get(image, [image.partition("@")[2]])[0]
-            names[each["name"]] = image_names.BY_DIGEST + digest if digest else image
+            names[container["name"]] = image_names.BY_DIGEST + digest if digest else image
     known = {(image["name"], image["id"]) for image in cluster.images()}
     return [
         service
-        for service, (dockers, name, id) in record.images.items()
+        for service, (docker_id, name, id) in record.images.items()
         if names.get(dns_name(service)) != name
         or (image_names.full(name), id) not in known
-        or any(each.service == service and each.doc["Image"] != dockers for each in found)
+        or any(
+            container.service == service and container.doc["Image"] != docker_id
+            for container in containers
+        )
     ]
 
 
 def _containers(record: Record) -> list[Container]:
     """Return the recorded containers, or those that a person has made in their place."""
-    found = docker.of_project(record.project)
+    containers = docker.of_project(record.project)
     wanted = {*record.running, *(service for service, _ in record.claims.values())}
-    if gone := wanted - {each.service for each in found}:
-        words = (
-            "docker",
-            "compose",
-            "-p",
-            record.project,
-            *record.options,
-            "create",
-            *sorted(gone),
-        )
-        hint = (
-            f"check the project's files, which pods may have changed, and run: {shlex.join(words)}"
-        )
+    if gone := wanted - {container.service for container in containers}:
+        create = ["docker", "compose", "-p", record.project, *record.options, "create"]
+        command = shlex.join([*create, *sorted(gone)])
+        hint = f"check the project's files, which pods may have changed, and run: {command}"
         raise Failure(f"Docker no longer has a container for {', '.join(sorted(gone))}", hint)
     for claim in record.claims:
-        _volume(record, claim, found)
-    return found
+        _volume_directory(record, claim, containers)
+    return containers
 
 
-def _volume(record: Record, claim: str, found: Sequence[Container]) -> Path:
+def _volume_directory(record: Record, claim: str, containers: Sequence[Container]) -> Path:
+    """Return the directory of the Docker volume that gets a claim's data. Raises Failure."""
     service, target = record.claims[claim]
-    for each in found:
-        if each.service == service and (mount := each.mounts("volume").get(target)):
+    for container in containers:
+        if container.service != service:
+            continue
+        if mount := container.mounts("volume").get(target):
             (volume,) = docker.inspect("volume", [mount["Name"]])
             if volume["Driver"] == "local" and "device" not in (volume["Options"] or ()):
                 return Path(volume["Mountpoint"])
@@ -145,38 +156,48 @@ def _volume(record: Record, claim: str, found: Sequence[Container]) -> Path:
     raise Failure(f"in Docker, {service} has no volume at {target} for the claim {claim}", hint)
 
 
-def _away() -> set[str]:
+def _absent_nodes() -> set[str]:
+    """Return the names of the nodes that are not Ready."""
     return {name for name, node in cluster.every("Node").items() if not condition_is(node, "Ready")}
 
 
 def _check_hosts(namespace: str) -> None:
-    volumes, away = cluster.every("PersistentVolume"), _away() - {local_node()}
+    """Raise Failure if a claim of the namespace is on another node that is not Ready."""
+    volumes = cluster.every("PersistentVolume")
+    away = _absent_nodes() - {local_node()}
     for name, claim in cluster.every("PersistentVolumeClaim", namespace).items():
         volume = volumes.get(claim["spec"].get("volumeName"), {"metadata": {}})
-        if (node := (volume["metadata"].get("annotations") or {}).get(NODE)) in away:
+        node = (volume["metadata"].get("annotations") or {}).get(NODE)
+        if node in away:
             hint = f"bring it back, or go on from a copy: edgek volume recover {namespace}/{name}"
             raise Failure(f"the claim {name} is on node {node}, which does not answer", hint)
 
 
 def carry_out(record: Record, say: Say, timeout_s: float) -> None:
-    """Raises Failure."""
-    found = _containers(record)
+    """Stop the project in edgek, bring its data back, and start it in Docker. Raises Failure."""
+    containers = _containers(record)
     if record.state != STARTING_DOCKER:
         brings_data = edgek_has_data(record)
-        record.policies = {each.id: record.policies.get(each.id, each.policy) for each in found}
+        record.policies = {
+            container.id: record.policies.get(container.id, container.policy)
+            for container in containers
+        }
         record.save(GOING_BACK if brings_data else record.state)
-        docker.stop(found, record.needs)  # An interrupted `docker stop` may still be under way.
+        # An interrupted `docker stop` may still be under way.
+        docker.stop(containers, record.needs)
         if brings_data:
             say("stopping it in edgek")
             _stop_pods(record.namespace, timeout_s)
-            _bring_data(record, found, say, timeout_s)
+            _bring_data(record, containers, say, timeout_s)
         record.save(STARTING_DOCKER)
     # No pod of the project writes any more, and no reboot would start its containers yet.
-    links.refuse_new(record, found)
+    links.refuse_new(record, containers)
     release(record, say)
     say("starting it in Docker")
-    docker.set_policies({c.id: record.policies[c.id] for c in found if c.id in record.policies})
-    docker.start([each for each in found if each.service in record.running], record.needs)
+    policies = {c.id: record.policies[c.id] for c in containers if c.id in record.policies}
+    docker.set_policies(policies)
+    ran_before = [container for container in containers if container.service in record.running]
+    docker.start(ran_before, record.needs)
     record.save(IN_DOCKER)
 
 
@@ -184,28 +205,29 @@ def release(record: Record, say: Say) -> None:
     """Delete the claims whose data is Docker's, so that edgek neither starts on a stale copy nor
     restores a folder under Docker's containers. A folder keeps its files, and a copy goes to the
     trash. Docker must get the project even if the agent does not answer."""
-    name = record.namespace
+    namespace = record.namespace
     try:
-        names = {*record.claims, *(held.name for held in cluster.host(name).folders.values())}
-        replicas = cluster.every("VolumeReplica", name).values()
-        going = [replica for replica in replicas if replica["spec"]["claimName"] in names]
-        going += (
-            c for key, c in cluster.every("PersistentVolumeClaim", name).items() if key in names
-        )
+        names = {*record.claims, *(held.name for held in cluster.host(namespace).folders.values())}
+        replicas = cluster.every("VolumeReplica", namespace).values()
+        to_delete = [replica for replica in replicas if replica["spec"]["claimName"] in names]
+        claims = cluster.every("PersistentVolumeClaim", namespace)
+        to_delete += [claim for key, claim in claims.items() if key in names]
         for volume in cluster.every("PersistentVolume").values():
             owner = volume["spec"].get("claimRef") or {}
             is_folder = volume["spec"].get("storageClassName") == FOLDER_CLASS
-            if owner.get("namespace") == name and owner.get("name") in names and is_folder:
-                going.append(volume)
-        _delete(going)
+            if owner.get("namespace") == namespace and owner.get("name") in names and is_folder:
+                to_delete.append(volume)
+        _delete(to_delete)
     except Failure as failure:
-        say(f"its claims are stale ({failure.message}), so run: edgek delete namespace {name}")
+        say(f"its claims are stale ({failure.message}), so run: edgek delete namespace {namespace}")
 
 
 def _delete(docs: Sequence[Doc]) -> None:
+    """Delete these objects from the cluster, ignoring those that are already gone."""
     with closing(Client()) as client:
         for doc in docs:
-            meta, kind = doc["metadata"], kinds.find(doc["kind"])
+            meta = doc["metadata"]
+            kind = kinds.find(doc["kind"])
             body = {"propagationPolicy": "Foreground"} if kind.name in ("Deployment", "Job") else {}
             try:
                 path = kind.path(meta.get("namespace", ""), meta["name"])
@@ -216,31 +238,37 @@ def _delete(docs: Sequence[Doc]) -> None:
 
 
 def _stop_pods(namespace: str, timeout_s: float) -> None:
+    """Delete the project's workloads, Services, routes, ConfigMaps and policies, and wait until no
+    pod can write to its data."""
     with closing(Client()) as client:
         _delete(list(projects.present(client, namespace)))
     hint = f"see `edgek get pods -n {namespace}`; remove a project from /etc/edgek first"
-    cluster.wait(lambda: not _users(namespace), timeout_s, "pods still use its data", hint)
+    cluster.wait(lambda: not _writers(namespace), timeout_s, "pods still use its data", hint)
 
 
-def _users(namespace: str) -> list[Doc]:
-    """Return the workloads and pods that could write. One on an absent host has no data here."""
-    found = [d for d in cluster.workloads(namespace) if not d["metadata"].get("deletionTimestamp")]
-    away = _away() - {local_node()}
+def _writers(namespace: str) -> list[Doc]:
+    """Return the workloads and pods that could write to the project's data. A pod on an absent node
+    counts only if it mounts NFS."""
+    workloads = cluster.workloads(namespace)
+    writers = [doc for doc in workloads if not doc["metadata"].get("deletionTimestamp")]
+    away = _absent_nodes() - {local_node()}
     for pod in cluster.every("Pod", namespace).values():
         sources = {key for volume in pod["spec"].get("volumes", ()) for key in volume}
         is_own = SERVICE in (pod["metadata"].get("labels") or {})
         is_near = pod["spec"].get("nodeName") not in away or "nfs" in sources
         if is_near and (is_own or "persistentVolumeClaim" in sources):
-            found.append(pod)
-    return found
+            writers.append(pod)
+    return writers
 
 
-def _bring_data(record: Record, found: Sequence[Container], say: Say, timeout_s: float) -> None:
-    namespace, node = record.namespace, local_node()
+def _bring_folders(namespace: str, say: Say, timeout_s: float) -> None:
+    """Move each of the project's folders back to its original path on this node."""
+    node = local_node()
 
     def elsewhere() -> list[Held]:
+        """Return the folder claims whose data is not at its original path on this node."""
         held = cluster.host(namespace).folders.values()
-        return [each for each in held if (each.node, each.path) != (node, each.folder)]
+        return [claim for claim in held if (claim.node, claim.path) != (node, claim.folder)]
 
     _check_hosts(namespace)
     for held in elsewhere():
@@ -252,23 +280,34 @@ def _bring_data(record: Record, found: Sequence[Container], say: Say, timeout_s:
             move.finish(client, namespace, asked, Deadline(0))
     hint = f"see `edgek data -n {namespace}`"
     cluster.wait(lambda: not elsewhere(), timeout_s, "a folder is not back in its place", hint)
+
+
+def _bring_data(
+    record: Record, containers: Sequence[Container], say: Say, timeout_s: float
+) -> None:
+    """Put the project's folders back in place, and copy its claims into Docker's volumes."""
+    namespace = record.namespace
+    _bring_folders(namespace, say, timeout_s)
     for claim in record.claims.keys() & cluster.every("PersistentVolumeClaim", namespace).keys():
         say(f"copying the claim {claim} into Docker's volume")
-        kept = _replace(_volume(record, claim, found), Place("claim", namespace, claim, ""))
+        directory = _volume_directory(record, claim, containers)
+        kept = _replace_directory(directory, Place("claim", namespace, claim, ""))
         say(f"what the volume had is kept in {kept}")
-    if _users(namespace):
+    if _writers(namespace):
         raise Failure("something has started it in edgek again", "remove it from /etc/edgek")
 
 
-def _replace(directory: Path, claim: Place) -> Path:
-    """Only root can reach the directory above, and the archive's links are created last."""
+def _replace_directory(directory: Path, claim: Place) -> Path:
+    """Replace a directory with a copy of a claim, and return where the old directory is kept.
+
+    Only root can reach the directory above, and the archive's links are created last."""
     new = directory.with_name(f"{directory.name}.edgek-partial")
     remove(new)
     argv = [*programs.PYTHON, archive.__file__, "unpack", str(new)]
     try:
         with (
-            tempfile.TemporaryFile() as said,
-            subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=said, stderr=said) as unpacking,
+            tempfile.TemporaryFile() as log,
+            subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=log, stderr=log) as unpacking,
             progress_bar() as bar,
             closing(archives.exported(claim, {"freeze": 0}, {}, bar.show)) as chunks,
         ):
@@ -276,8 +315,8 @@ def _replace(directory: Path, claim: Place) -> Path:
             with suppress(BrokenPipeError), unpacking.stdin:
                 unpacking.stdin.writelines(chunks)
             if unpacking.wait():
-                said.seek(0)
-                raise Failure(f"write {new}: {said.read().decode(errors='replace').strip()}")
+                log.seek(0)
+                raise Failure(f"write {new}: {log.read().decode(errors='replace').strip()}")
     except BaseException:  # Also after Ctrl-C, the partial copy must not fill Docker's disk.
         remove(new)
         raise

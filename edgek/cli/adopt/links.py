@@ -30,23 +30,23 @@ class _Source(NamedTuple):
     is_writable: bool
 
 
-def present(found: Sequence[Container]) -> dict[str, str]:
+def present(containers: Sequence[Container]) -> dict[str, str]:
     """Return the target of each link through which these containers mount something."""
-    links = (link for source in _sources(found) for link in _links_in(source.path))
+    links = (link for source in _sources(containers) for link in _links_in(source.path))
     return {str(link): os.readlink(link) for link in links}
 
 
-def refuse_new(record: Record, found: Sequence[Container]) -> None:
+def refuse_new(record: Record, containers: Sequence[Container]) -> None:
     """Raise Failure if a container would mount through a link that is newer than the take-over."""
-    sources = list(_sources(found))
-    writable = [Path(os.path.realpath(each.path)) for each in sources if each.is_writable]
+    sources = list(_sources(containers))
+    writable = [Path(os.path.realpath(source.path)) for source in sources if source.is_writable]
     for source in sources:
         for link in _links_in(source.path):
             target = os.readlink(link)
             if record.links.get(str(link)) == target:
                 continue
             # A record of version 1 lists no links.
-            if not record.links and _changed_at(link, writable) < _last_start(record, found):
+            if not record.links and _changed_at(link, writable) < _last_start(record, containers):
                 continue
             create = ["docker", "compose", "-p", record.project, *record.options, "create"]
             raise Failure(
@@ -58,21 +58,23 @@ def refuse_new(record: Record, found: Sequence[Container]) -> None:
             )
 
 
-def _sources(found: Sequence[Container]) -> Iterator[_Source]:
-    """Yield the host's paths of bind mounts, and of volumes that stand for a path."""
-    for each in found:
-        for mount in each.mounts("bind").values():
-            yield _Source(each.service, Path(mount["Source"]), mount.get("RW", True))
-        names = (mount["Name"] for mount in each.mounts("volume").values())
+def _sources(containers: Sequence[Container]) -> Iterator[_Source]:
+    """Yield the host paths of the containers' bind mounts, and of volumes bound to a path."""
+    for container in containers:
+        for mount in container.mounts("bind").values():
+            yield _Source(container.service, Path(mount["Source"]), mount.get("RW", True))
+        names = (mount["Name"] for mount in container.mounts("volume").values())
         for volume in docker.inspect("volume", names):
             device = (volume["Options"] or {}).get("device", "")
             if os.path.isabs(device):
-                yield _Source(each.service, Path(device), is_writable=True)
+                yield _Source(container.service, Path(device), is_writable=True)
 
 
 def _links_in(path: Path) -> Iterator[Path]:
     """Yield each link that is followed to resolve the path, other than the system's own."""
-    reached, rest, followed = Path("/"), list(path.parts), 0
+    reached = Path("/")
+    rest = list(path.parts)
+    followed = 0
     while rest:
         step = Path(os.path.normpath(reached / rest.pop(0)))
         if not step.is_symlink():
@@ -88,8 +90,8 @@ def _links_in(path: Path) -> Iterator[Path]:
 
 def _is_closed_to_pods(folder: Path) -> bool:
     """Return whether only root can write to a folder, such as /etc, that cannot be granted."""
-    for each in map(os.stat, (folder, *folder.parents)):
-        if each.st_uid != 0 or each.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+    for status in map(os.stat, (folder, *folder.parents)):
+        if status.st_uid != 0 or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
             return False
     return bool(why_not_granted(folder.resolve()))
 
@@ -101,7 +103,9 @@ def _changed_at(link: Path, writable: Sequence[Path]) -> float:
     return max(path.lstat().st_ctime for path in (link, *movable))
 
 
-def _last_start(record: Record, found: Sequence[Container]) -> float:
+def _last_start(record: Record, containers: Sequence[Container]) -> float:
     """Return when Docker last started one of the containers before the take-over."""
-    times = record.started.values() or [each.doc["State"]["StartedAt"] for each in found]
+    times = list(record.started.values())
+    if not times:
+        times = [container.doc["State"]["StartedAt"] for container in containers]
     return max(datetime.fromisoformat(time).timestamp() for time in times)

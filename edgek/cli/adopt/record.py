@@ -43,6 +43,7 @@ class Record:
     links: dict[str, str] = Factory(dict)  # the target of each link that Docker mounted through
 
     def save(self, state: str) -> None:
+        """Write the record to its file atomically with a new state, and then take on that state."""
         content = {"version": VERSION, **asdict(self), "state": state}
         if not self.links:  # An older edgek can then still read it.
             content["version"] = 1
@@ -51,28 +52,36 @@ class Record:
         atomic.write(file, json.dumps(content, indent=1).encode())
         self.state = state
 
-    def started_again(self, found: Sequence[Container]) -> list[str]:
+    def started_again(self, containers: Sequence[Container]) -> list[str]:
         """Return the names of the containers that have run since edgek took their data."""
-        times = ((each, each.doc["State"]["StartedAt"]) for each in found)
-        return [c.name for c, at in times if at != self.started.get(c.id) and at[:4] != "0001"]
+        names = []
+        for container in containers:
+            started_at = container.doc["State"]["StartedAt"]
+            never_ran = started_at.startswith("0001")  # Go's zero time
+            if started_at != self.started.get(container.id) and not never_ran:
+                names.append(container.name)
+        return names
 
 
 def read_all() -> dict[str, Record]:
-    found = {}
+    """Return all records by project. Raises Failure for a damaged or too new file."""
+    records = {}
     for file in sorted(FOLDER.glob("*.json")):
         try:
             content = json.loads(file.read_bytes())
             if content.pop("version") not in (1, VERSION):
                 raise Failure(f"{file} is from a newer edgek", "run this command with that version")
-            found[content["project"]] = Record(**content)
+            records[content["project"]] = Record(**content)
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             hint = "move it away; `edgek help adopt` says how to go back by hand"
             raise Failure(f"{file} is damaged: {error}", hint) from None
-    return found
+    return records
 
 
 @contextmanager
 def locked() -> Iterator[None]:
+    """Hold the lock that lets one `edgek adopt` run at a time. Raises Failure if it is taken, the
+    user is not root, or edgek is not installed."""
     if os.geteuid() != 0:
         raise Failure("this command reads Docker's files, so run it as root, with sudo")
     if not FOLDER.parent.is_dir():

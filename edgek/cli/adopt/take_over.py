@@ -34,27 +34,34 @@ STEADY_S = 3.0  # A service without a health check is ready even if it is about 
 Say = Callable[[str], None]
 
 
-def prepare(plan: Plan, state: str, say: Say) -> list[Doc]:
-    """Do all that needs no downtime, and return the objects to apply."""
-    record, granted = plan.record, []
+def _make_grants(plan: Plan, say: Say) -> None:
+    """Run the plan's grant commands, and wait until the agent has taken up the granted folders."""
+    granted = []
     for command in plan.grants:
         say(command)
         words = shlex.split(command)[2:]
         if subprocess.run([sys.executable, "-I", "-m", "edgek.cli.main", *words]).returncode:
             raise Failure("it lacks a grant", f"when `{command}` has worked, adopt it again")
-        granted += words[2:3] * (words[1] == "folder")
+        if words[1] == "folder":
+            granted += words[2:3]
     cluster.wait(
-        lambda: all(map(cluster.host(record.namespace).keeps_owners, granted)),
+        lambda: all(map(cluster.host(plan.record.namespace).keeps_owners, granted)),
         GRANT_S,
         "the agent has not taken up the grants",
         "see `sudo edgek doctor`",
     )
-    for service, each in plan.images.items():
-        record.images[service] = [each.id, each.name, _import(each, say)]
+
+
+def prepare(plan: Plan, state: str, say: Say) -> list[Doc]:
+    """Set up what needs no downtime (grants, images and claims). Return the objects to apply."""
+    record = plan.record
+    _make_grants(plan, say)
+    for service, wanted in plan.images.items():
+        record.images[service] = [wanted.id, wanted.name, _import_image(wanted, say)]
     record.save(state)  # It makes the namespace the project's.
     docs = plan.objects(cluster.host(record.namespace))
     cluster.apply(docs, dryRun=True)
-    mounted = {v.get("persistentVolumeClaim", {}).get("claimName") for v in _volumes(docs)}
+    mounted = {v.get("persistentVolumeClaim", {}).get("claimName") for v in _pod_volumes(docs)}
     if unused := plan.volumes.keys() - mounted:
         raise Failure(f"no service would mount the claim {min(unused)}", "run this command again")
     claims = [d for d in docs if d["kind"] == "PersistentVolumeClaim"]
@@ -62,19 +69,21 @@ def prepare(plan: Plan, state: str, say: Say) -> list[Doc]:
     return docs
 
 
-def _volumes(docs: list[Doc]) -> Iterator[Doc]:
+def _pod_volumes(docs: list[Doc]) -> Iterator[Doc]:
+    """Yield the volumes in the pod templates of these objects."""
     return (volume for _, pod in cluster.containers_of(docs) for volume in pod.get("volumes", ()))
 
 
-def _import(wanted: Image, say: Say) -> str:
-    """Return the id that the image has in edgek."""
+def _import_image(wanted: Image, say: Say) -> str:
+    """Copy an image from Docker unless this node has it already, and return its id in edgek."""
     name = image_names.full(wanted.name)
     for known in cluster.images():
         is_here = local_node() in known["nodes"]
         if (known["name"], known["id"]) == (name, wanted.id) and known["imported"] and is_here:
             return wanted.id
     say(f"copying the image {wanted.written}")
-    argv, path = ["docker", "save", wanted.id], f"{image.PATH}?{urlencode({'name': name})}"
+    argv = ["docker", "save", wanted.id]
+    path = f"{image.PATH}?{urlencode({'name': name})}"
     with (
         subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as saving,
         closing(Client()) as client,
@@ -82,7 +91,9 @@ def _import(wanted: Image, say: Say) -> str:
     ):
 
         def chunks() -> Iterator[bytes]:
-            while saving.stdout and (chunk := saving.stdout.read(image.CHUNK_BYTES)):
+            """Yield the output of `docker save`, with progress. Raises Failure if it fails."""
+            assert saving.stdout is not None
+            while chunk := saving.stdout.read(image.CHUNK_BYTES):
                 bar.advance(len(chunk))
                 yield chunk
             if saving.wait():
@@ -100,11 +111,11 @@ def switch(plan: Plan, docs: list[Doc], say: Say) -> None:
     record.save(ADOPTING)
     say("stopping it in Docker")
     docker.stop(plan.found, record.needs)
-    record.started = _stopped(record)
+    record.started = _require_stopped(record)
     for claim, volume in plan.volumes.items():
         say(f"copying the volume {volume.name[:40]} into the claim {claim}")
-        _copy(volume, Place("claim", record.namespace, claim, ""))
-    if _stopped(record) != record.started:
+        _copy_volume(volume, Place("claim", record.namespace, claim, ""))
+    if _require_stopped(record) != record.started:
         raise Failure("something has started it in Docker again")
     record.save(ADOPTING)
     say("starting it in edgek")
@@ -112,20 +123,24 @@ def switch(plan: Plan, docs: list[Doc], say: Say) -> None:
     cluster.apply(docs, own_files.collect(plan.source.project, Tree()))
 
 
-def _stopped(record: Record) -> dict[str, str]:
-    """Return when each container last started. Raises Failure if one runs."""
-    found = docker.of_project(record.project)
-    if any(each.is_running for each in found) or {c.id for c in found} != record.policies.keys():
+def _require_stopped(record: Record) -> dict[str, str]:
+    """Return when each container last started. Raises Failure if any runs or was replaced."""
+    containers = docker.of_project(record.project)
+    ids = {container.id for container in containers}
+    if any(container.is_running for container in containers) or ids != record.policies.keys():
         raise Failure("something else starts or replaces its containers in Docker")
-    return {each.id: each.doc["State"]["StartedAt"] for each in found}
+    return {container.id: container.doc["State"]["StartedAt"] for container in containers}
 
 
-def _copy(volume: Volume, claim: Place) -> None:
-    """What an earlier attempt has left in the claim goes to the trash."""
+def _copy_volume(volume: Volume, claim: Place) -> None:
+    """Replace the contents of a claim with those of a Docker volume.
+
+    What an earlier attempt has left in the claim goes to the trash."""
     query = {"node": local_node(), "archiveBytes": volume.size_bytes}
     with closing(Client()) as client, progress_bar("Copying", volume.size_bytes) as bar:
 
         def chunks() -> Iterator[bytes]:
+            """Yield the volume as a tar archive, and advance the progress bar."""
             for data in archive.pack(volume.path):
                 bar.advance(len(data))
                 yield data
@@ -141,31 +156,39 @@ def _copy(volume: Volume, claim: Place) -> None:
 
 
 def await_ready(record: Record, timeout_s: float) -> tuple[float, list[str]]:
-    """Return the moment since which the project is ready, and its warnings. Raises Failure."""
+    """Wait until the project stays ready without restarts, and record it as adopted. Return the
+    moment since which it is ready, and its warnings. Raises Failure."""
     names = ((d["kind"], d["metadata"]["name"]) for d in cluster.workloads(record.namespace))
     keys = {(kind, record.namespace, name) for kind, name in names}
-    end, unsettled_s, ready_at, runs = time.monotonic() + timeout_s, 0, 0.0, None
+    deadline = time.monotonic() + timeout_s
+    unsettled_s = 0
+    ready_at = 0.0
+    last_restarts = None
     while True:
-        left_s = max(end - time.monotonic(), STEADY_S) if timeout_s else 0
+        left_s = max(deadline - time.monotonic(), STEADY_S) if timeout_s else 0
         try:
             with closing(Client()) as client:
                 warnings = wait_settled(client, left_s, keys, fail_fast=True)
         except Failure as failure:
-            runs, unsettled_s = None, unsettled_s + 1
-            is_passing = failure.code == UNSETTLED_EXIT or failure.reason in UNREACHABLE
-            if not is_passing or unsettled_s > PATIENCE_S or left_s == STEADY_S:
+            last_restarts = None
+            unsettled_s += 1
+            is_transient = failure.code == UNSETTLED_EXIT or failure.reason in UNREACHABLE
+            if not is_transient or unsettled_s > PATIENCE_S or left_s == STEADY_S:
                 raise Failure(failure.message) from None  # Its hint is of no use without the pods.
             time.sleep(1)
             continue
-        if runs == (runs := _runs(record.namespace)):
+        restarts = _restart_counts(record.namespace)
+        if restarts == last_restarts:
             record.save(ADOPTED)
             return ready_at, warnings
+        last_restarts = restarts
         ready_at = time.monotonic()
         time.sleep(STEADY_S)
 
 
-def _runs(namespace: str) -> dict[str, list[int]]:
+def _restart_counts(namespace: str) -> dict[str, list[int]]:
+    """Return the restart counts of the containers of each pod in the namespace."""
     return {
-        name: [each["restartCount"] for each in pod["status"].get("containerStatuses", ())]
+        name: [status["restartCount"] for status in pod["status"].get("containerStatuses", ())]
         for name, pod in cluster.every("Pod", namespace).items()
     }
