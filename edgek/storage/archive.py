@@ -1,13 +1,14 @@
 """Packs a directory as a tar archive, and unpacks archives that cannot be trusted.
 
     python -I -S archive.py pack DIRECTORY [OFFSET] > ARCHIVE
-    python -I -S archive.py unpack DIRECTORY [UID GID] < ARCHIVE
-    python -I -S archive.py resume DIRECTORY < ARCHIVE
+    python -I -S archive.py unpack DIRECTORY [BYTES_MAX [UID GID]] < ARCHIVE
+    python -I -S archive.py resume DIRECTORY [BYTES_MAX [UID GID]] < ARCHIVE
     python -I -S archive.py check < ARCHIVE
 
 It runs as root in Podman's user namespace, so owners are those that containers see, and it may use
-only the standard library. Nothing else may change the directory meanwhile. `unpack` and `check`
-print the bytes of data. A failure prints a message on stderr and exits with 1.
+only the standard library. Nothing else may change the directory meanwhile. All verbs but `pack`
+print the bytes of data. A failure prints a message on stderr and exits with 1, or with ENOSPC if
+the disk is full.
 """
 
 from __future__ import annotations
