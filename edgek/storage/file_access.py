@@ -25,7 +25,7 @@ import os
 import stat
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import PurePosixPath
 from typing import IO, Any, NamedTuple
 
@@ -193,6 +193,62 @@ class _Level(NamedTuple):
     children: Iterator[str]
 
 
+class _DirectoryStack:
+    """The directories that a walk is in, outermost first, with their open descriptors."""
+
+    def __init__(self, directory: int) -> None:
+        self.levels: list[_Level] = []
+        self._fds = [directory]  # The first descriptor is the caller's.
+
+    @property
+    def innermost_fd(self) -> int:
+        return self._fds[-1]
+
+    def is_other_file_system(self, file_stat: os.stat_result) -> bool:
+        """Return whether a file is on another file system than the top of the walk."""
+        return bool(self.levels) and file_stat.st_dev != self.levels[0].file_stat.st_dev
+
+    def push(self, fd: int, name: str, path: str, file_stat: os.stat_result) -> None:
+        """Enter a directory and list it. Below DEPTH_MAX levels, close its parent."""
+        self.levels.append(_Level(name, path, file_stat, iter(_children(fd, path))))
+        self._fds.append(os.dup(fd))
+        if len(self.levels) > DEPTH_MAX + 1:
+            os.close(self._fds.pop(-2))
+
+    def _pop(self) -> None:
+        """Leave the innermost directory, and open its parent again if `push` has closed it."""
+        done = self.levels.pop()
+        if len(self.levels) > DEPTH_MAX:
+            parent = os.open("..", os.O_PATH, dir_fd=self.innermost_fd)
+            self._fds.insert(-1, parent)
+            if not os.path.samestat(os.fstat(parent), self.levels[-1].file_stat):
+                raise Refused(f"{done.path} was moved meanwhile; try again")
+        os.close(self._fds.pop())
+
+    def advance(self, leave: Callable[[int, str, str, os.stat_result], None]) -> str:
+        """Return the next name to visit, or "" at the end. Finished directories are left on the
+        way, and passed to `leave`."""
+        while self.levels:
+            level = self.levels[-1]
+            if name := next(level.children, ""):
+                return name
+            with _naming(level.path):
+                self._pop()
+                leave(self.innermost_fd, level.name, level.path, level.file_stat)
+        return ""
+
+    def path_of(self, name: str) -> str:
+        """Return the path of a name in the innermost directory, shortened below DEPTH_MAX."""
+        if len(self.levels) > DEPTH_MAX + 1:
+            return _join(f"{self.levels[DEPTH_MAX].path}/...", name)
+        return _join(self.levels[-1].path, name)
+
+    def close(self) -> None:
+        """Close the descriptors that the walk has opened."""
+        for fd in self._fds[1:]:
+            os.close(fd)
+
+
 def walk(
     directory: int,
     name: str,
@@ -206,50 +262,29 @@ def walk(
     Any depth works. Below DEPTH_MAX levels, paths are shortened, and only the innermost directory
     stays open.
     """
-    levels: list[_Level] = []
-    fds = [directory]  # The last one is the innermost directory.
-    try:
+    with closing(_DirectoryStack(directory)) as directories:
         while True:
+            parent = directories.innermost_fd
             with _naming(path), ExitStack() as stack:
                 try:
-                    fd = stack.enter_context(opened(name, os.O_PATH | os.O_NOFOLLOW, fds[-1]))
+                    fd = stack.enter_context(opened(name, os.O_PATH | os.O_NOFOLLOW, parent))
                 except FileNotFoundError:  # Below the top, a pod has just removed it.
-                    if not levels:
+                    if not directories.levels:
                         raise
                 else:
                     file_stat = os.fstat(fd)
                     is_directory = stat.S_ISDIR(file_stat.st_mode)
-                    is_mount = (
-                        is_directory and levels and file_stat.st_dev != levels[0].file_stat.st_dev
-                    )
+                    is_mount = is_directory and directories.is_other_file_system(file_stat)
                     if not is_mount:
                         yield fd, file_stat, path
                     if is_mount or not is_directory:
-                        leave(fds[-1], name, path, file_stat)
+                        leave(parent, name, path, file_stat)
                     else:
-                        levels.append(_Level(name, path, file_stat, iter(_children(fd, path))))
-                        fds.append(os.dup(fd))
-                        if len(levels) > DEPTH_MAX + 1:
-                            os.close(fds.pop(-2))
-            while levels:
-                name = next(levels[-1].children, "")
-                if name:
-                    break
-                done = levels.pop()
-                with _naming(done.path):
-                    if len(levels) > DEPTH_MAX:
-                        fds.insert(-1, os.open("..", os.O_PATH, dir_fd=fds[-1]))
-                        if not os.path.samestat(os.fstat(fds[-2]), levels[-1].file_stat):
-                            raise Refused(f"{done.path} was moved meanwhile; try again")
-                    os.close(fds.pop())
-                    leave(fds[-1], done.name, done.path, done.file_stat)
-            if not levels:
+                        directories.push(fd, name, path, file_stat)
+            name = directories.advance(leave)
+            if not name:
                 return
-            is_deep = len(levels) > DEPTH_MAX + 1
-            path = _join(f"{levels[DEPTH_MAX].path}/..." if is_deep else levels[-1].path, name)
-    finally:
-        for fd in fds[1:]:
-            os.close(fd)
+            path = directories.path_of(name)
 
 
 def size_of(directory: int, name: str, path: str) -> int:

@@ -38,6 +38,13 @@ RETRY_S = 10.0  # after a disk or the store refused
 STOP_WAIT_S, ACKNOWLEDGE_WAIT_S = 15.0, 3.0
 
 
+def _age_phrase(age_s: float) -> str:
+    """Return a copy's age in words, such as "5m old"."""
+    if age_s >= -promotion.CLOCK_SLACK_S:
+        return f"{human(max(0.0, age_s))} old"
+    return "of unknown age, as the clocks differ"
+
+
 class Replicas:
     def __init__(self, context: Context, volumes: NodeVolumes, *, at_start: bool) -> None:
         self._context, self._volumes = context, volumes
@@ -156,13 +163,9 @@ class Replicas:
         assert old is not None
         age_s = replicas.age_s(copy, now)
         taken = times.epoch_to_wire(times.to_epoch(copy.time))
-        known = age_s >= -promotion.CLOCK_SLACK_S
-        age = f"{human(max(0.0, age_s))} old" if known else "of unknown age, as the clocks differ"
-        about_copy = f"the copy on node {copy.node} is {age} (taken at {taken})"
+        about_copy = f"the copy on node {copy.node} is {_age_phrase(age_s)} (taken at {taken})"
         if risk and not force:
-            away = " and ".join(sorted(nodes.intersection(snapshot.presence.away)))
-            first = f"make sure that {away} is switched off, then" if away else "try again, or"
-            hint = f"{first} repeat this with --force; {known_copies.advice(claim, snapshot)}"
+            hint = self._hint_to_force(claim, nodes)
             raise Conflict(f"{about_copy}, and it was not promoted: {risk}", hint=hint)
         kept = [v for v in replaced if not promotion.is_given_up(v, snapshot)]
         later = [] if final else [f"pv/{v.key.name} on node {v.node()}" for v in kept]
@@ -170,13 +173,8 @@ class Replicas:
         await context.store.commit(writes)
         self._release(replica.metadata.uid or "")
         log.warning("replicas.promoted replica=%s from=%s taken=%s", replica.key, old.node(), taken)
-        type_ = "Normal" if final else "Warning"
-        context.emit(replica, type_, "Promoted", f"Replaced node {old.node()}: {about_copy}")
-        await context.cache.wait_revision(context.store.revision())
-        unsafe = await self._await_acknowledgements(replica, nodes)
-        if unsafe:
-            sentence = unsafe.replace("only", "Only", 1)
-            context.emit(replica, "Warning", "PromotedOnMinority", sentence)
+        message = f"Replaced node {old.node()}: {about_copy}"
+        unsafe = await self._announce_promotion(replica, message, nodes, final=final)
         return {
             "node": copy.node,
             "time": taken,
@@ -188,6 +186,29 @@ class Replicas:
             "final": final,
             "laterWrites": later,
         }
+
+    def _hint_to_force(self, claim: PersistentVolumeClaim, old_nodes: set[str]) -> str:
+        """Return the advice for a user whose promotion was refused because of a risk."""
+        snapshot = self._context.snapshot
+        away = " and ".join(sorted(old_nodes.intersection(snapshot.presence.away)))
+        first = f"make sure that {away} is switched off, then" if away else "try again, or"
+        return f"{first} repeat this with --force; {known_copies.advice(claim, snapshot)}"
+
+    async def _announce_promotion(
+        self, replica: VolumeReplica, message: str, old_nodes: set[str], *, final: bool
+    ) -> str:
+        """Emit the Event of a committed promotion, and a warning if too few members acknowledge it.
+
+        Return the reason for that warning, or "".
+        """
+        context = self._context
+        context.emit(replica, "Normal" if final else "Warning", "Promoted", message)
+        await context.cache.wait_revision(context.store.revision())
+        unsafe = await self._await_acknowledgements(replica, old_nodes)
+        if unsafe:
+            sentence = unsafe.replace("only", "Only", 1)
+            context.emit(replica, "Warning", "PromotedOnMinority", sentence)
+        return unsafe
 
     async def _await_acknowledgements(self, replica: VolumeReplica, old_nodes: set[str]) -> str:
         """Wait briefly for the members to acknowledge a promotion.
@@ -227,43 +248,52 @@ class Replicas:
         for replica in snapshot.list(VolumeReplica):
             if snapshot.presence.behind:
                 return 0.0
-            local_copy = self._keeper.copies.get(replicas.copy_name(replica, snapshot))
-            claim = replicas.claim_of(replica, snapshot)
-            volume = replicas.volume_of(replica, snapshot)
-            if not (replica.spec.auto_promote and local_copy and claim and volume):
-                continue
-            copy = described(local_copy)
-            uid = replica.metadata.uid or ""
-            lease_s = self._lease_s() if volume.node() in snapshot.presence.away else None
-            due = promotion.automatic_in_s(replica, copy, snapshot, time.time(), lease_s)
-            if isinstance(due, str):
-                continue
-            leases = self._context.leases
-            if due and lease_s and leases is not None:
-                # The leases usually end sooner than they could. Holding them proves that they have.
-                sooner = promotion.automatic_in_s(replica, copy, snapshot, time.time(), 0.0)
-                if sooner == 0:
-                    self._seized.add(uid)
-                    unwanted.discard(uid)
-                    pods = promotion.pods_on(volume.node(), claim, snapshot)
-                    sooner = leases.seize(uid, {identity(pod) for pod in pods})
-                if not isinstance(sooner, str):
-                    due = min(due, sooner)
-                lease_s = 0.0
-            if due == 0:
-                try:
-                    await self._require_room(replica)
-                except Unavailable as error:  # The other replicas must not wait for this one.
-                    log.warning("replicas.not_promoted replica=%s error=%s", replica.key, error)
-                    unwanted.add(uid)
-                    again_s = min(again_s, RETRY_S)
-                    continue
-                await self._promote(replica, copy, lease_s, force=False)
-            else:
-                again_s = min(again_s, due)
+            again_s = min(again_s, await self._promote_if_due(replica, unwanted))
         for uid in unwanted:
             self._release(uid)
         return again_s
+
+    async def _promote_if_due(self, replica: VolumeReplica, unwanted: set[str]) -> float:
+        """Promote this node's copy of a replica if that is due. Return the seconds until the next
+        try, or infinity.
+
+        `unwanted` has the uids of the replicas whose leases the caller will release. This replica's
+        uid is taken out of it while the promotion needs the leases.
+        """
+        snapshot = self._context.snapshot
+        local_copy = self._keeper.copies.get(replicas.copy_name(replica, snapshot))
+        claim = replicas.claim_of(replica, snapshot)
+        volume = replicas.volume_of(replica, snapshot)
+        if not (replica.spec.auto_promote and local_copy and claim and volume):
+            return inf
+        copy = described(local_copy)
+        uid = replica.metadata.uid or ""
+        lease_s = self._lease_s() if volume.node() in snapshot.presence.away else None
+        due = promotion.automatic_in_s(replica, copy, snapshot, time.time(), lease_s)
+        if isinstance(due, str):
+            return inf
+        leases = self._context.leases
+        if due and lease_s and leases is not None:
+            # The leases usually end sooner than they could. Holding them proves that they have.
+            sooner = promotion.automatic_in_s(replica, copy, snapshot, time.time(), 0.0)
+            if sooner == 0:
+                self._seized.add(uid)
+                unwanted.discard(uid)
+                pods = promotion.pods_on(volume.node(), claim, snapshot)
+                sooner = leases.seize(uid, {identity(pod) for pod in pods})
+            if not isinstance(sooner, str):
+                due = min(due, sooner)
+            lease_s = 0.0
+        if due != 0:
+            return due
+        try:
+            await self._require_room(replica)
+        except Unavailable as error:  # The other replicas must not wait for this one.
+            log.warning("replicas.not_promoted replica=%s error=%s", replica.key, error)
+            unwanted.add(uid)
+            return RETRY_S
+        await self._promote(replica, copy, lease_s, force=False)
+        return inf
 
     def _release(self, uid: str) -> None:
         """Give back the leases that were seized to promote the replica with this uid."""
