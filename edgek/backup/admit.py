@@ -12,6 +12,8 @@ from attrs import evolve
 
 from edgek.admission import chain, feature_level, records, service_addresses
 from edgek.admission.request import Request, View, field_errors
+from edgek.api import levels, project_record
+from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
 from edgek.backup.plan import Plan, leave_out
@@ -37,6 +39,11 @@ async def check(plan: Plan, view: View, config: Config) -> None:
         await trio.lowlevel.checkpoint()
         key = write.key
         doc = write.doc
+        if project_record.is_record(key) and _has_older_member(view, config):
+            refused.add(key)
+            why = f"it needs feature level {project_record.LEVEL} on every member"
+            plan.warnings.append(f"{key} is not restored: {why}; upgrade them, and restore again")
+            continue
         request = Request(doc, None, view, config)
         for step in (step for step in chain.STEPS if step not in _SKIPPED):
             try:
@@ -56,3 +63,8 @@ async def check(plan: Plan, view: View, config: Config) -> None:
             meta = {**doc["metadata"], **request.doc["metadata"]}
             plan.writes[number] = evolve(write, doc={**doc, **request.doc, "metadata": meta})
     leave_out(plan, refused)
+
+
+def _has_older_member(view: View, config: Config) -> bool:
+    """Return whether a member would treat the record of a project's files as any other Secret."""
+    return bool(levels.lacking(project_record.LEVEL, view.list(Member), config.node_name))

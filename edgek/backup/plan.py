@@ -14,6 +14,7 @@ from typing import Any
 from attrs import define, evolve, field
 
 from edgek.admission.reserved import is_ensured, is_record
+from edgek.api import project_record
 from edgek.api.advice import command
 from edgek.api.codec import structure_lenient
 from edgek.api.home import HOME, HOME_KEYS
@@ -217,13 +218,14 @@ def _is_restored(doc: Document) -> bool:
 
 
 def _of_namespace(docs: dict[ObjectKey, Document], name: str) -> dict[ObjectKey, Document]:
-    """Return a namespace's objects, and the cluster-wide ones that they need. Raises NotFound."""
+    """Return a namespace's objects, the cluster-wide ones that they need, and the record of its
+    project's files. Raises NotFound."""
     inside = {key: doc for key, doc in docs.items() if key.namespace == name}
     own = ObjectKey("Namespace", "", name)
     if own not in docs and not inside:
         hint = "`edgek backup verify` lists those of a file; a repository may have an older --point"
         raise NotFound(f"restore namespace {name}: the backup does not have it", hint=hint)
-    needed = {own}
+    needed = {own, project_record.key_of(name)}
     for key, doc in inside.items():
         needed |= {ObjectKey(k, "", n) for k, f in _NAMED_BY.items() for n in strings(doc, f)}
         if key.kind == CLAIM:

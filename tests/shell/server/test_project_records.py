@@ -11,6 +11,7 @@ from edgek.api import levels, project_record
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS
 from edgek.api.meta import ObjectKey
+from edgek.backup import admit, plan
 from edgek.controllers.lifecycle import namespace
 from edgek.peers import imports
 from edgek.projects import spared_files
@@ -138,3 +139,30 @@ async def test_a_record_is_not_imported_and_ends_with_its_namespace():
         await caught_up(it.context())
         await store.commit(namespace.reconcile(it.world.cache.snapshot, key, 0).writes)
         assert store.get(record_key) is None
+
+
+@pytest.mark.parametrize(("level", "expected"), [(4, []), (5, [RECORD])])
+async def test_a_namespace_is_restored_with_its_own_record_unless_a_member_is_old(level, expected):
+    async with cluster() as it:
+        store, other = it.world.store, project_record.key_of("other")
+        member = doc("Member", "b", meta={"annotations": {levels.ANNOTATION: str(level)}})
+        await store.commit(
+            [
+                Apply(ObjectKey("Member", "", "b"), member),
+                Apply(KEY, project_record.document(RECORD)),
+                Apply(other, project_record.document(evolve(RECORD, project="other"))),
+            ]
+        )
+        await caught_up(it.context())
+        made = plan.make(
+            [store.get(key) for key in (ObjectKey("Namespace", "", "shop"), KEY, other)],
+            node="a",
+            namespace="shop",
+            with_data=(),
+            existing=lambda _: None,
+            directory=str,
+            token="token",
+        )
+        await admit.check(made, it.world.cache.snapshot, it.world.config)
+        secrets = (structure_lenient(w.doc) for w in made.writes if w.key.kind == "Secret")
+        assert list(map(project_record.read, secrets)) == expected
