@@ -19,7 +19,8 @@ def named(client: Client, name: str) -> Project:
     """Return the project of that name. It is empty if there is no such namespace.
 
     Its methods list each kind once, when they first need it, and raise Failure if the client may
-    not. So call this again to see later changes.
+    not. So call this again to see later changes. `places` lists cluster-scoped kinds, so for a user
+    of one namespace, ask the route of `edgek data` instead.
     """
     return Project(name, _RemoteIndex(client, name))
 

@@ -57,7 +57,9 @@ def stop(timeout_s: float, **opts: Any) -> None:
     """
     client, deadline = Client(), Deadline(timeout_s)
     workloads = [doc for doc in _asked(client, **opts) if not stopping.has_ended(doc)]
-    for step in stopping.plan_stop(workloads):
+    steps = list(stopping.plan_stop(workloads))
+    _check(client, steps)
+    for step in steps:
         _send(client, step)
     for target in map(_target, workloads):
         _wait_for_pods(client, target, deadline)
@@ -88,7 +90,9 @@ def start(**opts: Any) -> None:
         target = _target(workload)
         return pods.of(client, target.namespace, target)
 
-    for step in stopping.plan_start(_asked(client, **opts), peers_of, pods_of, by_name=by_name):
+    steps = list(stopping.plan_start(_asked(client, **opts), peers_of, pods_of, by_name=by_name))
+    _check(client, steps)
+    for step in steps:
         target = _target(step.workload)
         if step.has_requests():
             _send(client, step)
@@ -186,15 +190,21 @@ def _target(workload: Document) -> Target:
     return Target(kinds.find(workload["kind"]), meta["name"], meta["namespace"])
 
 
-def _send(client: Client, step: stopping.Step) -> None:
+def _check(client: Client, steps: Sequence[stopping.Step]) -> None:
+    """Raise Failure if the agent would refuse a later step, so that none is carried out."""
+    for step in steps[1:]:
+        _send(client, step, query="?dryRun=All")
+
+
+def _send(client: Client, step: stopping.Step, query: str = "") -> None:
     """Send the requests of one step."""
     target = _target(step.workload)
     if step.patch:
-        path = target.kind.path(target.namespace, target.name)
+        path = target.kind.path(target.namespace, target.name) + query
         body = json.dumps(step.patch).encode()
         client.request("PATCH", path, body, kind="application/merge-patch+json")
     for name in step.pods_to_delete:
-        client.request("DELETE", kinds.find("pods").path(target.namespace, name))
+        client.request("DELETE", kinds.find("pods").path(target.namespace, name) + query)
 
 
 def _wait_for_pods(client: Client, target: Target, deadline: Deadline) -> None:

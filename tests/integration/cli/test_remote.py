@@ -86,6 +86,19 @@ async def test_an_editor_runs_a_compose_project_from_another_machine(edgek):
     assert "namespace/shop" in await edgek("get", "namespaces", "-l", "team=a", "-o", "name")
 
 
+async def test_an_editor_stops_all_of_a_project_or_nothing(edgek):
+    file = edgek.home / "compose.yaml"
+    file.write_text(
+        "name: shop\nservices:\n"
+        "  web: {image: web, depends_on: [db]}\n"
+        "  db: {image: db, privileged: true}\n"
+    )
+    await edgek("apply", "-f", file)
+    bob = f"--kubeconfig={await create(edgek, 'bob', '--role=edit', '-n', 'shop')}"
+    assert '"db" is forbidden' in await edgek(bob, "stop", "-n", "shop", "--all", code=1)
+    assert [doc["spec"]["replicas"] for doc in edgek.world.store.list("Deployment").docs] == [1, 1]
+
+
 @needs_busybox
 async def test_sessions_work_over_tls(edgek):
     ann = f"--kubeconfig={await create(edgek, 'ann', '--role=admin')}"

@@ -13,10 +13,10 @@ export const servicesOf = (workload) =>
   (serviceOf(workload) ? podTemplate(workload).spec.containers.map(({ name }) => name) : [workload.metadata.name]);
 
 /** Sends the requests of one step, and returns the server's warnings. */
-async function send({ workload, patch, podsToDelete }) {
+async function send({ workload, patch, podsToDelete }, query = "") {
   const pods = collection("/api/v1", "pods", workload.metadata.namespace);
-  for (const name of podsToDelete) await request("DELETE", `${pods}/${name}`);
-  return patch && merge(pathOf(workload), patch);
+  for (const name of podsToDelete) await request("DELETE", `${pods}/${name}${query}`);
+  return patch && merge(pathOf(workload) + query, patch);
 }
 
 /** The buttons for a project, or for its workload `one`. */
@@ -40,6 +40,8 @@ export function ProjectActions({ project, one }) {
   if (!allowed) return null;
   const action = actions[verb], title = one ? servicesOf(one)[0] : name;
   async function act() {
+    // A refusal of a later step must not leave the project half stopped or half started.
+    if (action.run === send) for (const step of action.steps.slice(1)) await send(step, "?dryRun=All");
     const warnings = [];
     for (const step of action.steps) warnings.push(await action.run(step));
     return warnings.filter(Boolean).join(" ") || undefined;
