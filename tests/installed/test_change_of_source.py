@@ -50,7 +50,9 @@ def test_every_source_keeps_the_data(boot):
     host.run(f"echo '{SOURCE}' | edgek apply -f - && edgek sync diary --wait")
     append("git")
     host.run("edgek delete gitsource diary && ln -s /srv/diary /etc/edgek/diary")
-    eventually(lambda: "diary/compose.yaml: " in host.run("edgek get events -A"), "the link")
+    # The folder changes no object, so it writes its record and no event.
+    records = "edgek get configmap -n kube-system -o json"
+    eventually(lambda: "diary/compose.yaml" in host.run(records), "the link")
     host.settle()
     append("folder")
     assert names("pod,pvc") == before
