@@ -10,6 +10,7 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
+from collections.abc import Iterator
 
 from edgek.compose import storage
 from edgek.compose.draft import Draft, Node, Unit
@@ -18,15 +19,51 @@ from edgek.compose.host import Mounted
 
 def keep(draft: Draft) -> None:
     """Record the mounts that stay on `bind-` claims or on copies. Refuse those that cannot stay."""
+    used = {mount.claim for mount in draft.site.host.mounted}
+    for unit, at in _relative_mounts(draft):
+        mount = unit.key, at["target"].value
+        if mount not in draft.claimed:
+            _keep_mount(draft, unit, at)
+        if mount in draft.claimed:
+            used.add(storage.bind_claim(posixpath.normpath(at["source"].value)).name)
+    for unit, at in _relative_mounts(draft):
+        target = at["target"].value
+        is_new = draft.site.host.mount_at(unit.name, target) is None
+        if is_new and not at["read_only"] and (unit.key, target) not in draft.claimed:
+            _check_unused_claim(draft, at, used)
+
+
+def _relative_mounts(draft: Draft) -> Iterator[tuple[Unit, Node]]:
+    """Yield each bind mount of a relative path, with its service."""
     for unit in draft.units.values():
         for at in unit.node["volumes"].each():
-            is_relative = at["type"].value == "bind" and not at["source"].value.startswith("/")
-            if is_relative and (unit.key, at["target"].value) not in draft.claimed:
-                _keep_mount(draft, unit, at)
+            if at["type"].value == "bind" and not at["source"].value.startswith("/"):
+                yield unit, at
+
+
+def _check_unused_claim(draft: Draft, at: Node, used: set[str]) -> None:
+    """Refuse a new mount of files if that would abandon the `bind-` claim for their path.
+
+    A warning is enough if the claim is among those `used`, or if the files have a claim too."""
+    host = draft.site.host
+    path = posixpath.normpath(at["source"].value)
+    claim = storage.bind_claim(path).name
+    if claim not in host.claims:
+        return
+    named = f"{claim} -n {draft.namespace}"
+    if claim in used or any(storage.holds(top, path) for top in host.folders):
+        message = f"the claim {claim} may have data for {path}, and is not used"
+        draft.warn(at, message, f"`edgek volume ls {named}` shows it")
+        return
+    hint = (
+        "to use the claim, move these files away; to use the files and delete the claim's data, "
+        f"run `edgek delete pvc {named}`; then apply, touch or sync the file again"
+    )
+    draft.refuse(at, f"{path} has files here, but the project's data is in the claim {claim}", hint)
 
 
 def _keep_mount(draft: Draft, unit: Unit, at: Node) -> None:
-    """Do for one relative bind mount what `keep` does for all."""
+    """Keep one relative bind mount on the claim or the copy that it has, or refuse it."""
     path = posixpath.normpath(at["source"].value)
     target = at["target"].value
     current = draft.site.host.mount_at(unit.name, target)
@@ -37,11 +74,7 @@ def _keep_mount(draft: Draft, unit: Unit, at: Node) -> None:
         if has_folder or storage.has_files(draft, path):
             message = f"the files here are not used: the data is in the claim {claim}"
             draft.warn(at, message, "see Data in `edgek help compose`")
-    elif current is None:
-        if claim in draft.site.host.claims and not at["read_only"]:
-            hint = f"to use the claim, list {target} under `x-edgek.claims`"
-            draft.warn(at, f"the claim {claim} may have data for {path}, and is not used", hint)
-    elif has_folder:
+    elif current is None or has_folder:
         return
     elif current.is_copy and storage.has_files(draft, path):
         draft.copied.add((unit.key, target))

@@ -86,6 +86,31 @@ def test_the_claim_is_found_after_the_old_source_was_pruned(tmp_path, first, sec
     assert project.deliver(second) == pod
 
 
+@pytest.mark.parametrize("keeps_claim", [False, True])
+@pytest.mark.parametrize("source", SOURCES)
+def test_files_do_not_displace_a_claim_whose_workload_is_gone(tmp_path, source, keeps_claim):
+    project = Project(tmp_path, "./data:/data")
+    project.deliver("folder")
+    del project.stored["Deployment", "app"]
+    project.fill()
+    with pytest.raises(Invalid) as raised:
+        project.deliver(source)
+    assert "`edgek delete pvc bind-data -n shop`" in raised.value.errors[0].hint
+    if keeps_claim:
+        (tmp_path / "data/book").unlink()
+    else:
+        del project.stored["PersistentVolumeClaim", "bind-data"]
+    assert (claims(project.deliver(source)) == ["bind-data"]) == keeps_claim
+
+
+def test_a_project_with_files_beside_its_claim_can_be_put_back(tmp_path):
+    project = Project(tmp_path, "./data/book:/book", "./data/db:/db")
+    project.fill()
+    pod = project.deliver("folder")
+    del project.stored["Deployment", "app"]
+    assert project.deliver("git") == pod
+
+
 @pytest.mark.parametrize("source", SOURCES)
 def test_of_two_claims_the_one_in_use_stays(tmp_path, source):
     project, other = Project(tmp_path, "./data:/data"), Project(tmp_path, "./data:/data")
