@@ -231,3 +231,18 @@ async def test_an_editor_gets_neither_the_hosts_processes_nor_its_mounts():
         main = follows["spec"]["containers"][0]
         follows["spec"]["containers"] = [main | {"volumeMounts": [mount]}]
         await it.refuses("ed", follows, "mountPropagation")
+
+
+async def test_edit_cannot_write_the_agents_reports_about_data():
+    async with cluster() as it:
+        volume = static_volume("disk")
+        await it.put(volume)
+        placed = {"metadata": {"annotations": {"edgek.dev/placed": "nothing differed"}}}
+        assert await it.code("ed", "PATCH", path(volume), placed) == 403
+        unkept = {"type": "edgek.dev/UnkeptPaths", "status": "True", "message": "/db"}
+        status = {"status": {"conditions": [unkept]}}
+        assert (await it.create("ed", pod("x") | status)).status == 201
+        await it.ask("ed", "PATCH", path(pod("x")), status)
+        assert await it.code("ed", "PATCH", f"{path(pod('x'))}/status", status) in (403, 405)
+        stored = (await it.ask("ed", "GET", path(pod("x")))).json()
+        assert "UnkeptPaths" not in str(stored.get("status"))
