@@ -8,7 +8,7 @@ from itertools import product
 from typing import NamedTuple
 
 from edgek.compose.storage import ON_EVERY_HOST
-from edgek.document import Doc
+from edgek.document import Doc, Document
 
 
 class Danger(NamedTuple):
@@ -23,7 +23,7 @@ class _Writer(NamedTuple):
     sub_path: str
 
 
-def second_writer(old: Sequence[Doc], created: Sequence[Doc]) -> Danger | None:
+def second_writer(old: Sequence[Document], created: Sequence[Document]) -> Danger | None:
     """Find a service that would run under two names, which can ruin a database."""
     for before, after in product(old, created):
         if set(_writers(before)) & set(_writers(after)):
@@ -35,7 +35,7 @@ def second_writer(old: Sequence[Doc], created: Sequence[Doc]) -> Danger | None:
     return None
 
 
-def _writers(doc: Doc) -> Iterator[_Writer]:
+def _writers(doc: Document) -> Iterator[_Writer]:
     """Yield each writable mount of a claim or a host path that a Deployment has."""
     if doc["kind"] != "Deployment":
         return

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from attrs import Factory, define, frozen
 
+from edgek.errors import FieldError
 from edgek.mounts.folders import is_personal
 
 SOURCE = "edgek.dev/compose-source"  # on a folder's claim: the path as the Compose file means it
@@ -66,6 +67,12 @@ class Ungranted:
         """Record a folder, unless it cannot be granted or is inside a recorded folder."""
         if is_personal(Path(path)) and not any(map(Path(path).is_relative_to, self.lacking)):
             self.lacking.append(path)
+
+
+def unknown_volumes_warning(image: str) -> FieldError:
+    """Return the warning about an image that could not be pulled to find its VOLUMEs."""
+    message = f"the image {image} is not here, so a VOLUME that it may have gets no new claim"
+    return FieldError("", message, "list each path that has data under the service's `volumes`")
 
 
 def _unknown_volumes(_image: str, _pull: bool) -> None:

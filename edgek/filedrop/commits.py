@@ -72,6 +72,7 @@ class Committer:
         Raises Invalid with every error, Unavailable while one of the objects is terminating, or the
         store's errors. Nothing has changed then.
         """
+        self.refuse_second_writer(name, manifests, deletes)
         admitted = await self.admitted(name, manifests, deletes)
         keys = [write.key for write in admitted]
         objects = {**{key: self._uid(key) for key in keys}, **dict(held)}
@@ -85,6 +86,32 @@ class Committer:
         complete = {key: uid or now[key].doc["metadata"]["uid"] for key, uid in objects.items()}
         changed = tuple(key for key, written in now.items() if written.changed)
         return evolve(applied, objects=complete), changed
+
+    def refuse_second_writer(
+        self, name: str, manifests: Collection[Manifest], deletes: Keyed
+    ) -> None:
+        """Raise Invalid if a renamed Compose service would run beside its old Deployment."""
+        created = [
+            manifest
+            for manifest in manifests
+            if _is_compose_service(manifest.doc) and self._store.get(manifest.key) is None
+        ]
+        if not created:
+            return
+        from edgek.compose import changes
+
+        handled = {manifest.key for manifest in manifests} | dict(deletes).keys()
+        staying = []
+        for doc in filter(_is_compose_service, self._store.list("Deployment").docs):
+            meta = doc["metadata"]
+            key = ObjectKey("Deployment", meta["namespace"], meta["name"])
+            if key not in handled and not meta.get("deletionTimestamp"):
+                staying.append(doc)
+        for manifest in created:
+            danger = changes.second_writer(staying, [unstructure(manifest.obj)])
+            if danger:
+                error = _placed(FieldError("", danger.message, danger.hint), name, manifest)
+                raise Invalid(str(error), (error,))
 
     def project_records(self, author: str, own_files: Collection[ProjectRecord]) -> list[Write]:
         """Return the writes that record Compose projects' own files, and log what is left out."""
@@ -223,6 +250,10 @@ class Committer:
     def _uid(self, key: ObjectKey) -> str:
         doc = self._store.get(key)
         return str(doc["metadata"].get("uid") or "") if doc is not None else ""
+
+
+def _is_compose_service(doc: Document) -> bool:
+    return doc["kind"] == "Deployment" and pruning.PROJECT in (doc["metadata"].get("labels") or {})
 
 
 def _left(before: Applied, removal: core.Delete) -> Applied | None:

@@ -38,6 +38,7 @@ class ManifestFile:
     keys: tuple[ObjectKey, ...] = ()
     error: str = ""
     mentions: frozenset[str] | None = frozenset()
+    reason: str = "ManifestInvalid"  # under which `error` is reported
 
     def may_list(self, key: ObjectKey) -> bool:
         """Whether the object may have been moved into this file. A broken file may have been cut
@@ -138,7 +139,7 @@ def plan(
     actions: list[Action] = []
     for name, file in sorted(files.items()):
         if file.error:
-            actions.append(Complain(name, "ManifestInvalid", file.error))
+            actions.append(Complain(name, file.reason, file.error))
         elif name in claims.refused:
             complaint = claims.refused[name]
             actions += [complaint] if complaint is not None else []

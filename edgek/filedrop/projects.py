@@ -17,6 +17,7 @@ from pathlib import Path
 import trio
 from attrs import define
 
+from edgek.api.kinds.node import MANIFEST_PENDING
 from edgek.api.manifest import Manifest
 from edgek.api.project_record import ProjectRecord
 from edgek.compose.names import VARIABLE_PREFIX, files_in
@@ -43,6 +44,8 @@ class _Project:
     dialect: process.Dialect
     unfollowed: str  # the warnings about variables such as COMPOSE_FILE
     records: tuple[ProjectRecord, ...]  # of its own files, only until they are applied
+    awaited: tuple[str, ...] = ()  # the images to pull before it is applied
+    has_pulled: bool = False  # Their pull has ended, whether or not it succeeded.
 
 
 class Projects:
@@ -54,7 +57,9 @@ class Projects:
         applied: Callable[[str], ManifestFile | None],
         has_level_4: Callable[[], bool],
         cluster: Cluster,
+        nursery: trio.Nursery,
     ) -> None:
+        self._nursery = nursery
         self._cluster = cluster
         self._applied, self._has_level_4 = applied, has_level_4
         self._config = config
@@ -130,21 +135,32 @@ class Projects:
     async def _current(self, head: str, *, parse: bool) -> _Project | None:
         """The project as its files are now, or None while they are changing."""
         project, dialect = self._built.get(head), process.Dialect(self._has_level_4())
+        has_pulled = False
         if project is not None:
             same, settled = await trio.to_thread.run_sync(self._compare, project)
             if not settled:
                 return None
-            if same and (project.manifests or project.seen.error or not parse):
+            has_pulled = same and project.has_pulled
+            is_outdated = not same or (has_pulled and project.awaited)
+            if not is_outdated and (project.manifests or project.seen.error or not parse):
                 return project
             dialect = project.dialect if same else dialect
-        before, project = project, await self._build(head, project, dialect)
+        before, project = project, await self._build(head, project, dialect, has_pulled=has_pulled)
         applied = None if before or head.endswith(tuple(KUSTOMIZATIONS)) else self._applied(head)
         if applied and applied.hash not in ("", project.seen.hash):
             project = await self._as_applied(head, project, applied.hash)
         self._built[head] = project
+        if project.awaited:
+            self._nursery.start_soon(self._pull, head, project)
         if before is None or (before.seen, before.uses) != (project.seen, project.uses):
             self._follow(head, project.inputs)
         return project if all(await trio.to_thread.run_sync(self._compare, project)) else None
+
+    async def _pull(self, head: str, project: _Project) -> None:
+        """Pull a project's images while other files are applied, and have it read again."""
+        await self._cluster.pull(project.awaited)
+        project.has_pulled = True
+        self._watcher.look_at(head)
 
     async def _as_applied(self, head: str, project: _Project, digest: str) -> _Project:
         """Prefer a dialect that gives what is applied, since an upgrade must change no project."""
@@ -169,7 +185,12 @@ class Projects:
         return now == project.inputs, all(age >= watching.SETTLE_S for age in ages)
 
     async def _build(
-        self, head: str, before: _Project | None, dialect: process.Dialect
+        self,
+        head: str,
+        before: _Project | None,
+        dialect: process.Dialect,
+        *,
+        has_pulled: bool = False,
     ) -> _Project:
         file = self._config.manifests_dir.absolute() / head
         own, root, path, name = await trio.to_thread.run_sync(_locate, file)
@@ -182,9 +203,12 @@ class Projects:
             recursive=False,
             dialect=dialect,
             cluster=None if file.name in KUSTOMIZATIONS else self._cluster,
+            pulls=False,
         )
-        for warning in built.warnings[:ERRORS_SHOWN_MAX]:
-            log.warning("filedrop.warning file=%s %s", shown(head), shown(str(warning)))
+        awaited = () if has_pulled else built.missing
+        if not awaited:
+            for warning in built.warnings[:ERRORS_SHOWN_MAX]:
+                log.warning("filedrop.warning file=%s %s", shown(head), shown(str(warning)))
 
         def made() -> _Project:
             # A process that was ended has not told its files.
@@ -193,6 +217,10 @@ class Projects:
             text = json.dumps([m.doc for m in built.manifests], default=str).encode()
             keys = tuple(m.key for m in built.manifests)
             seen = ManifestFile(blake2b(text, digest_size=16).hexdigest(), keys)
+            if awaited:
+                message = shown(f"{head}: waiting for the pull of {', '.join(awaited)}")
+                names = frozenset(key.name for key in keys)
+                seen = ManifestFile("", error=message, mentions=names, reason=MANIFEST_PENDING)
             if built.errors:
                 message = explain(shown(head), Invalid("", built.errors))
                 if not message.startswith(shown(head)):
@@ -209,7 +237,15 @@ class Projects:
                 shown(str(w)) for w in built.warnings if w.path.startswith(VARIABLE_PREFIX)
             )
             return _Project(
-                seen, built.manifests, inputs, uses, dialect, "; ".join(unfollowed), built.records
+                seen,
+                built.manifests,
+                inputs,
+                uses,
+                dialect,
+                "; ".join(unfollowed),
+                built.records,
+                awaited,
+                has_pulled,
             )
 
         return await trio.to_thread.run_sync(made)

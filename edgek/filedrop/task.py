@@ -64,6 +64,8 @@ THE_DIRECTORY = ""  # the file name for problems of the directory itself
 class FileDrop:
     """All state of the file drop of one node."""
 
+    _nursery: trio.Nursery  # while it runs
+
     def __init__(
         self,
         config: Config,
@@ -155,6 +157,7 @@ class FileDrop:
         if self._index:  # those a crash left incomplete; the others are no change
             await self._committer.complete(list(self._index.values()))
         async with trio.open_nursery() as nursery:
+            self._nursery = nursery
             nursery.start_soon(self._watching.follow)
             nursery.start_soon(self._follow_the_store)
             task_status.started(self)
@@ -173,15 +176,18 @@ class FileDrop:
         with self._cache.changes(kind.cls for kind in KINDS.kinds) as changes:
             while True:
                 keys = await changes.wait()
-                freed = (self._refused or self._failures) and any(
-                    k.kind in (Namespace.KIND, Service.KIND, Member.KIND) for k in keys
-                )
+                freed = (self._refused or self._failures) and any(map(self._may_end_refusal, keys))
                 if freed:
                     self._refused.clear()
                 released = any(core.may_release(key, self._kept) for key in keys)
                 released = released and not all(map(self._rule(), self._kept))
                 if freed or released or any(self._is_of_another(key) for key in keys):
                     self._watching.retry_in(0.0)
+
+    def _may_end_refusal(self, changed: ObjectKey) -> bool:
+        if changed.kind == "Deployment":
+            return self._store.get(changed) is None
+        return changed.kind in (Namespace.KIND, Service.KIND, Member.KIND)
 
     def _is_of_another(self, key: ObjectKey) -> bool:
         return key.kind == Member.KIND or records.of_another(key, self._config.node_name)
@@ -242,6 +248,7 @@ class FileDrop:
                 self._as_applied,
                 self._committer.has_level_4,
                 Cluster(self._store, self._images),
+                self._nursery,
             )
         if self._projects is not None:
             applied = name in self._index
@@ -304,7 +311,7 @@ class FileDrop:
                 try:
                     unfinished += await self._carry_out(action, identity)
                 except EdgekError as error:
-                    if isinstance(error, Invalid) and self._awaits_a_service(action):
+                    if isinstance(error, Invalid) and self._awaits_a_deletion(action):
                         self._postponed[action.file] = self._hash(action.file)
                         self._again.discard(action.file)
                         continue
@@ -328,10 +335,13 @@ class FileDrop:
         self._watching.retry_when_quiet(self._busy and bool(waiting))
         await self._report(complaints + refusals)
 
-    def _awaits_a_service(self, action: Apply | Delete) -> bool:
-        """A renamed Service may need the port or address of the old one, which is not deleted yet.
+    def _awaits_a_deletion(self, action: Apply | Delete) -> bool:
+        """Return whether a renamed object may need the old one's port, address or data.
+
         The file is then tried again together with that deletion, before any error is reported."""
-        return self._busy and any(key.kind == Service.KIND for key, _ in action.held)
+        return self._busy and any(
+            key.kind in (Service.KIND, "Deployment") for key, _ in action.held
+        )
 
     def _plan(self, identity: str) -> list[core.Action]:
         before = self._elsewhere

@@ -110,6 +110,8 @@ class Applier:
         is_noted = self._projects or not any(commit.units.values())
         if only is not None and not only and not action.deletes and is_noted:
             return {}
+        if only is None:
+            self._committer.refuse_second_writer(before.file, wanted.values(), action.deletes)
         manifests = tuple(m for key, m in wanted.items() if only is None or key in only)
         manifests = tuple(m for m in manifests if not self._is_left_alone(m))
         due = await self._hooks_due(commit, bool(action.deletes))

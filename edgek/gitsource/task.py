@@ -15,6 +15,8 @@ from hashlib import blake2b
 
 import trio
 
+from edgek.api import levels
+from edgek.api.cluster import Member
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Secret
 from edgek.api.home import HOME
@@ -24,6 +26,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_condition
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.cache.cache import Cache
+from edgek.compose.host import IMAGE_VOLUME, SOURCE
 from edgek.config import Config
 from edgek.controllers.partition.home import may_act
 from edgek.controllers.runtime.events import Recorder
@@ -47,6 +50,7 @@ log = logging.getLogger(__name__)
 PAUSE_S = 0.25  # between steps, so that a burst of changes is compared once
 RETRY_S = 1.0  # for what no event announces; it doubles up to the interval after a failure
 LISTED_MAX = 20  # entries of each list in the status
+SURVEY_LEVEL = 5  # Members of this feature level read a Compose project with the claims it has.
 
 Data = Mapping[str, bytes]
 
@@ -153,7 +157,8 @@ class _Follower:
         if self._good:
             objects = (m.obj for m in self._good.manifests.values())
             notes = map(self._hidden, marks.warnings(objects, agent.cache.snapshot.find))
-            warnings = (*self._good.warnings, *_listed([*notes]))
+            older = self._older_member_warnings(self._good)
+            warnings = (*older, *self._good.warnings, *_listed([*notes]))
         status = GitSourceStatus(
             commit=applier.commit or None,
             objects=len(applier.listed),
@@ -171,6 +176,22 @@ class _Follower:
         if events:
             await agent.store.commit(events)
         return self._poll_at
+
+    def _older_member_warnings(self, commit: Commit) -> list[str]:
+        """Warn if an older member, as the home node, would read the commit without some claims."""
+        members = self._agent.cache.snapshot.list(Member)
+        older = levels.lacking(SURVEY_LEVEL, members, self._agent.config.node_name)
+        if not older:
+            return []
+        claims = [
+            key
+            for key, manifest in commit.manifests.items()
+            if manifest.obj.metadata.annotations.keys() & {SOURCE, IMAGE_VOLUME}
+        ]
+        if not claims:
+            return []
+        danger = f"an older member that becomes the home node takes services off {claims[0]}"
+        return [f"{danger}; upgrade {', '.join(older)}"]
 
     async def _poll(self, source: GitSource) -> bool:
         """Applies the newest commit. Returns whether a failure is worth an early retry."""

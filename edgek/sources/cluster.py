@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -38,20 +38,24 @@ class Cluster(NamedTuple):
             await trio.lowlevel.checkpoint()
         return hosts
 
-    async def image_volumes(self, may_pull: Mapping[str, bool]) -> dict[str, Sequence[str]]:
-        """Return the VOLUMEs of those of the images that this host has or can pull in time."""
+    async def image_volumes(self, images: Collection[str]) -> dict[str, Sequence[str]]:
+        """Return the VOLUMEs of those of the images that this host has."""
         volumes: dict[str, Sequence[str]] = {}
-        if self.images is None or not may_pull:
-            return volumes
-        store = await self.images()
-        deadline = trio.current_time() + PULL_LIMIT_S
-        for image, pull in may_pull.items():
-            paths = None
-            with suppress(EdgekError):  # Podman does not respond. The existing claims stay.
-                paths = await store.volumes(image, pull=False)
-                if paths is None and pull:
-                    with trio.move_on_at(deadline):
-                        paths = await store.volumes(image, pull=True)
+        for image in images:
+            paths = await self._volumes(image, pull=False)
             if paths is not None:
                 volumes[image] = paths
         return volumes
+
+    async def pull(self, images: Collection[str]) -> None:
+        """Pull those of the images that this host lacks, as far as that succeeds in time."""
+        with trio.move_on_after(PULL_LIMIT_S):
+            for image in images:
+                await self._volumes(image, pull=True)
+
+    async def _volumes(self, image: str, *, pull: bool) -> Sequence[str] | None:
+        if self.images is not None:
+            store = await self.images()
+            with suppress(EdgekError):  # Podman does not respond. The existing claims stay.
+                return await store.volumes(image, pull=pull)
+        return None

@@ -16,6 +16,7 @@ import trio
 
 from edgek.api.manifest import Manifest
 from edgek.api.project_record import ProjectRecord
+from edgek.compose.host import unknown_volumes_warning
 from edgek.errors import FieldError
 from edgek.sources.cluster import Cluster
 
@@ -34,6 +35,7 @@ class Built(NamedTuple):
     units: Mapping[str, list[str]] = {}  # what was read of a tree, with a kustomization's parts
     images: Mapping[str, bool] = {}  # those whose VOLUMEs matter, and whether each may be pulled
     records: tuple[ProjectRecord, ...] = ()  # of its Compose projects' own files
+    missing: tuple[str, ...] = ()  # those of `images` that may be pulled, and are not on this host
 
 
 class Dialect(NamedTuple):
@@ -71,11 +73,13 @@ async def build(
     node: str = "",
     dialect: Dialect = NEWEST,
     cluster: Cluster | None = None,
+    pulls: bool = True,
 ) -> Built:
     """Reads a file or a tree, and nothing outside `root`. An empty result is an error.
 
     `name` is the default name of a Compose project in `root` itself. Without `recursive`, a folder
-    must be a kustomization or a Compose project, and only that is read."""
+    must be a kustomization or a Compose project, and only that is read. Without `pulls`, the caller
+    pulls the `missing` images and reads the source again."""
     path = posixpath.normpath(path)
     options = {"default_name": name, "variables": dict(variables or {}), "node": node}
     question = [
@@ -93,10 +97,17 @@ async def build(
     built = await _ask_child(path, request + pickle.dumps((await cluster.survey(), {})))
     if built.errors:
         return built
+    wanted = [image for image, may_pull in built.images.items() if may_pull]
+    if pulls:
+        await cluster.pull(wanted)
     volumes = await cluster.image_volumes(built.images)
-    if not any(volumes.values()):
+    if any(volumes.values()):
+        built = await _ask_child(path, request + pickle.dumps((await cluster.survey(), volumes)))
+    if built.errors or cluster.images is None:
         return built
-    return await _ask_child(path, request + pickle.dumps((await cluster.survey(), volumes)))
+    missing = tuple(image for image in wanted if image not in volumes)
+    warnings = (*built.warnings, *map(unknown_volumes_warning, missing))
+    return built._replace(warnings=warnings, missing=missing)
 
 
 async def _ask_child(path: str, request: bytes) -> Built:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Sequence
 
+from edgek.admission.reserved import RECORDS_NAMESPACE
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.client.targets import Target
-from edgek.cli.failure import Failure
+from edgek.cli.failure import Failure, printable
 from edgek.cli.manifests.compose import local_node
 from edgek.cli.manifests.files import Loaded
 from edgek.cli.objects.pruning import Leftover, key_of, listed
@@ -82,11 +83,35 @@ def leftovers(
     created = [it["after"] for it in previews if not it["before"]]
     if danger := changes.second_writer(old, created):
         raise Failure(*danger)
+    _warn_of_other_sources(client, project, previews)
     if not prune and (absent := set(map(_service, old)) - services - {""}):
         names = ", ".join(sorted(absent))
         sys.stderr.write(f"Warning: {project} also has {names}, which --prune would delete\n")
         old = [doc for doc in old if _service(doc) in services]
     return [Leftover(doc, frozenset()) for doc in old]
+
+
+def _warn_of_other_sources(client: Client, project: str, previews: Sequence[Doc]) -> None:
+    """Warn if a manifests folder delivers the project, because an apply does not end that."""
+    if not any(it["before"] for it in previews if it["namespace"] == project):
+        return
+    from edgek.filedrop import records
+
+    try:
+        docs = client.get(kinds.find("ConfigMap").path(RECORDS_NAMESPACE))["items"]
+    except Failure as failure:
+        if failure.reason != "Forbidden":
+            raise
+        return
+    for node, applied in filter(None, map(records.parse, docs)):
+        namespaces = {key.namespace for key in applied.listed if key.kind == "Deployment"}
+        if node and project in namespaces:
+            warning = (
+                f"Warning: {applied.file} in the manifests folder of {node} also delivers "
+                f"{project}, and removing it there deletes its workloads, but no data "
+                "(hint: after removing it, run `edgek wait --settled` and apply again)\n"
+            )
+            sys.stderr.write(printable(warning))
 
 
 def _service(doc: Doc) -> str:

@@ -15,7 +15,7 @@ from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure, printable
 from edgek.compose import survey
-from edgek.compose.host import Host, Ungranted
+from edgek.compose.host import Host, Ungranted, unknown_volumes_warning
 from edgek.document import Doc
 from edgek.mounts import folders
 
@@ -51,6 +51,8 @@ def _volumes(client: Client, image: str, *, pull: bool) -> list[str] | None:
             answer = client.upload(path, iter(())).json()
     except Failure:
         return None
+    if pull and answer.get("volumes", ()) is None:
+        sys.stderr.write(printable(f"Warning: {unknown_volumes_warning(image)}\n"))
     return answer.get("volumes")
 
 

@@ -82,12 +82,14 @@ class World:
         await self.store.commit([*writes, Create(ObjectKey("Node", "", "n"), node)])
 
     @asynccontextmanager
-    async def agent(self, deadline_s=DEADLINE_S):
+    async def agent(self, deadline_s=DEADLINE_S, images=None):
         cache = self.cache = Cache()
         with trio.fail_after(deadline_s):
             async with trio.open_nursery() as nursery:
                 await nursery.start(cache.run, self.store)
-                self.drop = await nursery.start(task.run, self.config, self.store, cache)
+                self.drop = await nursery.start(
+                    task.run, self.config, self.store, cache, None, images
+                )
                 yield self
                 nursery.cancel_scope.cancel()
 
