@@ -7,7 +7,7 @@ These errors are for bad input and failures outside edgek. Bugs are caught with 
 
 from __future__ import annotations
 
-from typing import ClassVar, TypeVar
+from typing import ClassVar, Self, TypeVar
 
 import attrs
 
@@ -26,6 +26,12 @@ class EdgekError(Exception):
         super().__init__(message)
         self.message = message
         self.hint = hint
+        self.facts: dict[str, str] = {}
+
+    def with_facts(self, **facts: str) -> Self:
+        """Add values by which a reader decides, and return the error. A Status carries them."""
+        self.facts = {**self.facts, **facts}
+        return self
 
     def __str__(self) -> str:
         return f"{self.message} (hint: {self.hint})" if self.hint else self.message
@@ -36,6 +42,14 @@ class NotFound(EdgekError):
 
     reason = "NotFound"
     status = 404
+
+
+class UnknownRoute(NotFound):
+    """The agent has no such HTTP route."""
+
+    def __init__(self, message: str = "find path: no such path", *, hint: str = "") -> None:
+        super().__init__(message, hint=hint)  # Released clients know it by this text.
+        self.facts = {"cause": "UnknownRoute"}
 
 
 class AlreadyExists(EdgekError):
@@ -170,6 +184,14 @@ class PathDenied(Unavailable):
     """The permissions of a path on the host keep edgek out. A grant can open it."""
 
 
+class FolderMissing(Unavailable):
+    """A path that pods have used is gone, although its disk is mounted."""
+
+
+class RepositoryMissing(Unavailable):
+    """There is no restic repository at a schedule's address."""
+
+
 class NetworkUnavailable(Unavailable):
     """The kernel refuses a link, a route or a table. What is installed keeps working."""
 
@@ -204,6 +226,9 @@ class FieldError:
     reason: str = "FieldValueInvalid"  # Kubernetes' cause reasons
     # edgek's finer code, where something depends on it: "Immutable" or "TwoObjects"
     code: str = attrs.field(default="", eq=False, repr=False)
+    other_path: str = attrs.field(default="", eq=False, repr=False)  # what it conflicts with
+    # If `message` quotes the wrong value, this says the same without it.
+    redacted: str = attrs.field(default="", eq=False, repr=False)
 
     def __str__(self) -> str:
         place = f"{self.file or '<input>'}:{self.line}:{self.column}: " if self.line else ""

@@ -8,14 +8,13 @@ field, a reason code or an error type, and nothing here. The functions are pure.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import Any
 
 # The writers build their messages from these parts.
-NO_SUCH_PATH = "find path: no such path"
 ROLLED_BACK = "an update was rolled back with its data"
 UNDONE = "a person undid the update with its data"
 MOVE_HOLD = "its volume is being moved"
-NO_REPOSITORY = "holds no restic repository"
 FOLDER_MISSING = "is missing, although pods have used it"
 RECOVERY_HOLD = "it is being recovered, at most until "
 NOT_RESTORED = "its data is another revision's, and "
@@ -43,19 +42,28 @@ def split_hint(message: str) -> tuple[str, str]:
     return text, hint.removesuffix(")")
 
 
-def is_unknown_route(message: str) -> bool:
-    """Return whether an agent answered that it lacks the route, as one that is too old does."""
-    return "no such path" in message
+def facts_of_status(status: Mapping[str, Any]) -> dict[str, str]:
+    """Return a Status's `details.facts`, or else those that a release gives in its message."""
+    details = status.get("details")
+    if isinstance(details, dict) and isinstance(details.get("facts"), dict):
+        return dict(details["facts"])
+    message = str(status.get("message", ""))
+    if "no such path" in message:
+        return {"cause": "UnknownRoute"}
+    if budget := _capture(r"The disruption budget (\S+) needs", message):
+        return {"budget": budget}
+    denied = re.search(r"(?s) is forbidden: (?P<field>\w+[.\[]\S*): (?P<message>.*)", message)
+    return denied.groupdict() if denied else {}
+
+
+def first_definition(message: str) -> str:
+    """Return the item that a cause without `otherField` names as defining the same object."""
+    return _capture(r"already defined by (items\[\d+\])$", message)
 
 
 def names_successor(reason: str, namespace: str, name: str) -> bool:
     """Return whether a cause without the key `successor` says that this claim replaced another."""
     return f"the new claim {namespace}/{name} " in reason
-
-
-def refusing_budget(message: str) -> str:
-    """Return the name of the disruption budget that refused an eviction, or ""."""
-    return _capture(r"The disruption budget (\S+) needs", message)
 
 
 def is_about_cluster_port(message: str) -> bool:
@@ -86,24 +94,16 @@ def is_hold_of_move(hold: str | None) -> bool:
     return hold == MOVE_HOLD
 
 
-def is_access_denied(problem: str) -> bool:
-    """Return whether a node reports that it may not open a volume's path."""
-    return problem.endswith("Permission denied")
-
-
-def is_folder_missing(problem: str) -> bool:
-    """Return whether a node reports that a folder which pods have used is gone."""
-    return FOLDER_MISSING in problem
+def volume_problem_reason(problem: str) -> str:
+    """Return the reason of a volume's problem that a node reports without `problemReason`."""
+    if FOLDER_MISSING in problem:
+        return "FolderMissing"
+    return "PathDenied" if problem.endswith("Permission denied") else ""
 
 
 def recovery_deadline(hold: str) -> str:
     """Return the timestamp at which a recovery's hold on a volume ends, or "" for another hold."""
     return hold.removeprefix(RECOVERY_HOLD) if hold.startswith(RECOVERY_HOLD) else ""
-
-
-def is_repository_missing(message: str) -> bool:
-    """Return whether a host answered that there is no repository at a schedule's address."""
-    return NO_REPOSITORY in message
 
 
 def is_about_empty_path(warning: str) -> bool:
@@ -146,6 +146,12 @@ def devices_by_container(message: str) -> dict[str, str]:
     """Split the message of a pod's condition DevicesAccessible into each container's part."""
     parts = (part.removeprefix("container ") for part in message.split("; container "))
     return {part.partition(" ")[0]: f"container {part}" for part in parts}
+
+
+def unkept_paths(message: str) -> list[str]:
+    """Return the paths that ImageVolumesKept names, for a pod without the condition UnkeptPaths."""
+    lists = re.findall(r"""writes to ['"](.*?)['"], a VOLUME""", message)
+    return [path for paths in lists for path in paths.split(", ")]
 
 
 def needs_login(problem: str) -> bool:

@@ -59,7 +59,8 @@ def check(request: Request, rights: Rights) -> None:
         kind = KINDS.by_name[key.kind]
         resource = ".".join(filter(None, (kind.plural, kind.group)))
         message = f'{resource} "{key.name}" is forbidden: {cause.path}: {cause.message}'
-        raise Denied(message, cause)
+        why = f"{cause.message} (hint: {cause.hint})" if cause.hint else cause.message
+        raise Denied(message, cause).with_facts(field=cause.path, message=why)
 
 
 def _refusals(request: Request, rights: Rights) -> Refusals:

@@ -26,6 +26,7 @@ WAITING, FETCHING, STOPPING, SWITCHING, PROBATION, REVERTING, ROLLED_BACK, PASSE
 # On a member: the number of a passed attempt to roll back. The leader may add why it refuses.
 UNDO = f"{records.PREFIX}undo"
 UNDONE = released_texts.UNDONE  # the fault of that rollback
+REQUESTED, FAILED = "Requested", "Failed"
 
 
 @frozen(kw_only=True)
@@ -45,12 +46,20 @@ class Group:
     keep: int = KEEP_SNAPSHOTS
     cause: str = ""  # the uid of the member that failed last
     fault: str = ""
+    reason: str = ""  # of `fault`: REQUESTED or FAILED. An older leader gives none.
     earlier: tuple[str, ...] = ()  # once passed: "UID HASH" of each template that it replaced
 
     @property
     def is_led(self) -> bool:
         """Return whether only the leader may change the record."""
         return self.phase != WAITING and not self.is_over
+
+    @property
+    def is_undone_by_hand(self) -> bool:
+        """Return whether it is rolled back because a person asked for it."""
+        if self.reason:
+            return self.reason == REQUESTED
+        return released_texts.is_undone_by_hand(self.fault)
 
     @property
     def is_over(self) -> bool:

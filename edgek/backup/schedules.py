@@ -18,7 +18,6 @@ import orjson
 import trio
 from attrs import asdict, evolve
 
-from edgek import released_texts
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Secret
 from edgek.api.home import HOME
@@ -31,7 +30,7 @@ from edgek.backup.context import Context, Job, Members
 from edgek.cache.cache import Cache
 from edgek.controllers.partition.home import may_act
 from edgek.controllers.storage import places
-from edgek.errors import EdgekError, Unavailable
+from edgek.errors import EdgekError, RepositoryMissing, Unavailable
 from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.layout import Saved
 from edgek.store.api import Document, PutStatus, Store
@@ -250,9 +249,8 @@ class _Leader:
         saved = list[Saved]()
         try:
             saved = await self._hosts.listing(schedule)
-        except Unavailable as error:
-            is_missing = released_texts.is_repository_missing(error.message)
-            if not is_missing or schedule.status.repository == repository:
+        except RepositoryMissing:
+            if schedule.status.repository == repository:
                 raise
             await self._hosts.restic(schedule, "init")
         if schedule.status.repository != repository:  # The times are those of the former one.

@@ -86,7 +86,8 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     if problem := _why_unreachable(volume, snapshot):
         from edgek.mounts import folders  # An idle agent does not need its memory.
 
-        if volume.node() and (grant := folders.remedy(volume, problem)):
+        grant = folders.remedy(volume) if _is_denied(volume, snapshot) else ""
+        if grant:
             return Settled(UNSETTLED, problem, remedy=grant)
         advice = f"; {known_copies.advice(claim, snapshot)}" if volume.node() else ""
         remedy = f"bring its host or disk back, or {_recover(claim)}" if advice else _REPAIR
@@ -187,6 +188,14 @@ def _volume_state(volume: PersistentVolume, snapshot: Snapshot) -> Settled:
     if volume.is_shared() and (problem := _why_unreachable(volume, snapshot)):
         return Settled(UNSETTLED, problem, remedy=_REPAIR)
     return Settled(SETTLED, f"reserved for {key}" if key else "available")
+
+
+def _is_denied(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the volume's node is in reach, and reports that it may not open the path."""
+    node = snapshot.get(Node, "", volume.node())
+    if node is None or volume.node() in snapshot.presence.away:
+        return False
+    return any(report.reason() == "PathDenied" for report in reports_of(volume, [node]).values())
 
 
 def _why_unreachable(volume: PersistentVolume, snapshot: Snapshot) -> str:

@@ -14,6 +14,11 @@ class Failure(Exception):
         self.hint = hint
         self.code = code
         self.reason = reason
+        self.facts: dict[str, str] = {}  # as in the details of the agent's Status
+
+    def is_unknown_route(self) -> bool:
+        """Return whether the agent lacks the route, as one that is too old does."""
+        return self.facts.get("cause") == "UnknownRoute"
 
     def __str__(self) -> str:
         return f"{self.message}\n  {self.hint}" if self.hint else self.message

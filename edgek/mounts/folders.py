@@ -18,7 +18,6 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from edgek import released_texts
 from edgek.api import share
 from edgek.api.grant import KEEPS, Grant, host_command
 from edgek.api.kinds.persistentvolume import GRANT_AT, PersistentVolume
@@ -179,10 +178,10 @@ def is_personal(path: Path) -> bool:
     return bool(rest) or top not in ("tmp", "opt")
 
 
-def remedy(volume: PersistentVolume, problem: str) -> str:
+def remedy(volume: PersistentVolume) -> str:
     """Return the grant that opens a static volume to which its node is denied access, or ""."""
     source = volume.spec.host_path or volume.spec.local
-    if source is None or volume.is_provisioned() or not released_texts.is_access_denied(problem):
+    if source is None or volume.is_provisioned():
         return ""
     is_file = volume.spec.host_path and (volume.spec.host_path.type or "").startswith("File")
     path = to_grant(volume, Path(source.path).parent if is_file else Path(source.path))

@@ -32,11 +32,10 @@ from __future__ import annotations
 from functools import lru_cache
 from urllib.parse import unquote
 
-from edgek import released_texts
 from edgek.api.machinery import unsupported
 from edgek.api.registry import KINDS, Kind
 from edgek.classes import evolve, frozen
-from edgek.errors import EdgekError, NotFound
+from edgek.errors import EdgekError, NotFound, UnknownRoute
 
 NATIVE_GROUP = "edgek.dev"
 NATIVE_VERBS = frozenset({"apply", "status", "why", "describe", "conflicts"})
@@ -118,7 +117,7 @@ def parse(method: str, path: str) -> Route:
             _allow(method, ("GET", "HEAD"))
             return Route("nodeproxy", KINDS.by_name["Node"], "", name, "proxy", rest=parts[5:])
     if len(parts) > SEGMENTS_MAX or "" in parts[:-1]:
-        raise NotFound(released_texts.NO_SUCH_PATH)
+        raise UnknownRoute()
     match parts:
         case ("api", "v1", *rest) if rest:
             return _resource(method, "", "v1", tuple(rest))
@@ -136,7 +135,7 @@ def parse(method: str, path: str) -> Route:
             _allow(method, ("GET", "HEAD"))
             return Route("page", page=page, rest=tuple(rest))
         case _:
-            raise NotFound(released_texts.NO_SUCH_PATH)
+            raise UnknownRoute()
 
 
 def is_upload(method: str, target: str) -> bool:

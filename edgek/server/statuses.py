@@ -90,6 +90,8 @@ def of_error(error: EdgekError, kind: Kind | None = None, name: str = "") -> dic
         message = _invalid_message(error, kind, name)
     if error.hint:
         message += f" (hint: {error.hint})"
+    if error.facts:
+        details["facts"] = error.facts
     if error.retryable and error.status in (429, 503):
         details["retryAfterSeconds"] = RETRY_AFTER_S
     return failure(error.status, message, reason=error.reason, details=details)
@@ -113,7 +115,10 @@ def warning_headers(warnings: tuple[str, ...]) -> Headers:
 
 def _cause(error: FieldError) -> dict[str, str]:
     message = f"{error.message} ({error.hint})" if error.hint else error.message
-    return {"reason": error.reason, "message": message, "field": error.path}
+    cause = {"reason": error.reason, "message": message, "field": error.path}
+    if error.other_path:
+        cause["otherField"] = error.other_path
+    return cause
 
 
 def _invalid_message(error: Invalid, kind: Kind | None, name: str) -> str:

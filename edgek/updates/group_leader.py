@@ -21,13 +21,14 @@ from typing import NamedTuple
 
 from attrs import evolve
 
-from edgek import released_texts
 from edgek.api import updates
 from edgek.api.core import Node
 from edgek.api.groups import (
+    FAILED,
     FETCHING,
     PASSED,
     PROBATION,
+    REQUESTED,
     REVERTING,
     ROLLED_BACK,
     STOPPING,
@@ -139,7 +140,9 @@ class Leader:
         if group.phase == STOPPING:
             problems = (groups.problem_of(v, group) for v in attempt.volumes(snapshot).values())
             if problem := next(filter(None, problems), ""):
-                self.group = evolve(group, cause=attempt.changed()[0].uid, fault=problem)
+                self.group = evolve(
+                    group, cause=attempt.changed()[0].uid, fault=problem, reason=FAILED
+                )
                 return self._end(ROLLED_BACK)
             return DONE if self.waits else self._switch()
         for part in attempt.changed():
@@ -208,7 +211,8 @@ class Leader:
         if isinstance(reopened, str):
             return Result(group_undo.refuse(self.attempt, asker, reopened))
         self.attempt = evolve(reopened, number=reopened.number + AHEAD)
-        return self._revert(min(reopened.changed(), key=lambda p: p.uid != asker.uid), UNDONE)
+        cause = min(reopened.changed(), key=lambda p: p.uid != asker.uid)
+        return self._revert(cause, UNDONE, reason=REQUESTED)
 
     def _passes_in_s(self, part: Part) -> float:
         """Return the seconds until the member passes its probation, which may be infinite.
@@ -257,11 +261,13 @@ class Leader:
         self.group = plan.group
         return Result((*writes, *self._enter(FETCHING).writes))
 
-    def _revert(self, cause: Part, fault: str, first: tuple[Write, ...] = ()) -> Result:
+    def _revert(
+        self, cause: Part, fault: str, first: tuple[Write, ...] = (), reason: str = FAILED
+    ) -> Result:
         """Begin the rollback: enter Reverting, in one commit with the writes of `first`.
 
         A Job that ran on the new data is deleted. A migration runs again as it was before."""
-        self.group = evolve(self.group, cause=cause.uid, fault=fault)
+        self.group = evolve(self.group, cause=cause.uid, fault=fault, reason=reason)
         writes = [*first, *self._enter(REVERTING).writes]
         for job in self.attempt.jobs(self.snapshot):
             if job.metadata.uid not in self.group.jobs:
@@ -312,7 +318,7 @@ class Leader:
         """Return why the member does not get the template that it wants, or ""."""
         if not (self.group.fault and part.changes):
             return part.fault
-        if not released_texts.is_undone_by_hand(self.group.fault) and part.uid != self.group.cause:
+        if not self.group.is_undone_by_hand and part.uid != self.group.cause:
             for other in self.attempt.parts:
                 if other.uid == self.group.cause:
                     return f"{other.name} failed: {self.group.fault}"
@@ -333,7 +339,9 @@ def _leave(part: Part, now: float, me: str) -> tuple[Write, ...]:
     """Record that the member runs its good template, whatever it may want."""
     last = group_of(part.workload)
     assert last is not None
-    group = evolve(last, phase=ROLLED_BACK if part.fault else PASSED, leader="", fault="")
+    group = evolve(
+        last, phase=ROLLED_BACK if part.fault else PASSED, leader="", fault="", reason=""
+    )
     if not part.fault and not probation.is_same(part.good, wanted(part.workload)):
         part = evolve(part, revision=template_hash(part.good))
     return _put(part, group, group.phase, now, me)

@@ -40,7 +40,7 @@ from edgek.controllers.policies import lan_policy
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
 from edgek.controllers.storage import switch
-from edgek.controllers.storage.losses import Gap
+from edgek.controllers.storage.losses import ROLLBACK, Gap
 from edgek.controllers.workloads import snapshots
 from edgek.store.api import Write
 from edgek.updates import probation, saved_config
@@ -318,7 +318,7 @@ def restored(
             not top or not step.workload or top.key != step.workload.key for top in tops
         )
         if item.taken.served or is_shared:  # A loss keeps the replaced data until it is dismissed.
-            gap = Gap(released_texts.ROLLED_BACK, item.taken.at, now)
+            gap = Gap(released_texts.ROLLED_BACK, item.taken.at, now, reason=ROLLBACK)
     return switch.switch(marked, snapshot, keep=False, gap=gap)
 
 

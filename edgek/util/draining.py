@@ -97,7 +97,7 @@ class Drain:
         """Evict a pod as soon as its budget allows. Returns what blocks it if waiting is futile."""
         meta, reported = pod["metadata"], ""
         while refused := await self._try(meta, grace_s, dry_run):
-            blocker = f"pod {pod_name(pod)}: {refused}"
+            blocker = f"pod {pod_name(pod)}: {refused['message']}"
             if deadline.left_s <= 0:
                 return blocker
             if blocker != reported:
@@ -110,8 +110,8 @@ class Drain:
             await self._report(Progress("Evicted", f"pod/{meta['name']} evicted", meta["uid"]))
         return ""
 
-    async def _try(self, meta: Doc, grace_s: int | None, dry_run: bool) -> str:
-        """Return the budget's refusal, or "" if the pod is evicted or gone."""
+    async def _try(self, meta: Doc, grace_s: int | None, dry_run: bool) -> Doc | None:
+        """Return the Status of the budget's refusal, or None if the pod is evicted or gone."""
         options: Doc = {"preconditions": {"uid": meta["uid"]}}
         if grace_s is not None:
             options["gracePeriodSeconds"] = grace_s
@@ -127,16 +127,16 @@ class Drain:
         status = await self._api.ask(
             "POST", path, body, ("NotFound", "Conflict", "TooManyRequests")
         )
-        return status["message"] if status.get("reason") == "TooManyRequests" else ""
+        return status if status.get("reason") == "TooManyRequests" else None
 
-    async def _await_budget(self, namespace: str, refused: str, deadline: Deadline) -> list[str]:
+    async def _await_budget(self, namespace: str, refused: Doc, deadline: Deadline) -> list[str]:
         """Wait until the budget that refused changes, or some time has passed.
 
         If it cannot allow an eviction during this drain, return the pods that it waits for in vain.
         """
-        budget = released_texts.refusing_budget(refused)
+        budget = released_texts.facts_of_status(refused).get("budget")
         if not budget:
-            raise Stopped(refused)
+            raise Stopped(refused["message"])
         path = f"/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets/{budget}"
         pdb = await self._api.ask("GET", path, tolerated=("NotFound",))
         if pdb["kind"] == "Status":

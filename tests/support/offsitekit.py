@@ -4,7 +4,7 @@ import trio
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
-from edgek.errors import Unavailable
+from edgek.errors import RepositoryMissing, Unavailable
 from edgek.storage.offsite import layout, restic
 
 ONLY_ONE = {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}
@@ -111,7 +111,7 @@ class FakeHosts:
     async def listing(self, schedule):
         await self._call("snapshots")
         if not self.repository.exists:
-            raise Unavailable(restic.MISSING)
+            raise RepositoryMissing(restic.MISSING)
         return sorted(self.repository.saved, key=lambda each: each.time)
 
     async def restic(self, schedule, command, *args):

@@ -15,16 +15,17 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
 @pytest.mark.parametrize(
     ("read", "text", "fact"),
     [
-        (texts.is_unknown_route, "find path: no such path", True),
-        (texts.refusing_budget, "The disruption budget db needs 2 healthy pods ", "db"),
         (texts.exceeded_quota, "exceeded quota: small, requested: pods=1", "small"),
         (texts.is_rollback, "an update was rolled back with its data", True),
         (texts.is_undone_by_hand, "a person undid the update with its data", True),
         (texts.is_hold_of_move, "its volume is being moved", True),
-        (texts.is_access_denied, "/home/pi/data: Permission denied", True),
-        (texts.is_folder_missing, "/a is missing, although pods have used it. Put it back", True),
+        (texts.volume_problem_reason, "/home/pi/data: Permission denied", "PathDenied"),
+        (
+            texts.volume_problem_reason,
+            "/a is missing, although pods have used it.",
+            "FolderMissing",
+        ),
         (texts.recovery_deadline, f"it is being recovered, at most until {AT}", AT),
-        (texts.is_repository_missing, "/mnt/usb holds no restic repository on this host", True),
         (texts.is_about_empty_path, "path /srv/photos has no files", True),
         (texts.is_not_restored, "its data is another revision's, and ", True),
         (texts.hook_start, f"its postStart hook has been running since {AT}", AT),
@@ -75,3 +76,18 @@ def test_texts_are_split_into_their_parts():
     closed = {name: f"container {name} cannot open the device /dev/dri," for name in "ab"}
     assert texts.devices_by_container("; ".join(closed.values())) == closed
     assert texts.scheduling_obstacle(f"1 node(s) were unschedulable, {NO_PORT}") == "Port"
+
+
+@pytest.mark.parametrize(
+    ("message", "facts"),
+    [
+        ("find path: no such path", {"cause": "UnknownRoute"}),
+        ("The disruption budget db needs 2 healthy pods ", {"budget": "db"}),
+        ('pods "a" is forbidden: spec.hostPID: no', {"field": "spec.hostPID", "message": "no"}),
+        ('pods "a" not found', {}),
+    ],
+)
+def test_the_message_of_a_status_counts_only_without_facts(message, facts):
+    assert texts.facts_of_status({"message": message}) == facts
+    stated = {"message": message, "details": {"facts": {"budget": "web"}}}
+    assert texts.facts_of_status(stated) == {"budget": "web"}

@@ -62,11 +62,7 @@ CODES = {
 }
 # These still read edgek's own words. Add none.
 OWN = {
-    "api.kinds.pod": 1,
-    "api.machinery.data": 1,
-    "api.patch.editing": 1,
     "api.podspec.devices": 1,
-    "cli.manifests.files": 1,
     "pods.actions": 1,
 }
 

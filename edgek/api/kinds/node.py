@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, ClassVar
 
+from edgek import released_texts
 from edgek.api.grant import Grant
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings, qualified_problem
@@ -140,6 +141,11 @@ class NodeVolume:
     shared: bool | None = None  # Whether other nodes can use it too.
     problem: str | None = None  # Why pods cannot mount it on this node, and the remedy.
     problem_since: datetime | None = None  # When the node first found a problem.
+    problem_reason: str | None = None  # FolderMissing, PathDenied or Other.
+
+    def reason(self) -> str:
+        """Return the reason of the problem, also if an older node has reported it, or ""."""
+        return self.problem_reason or released_texts.volume_problem_reason(self.problem or "")
 
 
 @frozen(kw_only=True)

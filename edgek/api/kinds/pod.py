@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from datetime import datetime
 
+from edgek import released_texts
 from edgek.api.container import Container, ResourceRequirements
 from edgek.api.machinery import fields
 from edgek.api.machinery.indexes import all_labels
@@ -33,8 +33,6 @@ HEALTHY = "edgek.dev/Healthy"  # Only False: Docker would call a container unhea
 VOLUMES_KEPT = "edgek.dev/ImageVolumesKept"  # Only False: nothing is mounted at an image's VOLUME.
 # A pod has this condition beside VOLUMES_KEPT. Its message is data: one such path on each line.
 UNKEPT_PATHS = "edgek.dev/UnkeptPaths"
-# Agents up to 2026.12.3 name the paths only in the message of VOLUMES_KEPT.
-_RELEASED_MESSAGE = re.compile(r"""writes to ['"](.*?)['"], a VOLUME""")
 
 
 def unkept_message(container: str, paths: list[str]) -> str:
@@ -49,8 +47,7 @@ def unkept_paths(messages: dict[str, str]) -> list[str]:
     """Return the VOLUMEs that a pod does not keep, given its conditions' messages by type."""
     if UNKEPT_PATHS in messages:
         return messages[UNKEPT_PATHS].splitlines()
-    lists = _RELEASED_MESSAGE.findall(messages.get(VOLUMES_KEPT, ""))
-    return [path for paths in lists for path in paths.split(", ")]
+    return released_texts.unkept_paths(messages.get(VOLUMES_KEPT, ""))
 
 
 @frozen(kw_only=True)

@@ -30,9 +30,9 @@ def without_value(error: FieldError) -> FieldError:
         return error
     if (key := at[2] or at[3]) and (problem := data_key_problem(key)):
         return evolve(error, path=at[1], message=f"a key is wrong: {problem}", hint=_FORM)
-    if got := re.fullmatch(r"""(?s)(.*?, got )(?:(the number)|['"]).*""", error.message):
+    if error.redacted:
         hint = "put it in quotes" if key else _FORM
-        return evolve(error, message=got[1] + ("a number" if got[2] else "text"), hint=hint)
+        return evolve(error, message=error.redacted, hint=hint)
     return error
 
 

@@ -53,9 +53,12 @@ class Findings:
         reason: str = "FieldValueInvalid",
         *,
         code: str = "",
+        redacted: str = "",
     ) -> None:
         if len(self.errors) < ERRORS_MAX:
-            self.errors.append(FieldError(path, message, hint, reason=reason, code=code))
+            self.errors.append(
+                FieldError(path, message, hint, reason=reason, code=code, redacted=redacted)
+            )
 
     def missing(self, path: str, message: str = "required field is missing") -> None:
         self.bad(path, message, reason="FieldValueRequired")
@@ -66,7 +69,8 @@ class Findings:
     def check(self, path: str, problem: str | None, value: object = "") -> None:
         """Adds `problem` (of a `*_problem` function) if there is one."""
         if problem is not None:
-            self.bad(path, f"{problem}, got {show(value)}", invisible_hint(value))
+            message = f"{problem}, got {show(value)}"
+            self.bad(path, message, invisible_hint(value), redacted=f"{problem}, got text")
 
     def one_of(
         self,

@@ -58,10 +58,19 @@ class Wrong(Exception):
 
 
 def _wrong(expected: str, value: Any, hint: str = "") -> Wrong:
-    message = f"expected {expected}, got {show(value)}"
-    return Wrong(
-        FieldError("", message, hint or invisible_hint(value), reason="FieldValueTypeInvalid")
-    )
+    error = _unexpected(expected, value)
+    hint = hint or invisible_hint(value)
+    return Wrong(attrs.evolve(error, hint=hint, reason="FieldValueTypeInvalid"))
+
+
+def _unexpected(expected: str, value: Any) -> FieldError:
+    """Return the error for a wrong value, with a form that does not quote a text or a number."""
+    redacted = ""
+    if isinstance(value, str):
+        redacted = f"expected {expected}, got text"
+    elif isinstance(value, int | float) and not isinstance(value, bool):
+        redacted = f"expected {expected}, got a number"
+    return FieldError("", f"expected {expected}, got {show(value)}", redacted=redacted)
 
 
 def show(value: Any) -> str:
@@ -190,7 +199,7 @@ def mapping_of(inner: Hook, of: Any) -> Hook:
             if len(errors) >= FIELD_ERRORS_MAX:
                 break
             if type(key) is not str:
-                errors.append(FieldError("", f"expected a string as key, got {show(key)}"))
+                errors.append(_unexpected("a string as key", key))
                 continue
             try:
                 out[key] = inner(entry, of)

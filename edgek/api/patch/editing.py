@@ -5,9 +5,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 
+from edgek import released_texts
 from edgek.api.files.documents import read_one
 from edgek.api.files.places import Place
 from edgek.api.machinery.decode import admit
@@ -17,7 +17,6 @@ from edgek.document import Doc
 from edgek.errors import Invalid
 
 _OF_THE_SYSTEM = ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields")
-_FORBIDDEN = re.compile(r" is forbidden: (?P<field>\w+[.\[]\S*): (?P<message>.*)", re.DOTALL)
 
 
 class Refused(Exception):
@@ -60,8 +59,8 @@ def patch_of(before: Doc, text: str) -> Patch:
 
 def refusal(status: Doc, text: str) -> Refused:
     """The errors of the server's Status, at the lines of the text that it refused."""
-    named = _FORBIDDEN.search(status["message"])
-    whole = named.groupdict() if named else {"message": status["message"]}
+    facts = released_texts.facts_of_status(status)
+    whole = facts if "field" in facts else {"message": status["message"]}
     causes = (status.get("details") or {}).get("causes") or (whole,)
     return _placed(((c.get("field", ""), c["message"]) for c in causes), read(text)[1])
 

@@ -359,7 +359,9 @@ def failure_of(answer: Answer) -> Failure:
     except (ValueError, KeyError, TypeError):
         return Failure(f"the agent answered {answer.status}: {body[:200]}")
     text, hint = released_texts.split_hint(message)
-    return Failure(text, hint, reason=reason)
+    failure = Failure(text, hint, reason=reason)
+    failure.facts = released_texts.facts_of_status(status)
+    return failure
 
 
 def _program() -> str:

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from urllib.parse import quote
 
-from edgek import released_texts
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure
@@ -20,7 +19,7 @@ def ask(client: Client, node: str) -> Doc:
     try:
         found = cluster.get(client, f"removals/{quote(node, safe='')}")
     except Failure as failure:
-        if released_texts.is_unknown_route(failure.message):
+        if failure.is_unknown_route():
             return {}
         raise
     found["snapshots"] = []

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
 
 import click
 
+from edgek import released_texts
 from edgek.cli.client import kinds
 from edgek.cli.failure import Failure, printable
 from edgek.cli.manifests import trust
@@ -367,15 +368,18 @@ def wrong(lines: list[str]) -> Failure:
     return Failure("\n".join([f"{many}, nothing was applied", *lines]))
 
 
-def placed(loaded: Sequence[Loaded], field: str, message: str) -> str:
-    """Translate a field in the agent's error ("items[3].spec.replicas") to file:line:column."""
+def placed(loaded: Sequence[Loaded], field: str, message: str, other_field: str = "") -> str:
+    """Translate a field in the agent's error ("items[3].spec.replicas") to file:line:column.
+
+    `other_field` is another item that the message names, which is translated too."""
     found = re.match(r"items\[(\d+)\]\.?(.*)", field)
     if found is None or int(found[1]) >= len(loaded):
         return f"{field}: {message}"
     it, path = loaded[int(found[1])], found[2]
-    if first := re.search(r"(?<=already defined by )items\[(\d+)\]$", message):
+    other_field = other_field or released_texts.first_definition(message)
+    if first := re.fullmatch(r"items\[(\d+)\]", other_field):
         other = loaded[int(first[1])]
-        message = f"{message[: first.start()]}{other.file}:{other.place.spot[0]}"
+        message = message.replace(other_field, f"{other.file}:{other.place.spot[0]}")
     spot = it.place.find(path)
     file = getattr(spot, "file", it.file)  # In an overlay, each field has its own file.
     place = f"{file}:{spot[0]}:{spot[1]}: " if spot[0] else f"{file}: "

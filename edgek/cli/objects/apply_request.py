@@ -96,7 +96,12 @@ def _send(
         causes = (status.get("details") or {}).get("causes") or ()
         if causes:
             raise manifests.wrong(
-                [manifests.placed(loaded, c.get("field", ""), c["message"]) for c in causes]
+                [
+                    manifests.placed(
+                        loaded, c.get("field", ""), c["message"], c.get("otherField", "")
+                    )
+                    for c in causes
+                ]
             )
     if answer.status >= 400:
         raise failure_of(answer)

@@ -7,7 +7,6 @@ import sys
 
 import click
 
-from edgek import released_texts
 from edgek.api.groups import PASSED, UNDO, Group
 from edgek.cli import options
 from edgek.cli.client import kinds
@@ -54,7 +53,7 @@ def with_data(client: Client, target: Target, namespace: str, number: int, group
                 return False
             hint = f"`edgek volume snapshots -n {namespace}` lists the snapshots that are left"
             raise Failure(f"nothing was undone: {why}", hint)
-        if not (update and update.group and released_texts.is_undone_by_hand(update.group.fault)):
+        if not (update and update.group and update.group.is_undone_by_hand):
             raise Failure(f"{target} has changed meanwhile", f"see: edgek why {at}")
         return update.group.is_over
 

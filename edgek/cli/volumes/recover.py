@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 
-from edgek import released_texts
 from edgek.cli import options
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
@@ -90,7 +89,7 @@ def _listing(place: Place, backups: bool) -> Item:
         with closing(Client()) as client:
             return client.get(snapshots.url("recover", place, backups=str(backups).lower()))
     except Failure as failure:
-        if not released_texts.is_unknown_route(failure.message):
+        if not failure.is_unknown_route():
             raise
         raise Failure(
             "this agent is of an older version, which has no `edgek volume recover`",

@@ -22,7 +22,6 @@ from pathlib import PurePosixPath
 
 from attrs import evolve
 
-from edgek import released_texts
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
@@ -83,7 +82,7 @@ def is_abandoned(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
     volume = claims.volume_of(claim, snapshot) if claim.folder() else None
     node = snapshot.get(Node, "", volume.node()) if volume and volume.is_folder() else None
     report = report_on(node, volume) if node and volume else None
-    if report is None or not released_texts.is_folder_missing(report.problem or ""):
+    if report is None or report.reason() != "FolderMissing":
         return False
     return not any(_users(claim, snapshot))
 

@@ -17,11 +17,12 @@ from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeC
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
-from edgek.classes import asdict, frozen
+from edgek.classes import asdict, field, frozen
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage.known_copies import problem_of, recover_command
 from edgek.store.api import Write
 
+ROLLBACK = "Rollback"  # the reason of a gap that the rollback of an update leaves
 SHOWN_MAX = 3
 BEGINNING = 1.0  # of time; 0 would pass for no time
 
@@ -33,9 +34,10 @@ class Gap:
     cause: str  # a clause, such as "its replica on node n2 was promoted"
     since: float  # the time of the data that the claim goes on from
     until: float  # now; equal to `since` if that data is final
+    reason: str = field(default="", kw_only=True)
 
     def is_rollback(self) -> bool:
-        return released_texts.is_rollback(self.cause)
+        return self.reason == ROLLBACK
 
 
 @frozen
@@ -48,8 +50,15 @@ class Loss(Gap):
 
 def marks(*losses: Loss) -> dict[str, str | None]:
     """Return the claim's annotations for these losses."""
-    texts = (json.dumps(asdict(loss), separators=(",", ":")) for loss in losses)
+    texts = map(_encoded, losses)
     return {f"{LOSS_PREFIX}{zlib.crc32(text.encode()):08x}": text for text in texts}
+
+
+def _encoded(loss: Loss) -> str:
+    doc = asdict(loss)
+    if not loss.reason:  # An older member that reports the same loss must give it the same name.
+        del doc["reason"]
+    return json.dumps(doc, separators=(",", ":"))
 
 
 def regained(claim: PersistentVolumeClaim, copy: str, node: str = "") -> dict[str, str | None]:
@@ -120,5 +129,9 @@ def _read(claim: PersistentVolumeClaim) -> Iterator[tuple[str, Loss]]:
                 since, until = (
                     times.to_epoch(times.from_epoch(doc[k])) for k in ("since", "until")
                 )
-                loss = Loss(str(doc["cause"]), since, until, str(doc["node"]), str(doc["copy"]))
+                cause = str(doc["cause"])
+                reason = str(doc.get("reason", ""))
+                if not reason and released_texts.is_rollback(cause):
+                    reason = ROLLBACK
+                loss = Loss(cause, since, until, str(doc["node"]), str(doc["copy"]), reason=reason)
                 yield name, loss

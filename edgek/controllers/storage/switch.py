@@ -204,7 +204,9 @@ def _rebind(
     reported = losses.regained(claim, source)
     if gap is not None and gap.since != gap.until:
         places = [(volume.node(), volume.metadata.name) for volume in replaced] or [("", "")]
-        reported |= losses.marks(*(Loss(gap.cause, gap.since, gap.until, *at) for at in places))
+        reported |= losses.marks(
+            *(Loss(gap.cause, gap.since, gap.until, *at, reason=gap.reason) for at in places)
+        )
     epoch = epoch_marks(claim, new.epoch(), snapshot)
     yield from edit(claim, with_annotations(claim, {**marks, **reported, **epoch}))
     yield Allocate(claim.key, {"spec.volumeName": new.metadata.name}, claim.metadata.uid)

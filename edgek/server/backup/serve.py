@@ -25,13 +25,12 @@ from typing import Any
 import orjson
 import trio
 
-from edgek import released_texts
 from edgek.api.kinds.backupschedule import REPOSITORY, BackupSchedule
 from edgek.backup import images, offsite, repository, restore, volumes
 from edgek.backup.contents import contents
 from edgek.backup.context import Job, cluster_of
 from edgek.classes import evolve, frozen
-from edgek.errors import BadRequest, EdgekError, NotFound, Unavailable
+from edgek.errors import BadRequest, EdgekError, Unavailable, UnknownRoute
 from edgek.security.authority import Authority
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
@@ -57,7 +56,7 @@ _CHUNK_BYTES = 64 << 10
 async def serve(context: Context, route: Route, request: Request) -> Answer:
     handler = _HANDLERS.get((request.method, route.rest[0]))
     if handler is None:
-        raise NotFound(released_texts.NO_SUCH_PATH)
+        raise UnknownRoute()
     cluster_of(context)  # Without a cluster, it refuses every route.
     return await handler(context, request)
 
@@ -203,7 +202,7 @@ async def _objects(context: Context, request: Request) -> Answer:
 
 async def _lines(request: Request) -> AsyncIterator[bytes]:
     if request.upload is None:
-        raise NotFound(released_texts.NO_SUCH_PATH)
+        raise UnknownRoute()
     rest, size = b"", 0
     while data := await request.upload():
         if (size := size + len(data)) > OBJECTS_BYTES_MAX:

@@ -15,10 +15,9 @@ from typing import Any
 import orjson
 import trio
 
-from edgek import released_texts
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.meta import ObjectKey
-from edgek.errors import EdgekError, Forbidden, NotFound
+from edgek.errors import EdgekError, Forbidden, UnknownRoute
 from edgek.explain.findings import evidence, findings_of
 from edgek.printers import autoscalers
 from edgek.server.context import Context
@@ -46,7 +45,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
                 raise Forbidden("read measurement: only members of the cluster may ask for it")
             return Reply.json(await (await context.autoscaling()).measure(topic))
         case _:
-            raise NotFound(released_texts.NO_SUCH_PATH)
+            raise UnknownRoute()
 
 
 async def _watch(context: Context, request: Request, wanted: ObjectKey, send: Send) -> None:

@@ -24,9 +24,8 @@ from typing import Any
 
 import trio
 
-from edgek import released_texts
 from edgek.api.meta import ObjectKey
-from edgek.errors import BadRequest, NotFound, Unavailable
+from edgek.errors import BadRequest, NotFound, Unavailable, UnknownRoute
 from edgek.server.context import Cluster, Context, admission
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_text
@@ -85,7 +84,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             lease_s = read_number(body, "leaseSeconds", 0) or None
             return Reply.json(await cluster.set_voters(_names(body, "voters"), lease_s))
     raise (
-        NotFound(released_texts.NO_SUCH_PATH)
+        UnknownRoute()
         if method == "GET"
         else MethodNotAllowed(f"serve request: {method} is not allowed here")
     )

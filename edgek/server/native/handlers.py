@@ -14,7 +14,6 @@ import orjson
 import trio
 from attrs import evolve
 
-from edgek import released_texts
 from edgek.admission import gate
 from edgek.admission.batch import Batch
 from edgek.admission.request import NamespaceNotFound, field_errors
@@ -25,7 +24,7 @@ from edgek.api.machinery.decode import tidy
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS, Kind
 from edgek.behaviours.registry import behaviour_of
-from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, NotFound
+from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
 from edgek.printers.describe import describe
 from edgek.server.context import Context, admission, built_in, find_kind, not_found, shown
 from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Stream
@@ -63,7 +62,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         case "conflicts", ():
             return await conflicts.serve(context, request)
         case _:
-            raise NotFound(released_texts.NO_SUCH_PATH)
+            raise UnknownRoute()
 
 
 # --- apply ---------------------------------------------------------------------------------
@@ -155,7 +154,9 @@ async def _admit_all(context: Context, batch: Batch, documents: list[Any]) -> li
         try:
             item = await _admit(context, batch, doc)
             if (earlier := taken.setdefault(item.key, number)) != number:
-                raise _wrong("metadata.name", f"{item.key} is already defined by items[{earlier}]")
+                first = f"items[{earlier}]"
+                message = f"{item.key} is already defined by {first}"
+                raise Invalid(message, (FieldError("metadata.name", message, other_path=first),))
             items.append(item)
         except EdgekError as error:
             if error.message not in missing:

@@ -14,7 +14,6 @@ from typing import Any
 import orjson
 import trio
 
-from edgek import released_texts
 from edgek.api.core import Secret
 from edgek.api.ingress import Ingress
 from edgek.api.kinds.gateway import Gateway
@@ -24,7 +23,7 @@ from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
 from edgek.behaviours.registry import settled
 from edgek.controllers.lifecycle.gc import owner_key
-from edgek.errors import NotFound
+from edgek.errors import UnknownRoute
 from edgek.routes.certificates import validity
 from edgek.server.context import Context, built_in, find_kind, shown
 from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
@@ -48,7 +47,7 @@ _CYCLES = {
 
 def named(route: Route) -> tuple[Kind, ObjectKey]:
     if len(route.rest) != 3:
-        raise NotFound(released_texts.NO_SUCH_PATH)
+        raise UnknownRoute()
     word, namespace, name = route.rest
     kind = find_kind(word)
     where = namespace if kind.namespaced and namespace != "-" else ""

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from edgek import released_texts
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
@@ -18,7 +17,7 @@ from edgek.api.registry import KINDS
 from edgek.api.workload import Workload
 from edgek.behaviours.registry import behaviour_of, settled
 from edgek.cache.snapshot import Snapshot
-from edgek.errors import NotFound
+from edgek.errors import UnknownRoute
 from edgek.explain import loops
 from edgek.explain.loops import Action, ControlLoop, DescribeLoop
 from edgek.printers.ages import seconds_of
@@ -36,7 +35,7 @@ VERDICTS = "edgek-settledness"  # This component's Events are about a loop, but 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:
     if len(route.rest) > 1:
-        raise NotFound(released_texts.NO_SUCH_PATH)
+        raise UnknownRoute()
     namespace = route.rest[0] if route.rest else ""
     await insight.caught_up(context)
     query = Query((("fieldSelector", "type=Normal,involvedObject.kind!=Pod"),))

@@ -6,9 +6,8 @@ from uuid import uuid4
 
 from attrs import evolve
 
-from edgek import released_texts
 from edgek.api.kinds.notifier import KIND, Notifier
-from edgek.errors import NotFound
+from edgek.errors import UnknownRoute
 from edgek.notifications import messages, record, sending
 from edgek.notifications.receiver import NotDelivered, heartbeat_of, receiver_of
 from edgek.server.context import Context, not_found
@@ -20,7 +19,7 @@ from edgek.server.routes import Route
 async def serve(context: Context, route: Route, _request: Request) -> Reply:
     """Sends it and a heartbeat from this node, once. Raises UnusableSecret or NotDelivered."""
     if len(route.rest) != 2:
-        raise NotFound(released_texts.NO_SUCH_PATH)
+        raise UnknownRoute()
     await insight.caught_up(context)
     snapshot, node = context.cache.snapshot, context.config.node_name
     notifier = snapshot.get(Notifier, *route.rest)

@@ -172,7 +172,7 @@ def _spent_budget(context: Context, pod: Pod) -> list[Write]:
     if verdict.refusal:
         raise BudgetSpent(
             f"Cannot evict pod as it would violate the pod's disruption budget. {verdict.refusal}.",
-        )
+        ).with_facts(budget=pdb.key.name if pdb else "")
     if pdb is None:
         return []
     status = codec.unstructure_part(pdb.status)

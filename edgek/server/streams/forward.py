@@ -273,11 +273,12 @@ def _refusal(node: str, status: int, body: bytes) -> EdgekError:
     """The error that the other node's Status describes."""
     kind = _KINDS.get(status, PeerUnavailable)
     try:
-        text = str(orjson.loads(body)["message"])
+        document = orjson.loads(body)
+        text = str(document["message"])
     except (ValueError, KeyError, TypeError):
         return PeerUnavailable(f"ask node {node}: it answered {status}")
     message, hint = released_texts.split_hint(text)
-    return kind(message, hint=hint)
+    return kind(message, hint=hint).with_facts(**released_texts.facts_of_status(document))
 
 
 def _gone(node: str) -> PeerUnavailable:

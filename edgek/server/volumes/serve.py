@@ -29,12 +29,11 @@ from functools import partial
 
 import orjson
 
-from edgek import released_texts
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.controllers.storage import known_copies
-from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable
+from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, UnknownRoute
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
 from edgek.server.native.insight import caught_up
@@ -81,7 +80,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             return await sessions.import_(context, request)
         case "GET", (verb,) if verb in VERBS:
             return await sessions.access(context, request, verb)
-    raise NotFound(released_texts.NO_SUCH_PATH)
+    raise UnknownRoute()
 
 
 def _others(context: Context, request: Request) -> Others:

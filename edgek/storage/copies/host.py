@@ -23,13 +23,19 @@ _KEPT_FLAGS = {
 }
 
 
+class ProgramFailed(Failed):
+    """Another program has failed. The message is its error output."""
+
+
 def run(*argv: str, fds: tuple[int, ...] = ()) -> None:
     """Run a program that inherits `fds`. Raises Failed with its errors if it fails."""
     done = subprocess.run(
         argv, stdin=subprocess.DEVNULL, capture_output=True, pass_fds=fds, check=False
     )
     if done.returncode:
-        raise Failed(summary(done.stderr) or f"{argv[0]} ended with code {done.returncode}", "")
+        raise ProgramFailed(
+            summary(done.stderr) or f"{argv[0]} ended with code {done.returncode}", ""
+        )
 
 
 def summary(errors: bytes) -> str:

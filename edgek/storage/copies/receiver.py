@@ -80,8 +80,7 @@ def receive(
         stored.keep_only(PLACE, build.generation, *spares)
         wire.send("done", copy=record)
     except (OSError, Failed) as error:
-        full = map(os.strerror, (errno.ENOSPC, errno.EDQUOT))
-        if not any(words in str(error) for words in full):
+        if not _is_disk_full(error):
             raise
         if isinstance(fetcher, Patcher):
             fetcher.abandon()
@@ -115,3 +114,13 @@ def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, pauses: bool) -> f
     fetcher.finish(last=True)
     build.advance()
     return taken_at
+
+
+def _is_disk_full(error: OSError | Failed) -> bool:
+    """Return whether a write found no room. cp and rsync say so only in their error output."""
+    codes = (errno.ENOSPC, errno.EDQUOT)
+    if isinstance(error, OSError):
+        return error.errno in codes
+    return isinstance(error, host.ProgramFailed) and any(
+        os.strerror(code) in str(error) for code in codes
+    )

@@ -106,7 +106,7 @@ class Rsync:
             code, errors = self._rsync(names.fileno(), checksum)
         # Errors before the last pass may come from changes. If they stay, that pass reports them.
         if code not in (0, _VANISHED) and (last or code != _PARTIAL):
-            raise Failed(errors or f"rsync ended with code {code}", "")
+            raise host.ProgramFailed(errors or f"rsync ended with code {code}", "")
         for entry in entries:
             status = listing.lstat(entry.path)
             if code == _PARTIAL or status is None or not entry.describes(status):

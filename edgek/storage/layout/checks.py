@@ -116,6 +116,13 @@ def not_restored(path: str, accept: str) -> str:
     )
 
 
+def is_removed(facts: Inspection, mount_point: str | None) -> bool:
+    """Return whether a static volume's path was used and is gone, while its disk is in order."""
+    if mount_point is None or facts.mode is not None or disk(facts):
+        return False
+    return is_mounted(facts.tables.host, mount_point)
+
+
 def static_path(
     facts: Inspection, type_: str, mount_point: str | None, user: str, path: str = ""
 ) -> str:
@@ -134,7 +141,7 @@ def static_path(
     if facts.mode is not None:
         fits = HOST_PATH_TYPES.get(type_, stat.S_ISDIR)(facts.mode)
         return "" if fits else f"{path} is not a {type_.removesuffix('OrCreate')}"
-    if mount_point is not None:
+    if is_removed(facts, mount_point):
         make = f"`sudo mkdir -p {shlex.quote(path)}`"
         empty = f", or to start empty, run {make}" if type_.startswith("Directory") else ""
         return f"{path} {released_texts.FOLDER_MISSING}. Put it back{empty}"

@@ -24,6 +24,7 @@ from urllib.parse import quote
 
 from edgek import released_texts
 
+NO_REPOSITORY_CODE = 10  # The worker ends with it if there is no repository at the address.
 FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
 POINT, PARTIAL, EMPTY = "point", "partial", "empty"

@@ -12,12 +12,11 @@ from contextlib import ExitStack, contextmanager
 from datetime import datetime
 from pathlib import Path
 
-from edgek import released_texts
 from edgek.install import packages
 
 UNREAD = 3  # restic's exit code for a snapshot that lacks files
 _LOCK_S = 1800  # after which restic counts a lock that was not renewed as abandoned
-MISSING = released_texts.NO_REPOSITORY
+MISSING = "holds no restic repository"
 _ENV = {"PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C"}
 _HIDDEN = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _SSH = (

@@ -19,7 +19,7 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import asdict, field, frozen
-from edgek.errors import Unavailable
+from edgek.errors import RepositoryMissing, Unavailable
 from edgek.storage import programs
 from edgek.storage.offsite import layout
 from edgek.storage.programs import Send, Source, Start
@@ -97,6 +97,8 @@ async def work(
 
     argv.append(str(len(head)))
     code, stdout, errors = await programs.run(start, argv, feed, output, errors_max=1000)
+    if code == layout.NO_REPOSITORY_CODE:
+        raise RepositoryMissing(errors)
     if code:
         raise Unavailable(errors or f"restic was ended with code {code}; it may lack memory")
     return stdout

@@ -63,7 +63,10 @@ def main() -> None:
             else:
                 back_up = _volume if do == "volume" else _path
                 print(json.dumps(back_up(program, **job)))
-    except (Failure, Failed) as error:
+    except Failure as error:
+        print(error.message, file=sys.stderr)
+        sys.exit(layout.NO_REPOSITORY_CODE if error.reason == "Missing" else 1)
+    except Failed as error:
         sys.exit("; ".join(filter(None, error.args)))
     except OSError as error:
         sys.exit(f"{os.fsdecode(error.filename or 'restic')}: {error.strerror}")

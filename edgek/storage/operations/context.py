@@ -76,10 +76,10 @@ async def node_volumes(context: Context) -> NodeVolumes:
 
 
 async def gather(
-    context: Context, own: Ask, others: Others, late: str = "it did not answer"
+    context: Context, own: Ask, others: Others, late: str = "it did not answer", older: str = ""
 ) -> tuple[Items, Items]:
     """Return the items of all nodes, and the nodes that are silent. `late` is the reason for a node
-    that does not answer in time."""
+    that does not answer in time, and `older` for one that lacks the route."""
     asks = {context.config.node_name: own, **others}
     away = context.cache.snapshot.presence.away
     silent = {node: "it is unreachable" if node in away else late for node in asks}
@@ -93,7 +93,8 @@ async def gather(
                 items.extend(await asks[node]())
             del silent[node]
         except EdgekError as error:
-            silent[node] = error.message
+            is_older = error.facts.get("cause") == "UnknownRoute"
+            silent[node] = older if older and is_older else error.message
 
     with trio.move_on_after(ANSWER_S):
         async with trio.open_nursery() as nursery:

@@ -15,7 +15,6 @@ from functools import partial
 
 import trio
 
-from edgek import released_texts
 from edgek.admission import gate
 from edgek.api.codec import unstructure
 from edgek.api.core import Namespace, Node
@@ -102,11 +101,9 @@ async def listing(
     async with trio.open_nursery() as nursery:
         if with_backups:
             nursery.start_soon(off_site)
-        items, silent = await gather(context, partial(own_items, context, key), others)
-    silent = [
-        {**s, "message": _OLDER} if released_texts.is_unknown_route(s["message"]) else s
-        for s in silent
-    ]
+        items, silent = await gather(
+            context, partial(own_items, context, key), others, older=_OLDER
+        )
     snapshot = context.cache.snapshot
     now = context.now()
     claim = _claim(context, key)

@@ -32,7 +32,7 @@ from edgek.cache.update_marks import Marks, Taken
 from edgek.classes import evolve, field, frozen
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import switch
-from edgek.controllers.storage.losses import Gap
+from edgek.controllers.storage.losses import ROLLBACK, Gap
 from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
@@ -248,7 +248,7 @@ def _restored(
         spent = tuple(evolve(each, attempt=0) for each in marks.snapshots)
         marks = evolve(marks, epoch=new.epoch(), snapshots=spent, problem="")
         marked.append(_marked(new, step.group, marks))
-    gap = Gap(released_texts.ROLLED_BACK, since, now)
+    gap = Gap(released_texts.ROLLED_BACK, since, now, reason=ROLLBACK)
     return switch.switch(marked, snapshot, keep=False, gap=gap)
 
 

@@ -21,7 +21,7 @@ from edgek.api.kinds.storageclass import BUILT_IN, StorageClass
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage.folders import why_unfinished
-from edgek.errors import Conflict, Unavailable
+from edgek.errors import Conflict, FolderMissing, Unavailable
 from edgek.mounts.folders import DOCKER_MODE, Folders
 from edgek.mounts.model import Mount, PathRefused
 from edgek.storage.context import DIRECTORY, VOLUMES_FILE, Context
@@ -191,9 +191,11 @@ class Directories:
         if spec.host_path is not None:
             type_ = spec.host_path.type or ""
         point = self.state.static.get(volume.metadata.uid or "", {}).get("mount")
-        problem = checks.static_path(
-            inspection, type_, None if spec.nfs else point, self.user, path
-        )
+        if spec.nfs:
+            point = None
+        problem = checks.static_path(inspection, type_, point, self.user, path)
+        if checks.is_removed(inspection, point):
+            raise FolderMissing(problem)
         _raise_if_problem(problem)
         if spec.nfs is not None and not inspection.mount.type.startswith("nfs"):
             raise Unavailable(f"{path} is not on NFS: something else is mounted there")

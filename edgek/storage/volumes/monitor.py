@@ -38,7 +38,7 @@ from edgek.api.pod import Pod
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_finalizer
 from edgek.controllers.storage import superseded
-from edgek.errors import EdgekError, Unavailable
+from edgek.errors import EdgekError, FolderMissing, PathDenied, Unavailable
 from edgek.mounts.usage import DiskScan, is_due
 from edgek.storage.context import KINDS, Context
 from edgek.storage.layout import checks, rounding
@@ -322,6 +322,10 @@ class Monitor:
         try:
             path = self._volumes.locate(volume)
             self._report(volume, path, await self._volumes.inspect_static(volume, path), "")
+        except FolderMissing as error:
+            self._report(volume, path, None, error.message, "FolderMissing")
+        except PathDenied as error:
+            self._report(volume, path, None, error.message, "PathDenied")
         except Unavailable as error:
             self._report(volume, path, None, error.message)
 
@@ -344,7 +348,12 @@ class Monitor:
             await state.save()
 
     def _report(
-        self, volume: PersistentVolume, path: str, inspection: Inspection | None, problem: str
+        self,
+        volume: PersistentVolume,
+        path: str,
+        inspection: Inspection | None,
+        problem: str,
+        reason: str = "Other",
     ) -> None:
         """Update the volume's report, and start measuring its size if that is due.
 
@@ -379,6 +388,7 @@ class Monitor:
             size_enforced=False,
             shared=volume.is_shared(),
             problem=problem or None,
+            problem_reason=reason if problem else None,
             problem_since=since if problem else None,
             **features,
         )

@@ -299,7 +299,7 @@ def test_a_missing_bucket_is_missing_although_restic_tried_until_it_timed_out(em
     said = "Stat(<config/>) returned error, retrying after 1.3s: Stat: {}\n\ntimed out"  # 0.18
     with restic.opened(str(empty), SECRET) as program:
         found = program._failure(said.format("The specified bucket does not exist").encode())
-        assert restic.MISSING in found.message  # The first run then creates it.
+        assert found.reason == "Missing"  # The first run then creates it.
         assert program._failure(said.format("EOF").encode()).reason == "Unreachable"
 
 

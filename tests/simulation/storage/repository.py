@@ -142,7 +142,7 @@ class _Session:
         try:
             return STDOUT, json.dumps(await self._program.answer(json.loads(self._input))).encode()
         except OSError as error:
-            self._code = 1
+            self._code = layout.NO_REPOSITORY_CODE if error.args == (restic.MISSING,) else 1
             return STDERR, (error.strerror or str(error)).encode()
 
     async def wait(self) -> int:

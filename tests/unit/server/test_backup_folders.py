@@ -152,7 +152,7 @@ def test_later_messages_name_the_grant_of_the_restore():
     assert to_grant(volume, Path("/opt/shop/data")) == Path("/opt/shop")
     assert to_grant(volume, Path("/opt/other")) == Path("/opt/other")
     _, made = restore(*docs, with_data=())
-    assert GRANT.format("/srv/app") in remedy(made["disk"], "Permission denied")
+    assert GRANT.format("/srv/app") in remedy(made["disk"])
     assert [n.command for n in needs(made["app"], indexed(made))] == [GRANT.format("/srv/app")]
 
 
