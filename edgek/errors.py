@@ -77,6 +77,23 @@ class ConfigError(EdgekError):
     retryable = True
 
 
+class ObjectMissing(ConfigError):
+    """An object that a container refers to does not exist."""
+
+    def __init__(self, kind: str, name: str, remedy: str = "") -> None:
+        message = f'{kind} "{name}" not found'
+        super().__init__(f"{message}; {remedy}" if remedy else message)
+        self.facts = {"cause": "MissingObject", "kind": kind, "name": name}
+
+
+class KeyMissing(ConfigError):
+    """A ConfigMap or Secret lacks the key that a container's variable refers to."""
+
+    def __init__(self, kind: str, namespace: str, name: str, key: str) -> None:
+        super().__init__(f"couldn't find key {key} in {kind} {namespace}/{name}")
+        self.facts = {"cause": "MissingKey", "kind": kind, "name": name, "key": key}
+
+
 class BadRequest(EdgekError):
     """The request is malformed."""
 

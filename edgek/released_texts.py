@@ -127,19 +127,39 @@ def is_gap_of(problem: str, namespace: str, images: Iterable[str]) -> bool:
 # --- pods and images ---------------------------------------------------------------------------
 
 
-def is_not_restored(message: str) -> bool:
-    """Return whether a container waits because a rollback could not restore its data."""
-    return message.startswith(NOT_RESTORED)
+_WAITING = {
+    "HostStarted": f"^{HOST_STARTED}$",
+    "PostStartHook": f"^{IN_HOOK}(?P<since>.+)",
+    "NotRestored": f"(?s)^(?P<why>{NOT_RESTORED}.*?)(?:; (?P<remedy>.*))?$",
+    "MissingObject": (
+        r'\b(?P<kind>configmap|secret|serviceaccount|RuntimeClass) "(?P<name>[^"]+)" not found'
+    ),
+    "MissingKey": r"couldn't find key (?P<key>\S+) in (?P<kind>ConfigMap|Secret) \S+/(?P<name>\S+)",
+    "CdiSpec": "CDI spec ",
+    "MissingItem": "non-existent key",
+    "HostPath": "hostPath |edgek-shares/",
+    "RuntimeHandler": "needs the handler",
+}
 
 
-def hook_start(message: str) -> str:
-    """Return the timestamp since which a waiting container's postStart hook runs, or ""."""
-    return message.removeprefix(IN_HOOK) if message.startswith(IN_HOOK) else ""
+def facts_of_waiting(message: str) -> dict[str, str]:
+    """Return the facts of a waiting container whose status has none."""
+    for cause, pattern in _WAITING.items():
+        if match := re.search(pattern, message):
+            return {"cause": cause, **match.groupdict("")}
+    return {}
 
 
-def is_after_boot(message: str | None) -> bool:
-    """Return whether a waiting container was running until its host restarted."""
-    return message == HOST_STARTED
+def facts_of_ports(message: str) -> dict[str, str]:
+    """Return the facts of a pod's condition PortsOpen that has none."""
+    lists = (" ".join(re.findall(r"[0-9]{1,5}", part)) for part in message.split(";"))
+    return dict(zip(("closed", "open", "loopback"), lists, strict=False))
+
+
+def grantable_devices(message: str) -> dict[str, bool]:
+    """Map the devices that DevicesAccessible names to whether a grant opens them."""
+    pattern = r"the device (.*?), which belongs to \S+ with mode \d+( and cannot be granted)?"
+    return {path: not refused for path, refused in re.findall(pattern, message)}
 
 
 def devices_by_container(message: str) -> dict[str, str]:
@@ -162,29 +182,6 @@ def needs_login(problem: str) -> bool:
 def is_rate_limited(hint: str) -> bool:
     """Return whether a node's hint about a failed pull blames the registry's rate limit."""
     return "rate limit" in hint
-
-
-def lacks_cdi_spec(message: str) -> bool:
-    """Return whether a container waits for a CDI spec on its node."""
-    return "CDI spec " in message
-
-
-def missing_object(message: str) -> re.Match[str] | None:
-    """Find the `kind` and `name` of the object that a container waits for."""
-    kinds = "configmap|secret|serviceaccount|RuntimeClass"
-    return re.search(rf'\b(?P<kind>{kinds}) "(?P<name>[^"]+)" not found', message)
-
-
-def missing_key(message: str) -> re.Match[str] | None:
-    """Find the `key` that a container waits for, and the `kind` and `name` of its object."""
-    pattern = r"couldn't find key (?P<key>\S+) in (?P<kind>ConfigMap|Secret) \S+/(?P<name>\S+)"
-    return re.search(pattern, message)
-
-
-def names_something_missing(message: str) -> bool:
-    """Return whether a container waits for something that only a person can provide."""
-    lasting = "non-existent key|hostPath |edgek-shares/|needs the handler|CDI spec "
-    return bool(missing_object(message) or re.search(lasting, message))
 
 
 def scheduling_obstacle(message: str) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import datetime
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 import attrs
@@ -106,6 +107,7 @@ class Condition:
     last_update_time: datetime | None = None  # When anything in it last changed (Deployments).
     last_probe_time: datetime | None = None  # When it was last checked (Pods).
     last_heartbeat_time: datetime | None = None  # When it was last reported (Nodes).
+    facts: StrMap = field(factory=dict)  # What the message says, for members. Answers omit it.
 
 
 @frozen(kw_only=True)
@@ -146,6 +148,9 @@ class Object:
         return ObjectKey(self.KIND, self.metadata.namespace or "", self.metadata.name)
 
 
+_content = attrgetter("status", "reason", "message", "observed_generation", "facts")
+
+
 def set_condition(
     conditions: tuple[Condition, ...],
     new: Condition,
@@ -159,12 +164,7 @@ def set_condition(
     Returns the same tuple when nothing changed, so that callers can compare by identity.
     """
     old = next((c for c in conditions if c.type == new.type), None)
-    if old is not None and (old.status, old.reason, old.message, old.observed_generation) == (
-        new.status,
-        new.reason,
-        new.message,
-        new.observed_generation,
-    ):
+    if old is not None and _content(old) == _content(new):
         return conditions
     moved = old is None or old.status != new.status
     since = now if moved or old is None else old.last_transition_time

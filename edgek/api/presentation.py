@@ -161,8 +161,13 @@ def _class_presenter(cls: type, place: str) -> Presenter | None:
     for name in (*(base.__name__ for base in cls.__mro__), place):
         defaults |= DEFAULTS.get(name, {})
 
+    # Only members read `facts`, and a strict client would refuse a field that Kubernetes lacks.
+    has_facts = "facts" in fields.by_wire(cls)
+
     def present_part(part: Part) -> Part:
         out = {**part}
+        if has_facts:
+            out.pop("facts", None)
         for wire, default in defaults.items():
             if wire not in out:
                 value = default(out) if callable(default) else default
@@ -173,7 +178,7 @@ def _class_presenter(cls: type, place: str) -> Presenter | None:
                 out[wire] = inner[wire](out[wire])
         return out
 
-    return present_part if defaults or inner else None
+    return present_part if defaults or inner or has_facts else None
 
 
 @lru_cache(maxsize=1024)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 import re
 
-from edgek import released_texts
 from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerStatus, Pod
@@ -101,8 +100,8 @@ def _fault(
     if not is_excused and (slow := next(filter(_crashes_slowly, statuses), None)) is not None:
         return 0.0, f"container {slow.name} restarted {slow.restart_count} times, {last_exit(slow)}"
     unready = [c.name for c in statuses if c.state.running and not c.ready]
-    messages = (c.state.waiting.message or "" for c in statuses if c.state.waiting)
-    hooks = list(filter(None, map(released_texts.hook_start, messages)))
+    waits = filter(None, (c.state.waiting for c in statuses))
+    hooks = [wait.fact("since") for wait in waits if wait.fact("cause") == "PostStartHook"]
     if not closed and (podstate.is_ready(pod) or not (stuck or unready or hooks)):
         return math.inf, ""
     ready = podstate.ready_condition(pod)
@@ -130,7 +129,7 @@ def _can_never_start(container: ContainerStatus) -> bool:
         return False
     message = waiting.message or ""
     wrong = waiting.reason in ("CreateContainerConfigError", "InvalidImageName")
-    return wrong or "manifest unknown" in message or remedies.waits_for_a_person(message)
+    return wrong or "manifest unknown" in message or remedies.waits_for_a_person(waiting)
 
 
 def _is_held_up(container: ContainerStatus) -> bool:

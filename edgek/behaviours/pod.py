@@ -250,7 +250,7 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     for container in podstate.container_statuses(pod):
         if (waiting := container.state.waiting) is None:
             continue
-        lacks = remedies.waits_for_a_person(waiting.message or "")
+        lacks = remedies.waits_for_a_person(waiting)
         if waiting.reason in STUCK_WAITING or (lacks and since_s >= GRACE_S):
             verdict = remedies.waiting(pod, container, snapshot)
             return evolve(verdict, reason=_stuck(container), since_s=since_s, findings=loops)

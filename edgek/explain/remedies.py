@@ -13,7 +13,7 @@ from edgek.api.container import Probe
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image
 from edgek.api.meta import Condition, ObjectKey
-from edgek.api.pod import ContainerStatus, Pod
+from edgek.api.pod import ContainerStateWaiting, ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.hostports import taken
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
@@ -35,6 +35,7 @@ from edgek.scheduling.topology import Topology
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.
 LOCAL_IMAGE = "localhost/"  # Podman's prefix for images that are not in a registry
 NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
+_LASTING = ("MissingObject", "MissingItem", "HostPath", "RuntimeHandler", "CdiSpec")
 # What helps, by the code from `released_texts.scheduling_obstacle`.
 _UNSCHEDULABLE = {
     "Architecture": "name another image with `{edit}`, or see why no host takes this one: {why}",
@@ -125,15 +126,15 @@ def unmountable(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
     return tuple(c.key for c in found if c.spec.volume_name in bad or why_unusable(c, snapshot))
 
 
-def waits_for_a_person(message: str) -> bool:
-    """Return whether the message of a waiting container names something that is missing."""
-    return released_texts.names_something_missing(message) or bool(host_limits.of(message))
+def waits_for_a_person(state: ContainerStateWaiting) -> bool:
+    """Return whether a container waits for something that only a person can provide."""
+    return state.fact("cause") in _LASTING or bool(host_limits.of(state.message or ""))
 
 
 def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled:
     """Return the verdict, without its reason, for a container that cannot start."""
-    state = container.state.waiting
-    reason, message = (state.reason, state.message or "") if state else ("", "")
+    state = container.state.waiting or ContainerStateWaiting()
+    reason, message = state.reason, state.message or ""
     edit, namespace = change(pod, snapshot), pod.key.namespace
     if reason in NO_IMAGE:
         specs = (*pod.spec.init_containers, *pod.spec.containers)
@@ -153,19 +154,20 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
         return Settled(UNSETTLED, remedy=remedy, causes=known, topic=f"image {image}")
     if limit := host_limits.of(message, pod.spec.node_name):
         return Settled(UNSETTLED, remedy=limit)
-    if missing := released_texts.missing_object(message):
-        where = "" if missing["kind"] == "RuntimeClass" else f" in the namespace {namespace}"
-        remedy = (
-            f"create the {missing['kind']} {missing['name']}{where}, or correct the name: {edit}"
+    cause, kind, name = map(state.fact, ("cause", "kind", "name"))
+    if cause == "MissingObject":
+        where = "" if kind == "RuntimeClass" else f" in the namespace {namespace}"
+        remedy = f"create the {kind} {name}{where}, or correct the name: {edit}"
+        return Settled(UNSETTLED, remedy=remedy, topic=f'{kind} "{name}" not found')
+    if cause == "MissingKey":
+        source = ObjectKey(kind, namespace, name)
+        return Settled(
+            UNSETTLED, remedy=f"add the key {state.fact('key')}: {command('edit', source)}"
         )
-        return Settled(UNSETTLED, remedy=remedy, topic=missing[0])
-    if missing := released_texts.missing_key(message):
-        source = ObjectKey(missing["kind"], namespace, missing["name"])
-        return Settled(UNSETTLED, remedy=f"add the key {missing['key']}: {command('edit', source)}")
     if reason == "CrashLoopBackOff":
         return Settled(UNSETTLED, remedy=of_exit(pod, container, snapshot))
     host = f"prepare node {pod.spec.node_name} for it"
-    if released_texts.lacks_cdi_spec(message):
+    if cause == "CdiSpec":
         host = f"generate the spec on node {pod.spec.node_name} (see `edgek help devices`)"
     return Settled(UNSETTLED, remedy=f"{host}, or change what it asks for: {edit}")
 

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek import released_texts
 from edgek.api import digests
 from edgek.api.advice import command
 from edgek.api.machinery import times
@@ -59,9 +58,9 @@ def _not_restored(workload: Workload, snapshot: Snapshot) -> tuple[str, str] | N
     """Return why a pod waits for data that edgek cannot restore, and the remedy."""
     for pod in filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot)[0]):
         for waiting in filter(None, (c.state.waiting for c in podstate.container_statuses(pod))):
-            why, _, remedy = (waiting.message or "").partition("; ")
-            if released_texts.is_not_restored(why):
-                return f"pod {pod.key.name} cannot start: {why}", remedy
+            if waiting.fact("cause") == "NotRestored":
+                why = f"pod {pod.key.name} cannot start: {waiting.fact('why')}"
+                return why, waiting.fact("remedy")
     return None
 
 

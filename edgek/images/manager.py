@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 EmitEvent = Callable[[str, str, str], None]  # type, reason, message of an Event
+COPYING = "Copying"  # The reason while a peer sends the image. A pod's Event has "Pulling".
 _PRIVATE = (
     "this host's copy was pulled with credentials that this pod does not have: name the same "
     "Secret in imagePullSecrets"

@@ -30,7 +30,7 @@ from edgek.images import architectures
 from edgek.images.access import is_granted
 from edgek.images.catalog import Catalog, stored_name
 from edgek.images.gc_task import ImageCollector
-from edgek.images.manager import EmitEvent, Images, ImageUnavailable, Peers
+from edgek.images.manager import COPYING, EmitEvent, Images, ImageUnavailable, Peers
 from edgek.images.spares import Copy, Holdings
 from edgek.node.health import HealthRegistry
 from edgek.runtime import image_names, model
@@ -174,7 +174,7 @@ class Sharing:
             while True:
                 done, total = self._progress.get(copy.id, (0, 0))
                 amount = f": {binary_size(done)} of {binary_size(total)}" if total else ""
-                event("Normal", "Pulling", f"Copying {what}{amount}")
+                event("Normal", COPYING, f"Copying {what}{amount}")
                 await trio.sleep(PROGRESS_S)
 
         failure: EdgekError

@@ -22,7 +22,7 @@ from edgek.api.volume import (
     Volume,
 )
 from edgek.classes import field, frozen
-from edgek.errors import ConfigError
+from edgek.errors import ConfigError, ObjectMissing
 from edgek.mounts.downward import downward_files
 from edgek.mounts.env import ConfigMaps, Secrets, decode_secret
 from edgek.mounts.projections import ProjectedFile, merge, project
@@ -90,7 +90,7 @@ def _configmap(
     what = f"ConfigMap {namespace}/{source.name}"
     found = by.configmaps(namespace, source.name)
     if found is None and not source.optional:
-        raise ConfigError(f'configmap "{source.name}" not found')
+        raise ObjectMissing("configmap", source.name)
     data = {} if found is None else _configmap_data(found, what)
     return _project(data, source.items, mode, source.optional, what)
 
@@ -109,7 +109,7 @@ def _secret(pod: Pod, source: SecretProjection, mode: int | None, by: Sources) -
     namespace = pod.metadata.namespace or ""
     found = by.secrets(namespace, source.name)
     if found is None and not source.optional:
-        raise ConfigError(f'secret "{source.name}" not found')
+        raise ObjectMissing("secret", source.name)
     data = {} if found is None else {key: decode_secret(found, key) for key in found.data}
     return _project(data, source.items, mode, source.optional, f"Secret {namespace}/{source.name}")
 

@@ -25,7 +25,7 @@ from edgek.api.container import (
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.pod import Pod
 from edgek.api.quantity import Quantity
-from edgek.errors import ConfigError
+from edgek.errors import ConfigError, KeyMissing, ObjectMissing
 from edgek.mounts.amounts import resolve_amount
 from edgek.mounts.expansion import expand
 
@@ -113,7 +113,7 @@ def _from_whole(
         if configmap is None:
             if ref.optional:
                 return {}
-            raise ConfigError(f'configmap "{ref.name}" not found')
+            raise ObjectMissing("configmap", ref.name)
         return configmap.data
     if source.secret_ref is not None:
         secret_ref = source.secret_ref
@@ -121,7 +121,7 @@ def _from_whole(
         if secret is None:
             if secret_ref.optional:
                 return {}
-            raise ConfigError(f'secret "{secret_ref.name}" not found')
+            raise ObjectMissing("secret", secret_ref.name)
         return {key: _secret_text(secret, key) for key in sorted(secret.data)}
     return {}
 
@@ -150,8 +150,8 @@ def _configmap_key(namespace: str, ref: ConfigMapKeySelector, lookup: ConfigMaps
     if ref.optional:
         return None
     if configmap is None:
-        raise ConfigError(f'configmap "{ref.name}" not found')
-    raise ConfigError(f"couldn't find key {ref.key} in ConfigMap {namespace}/{ref.name}")
+        raise ObjectMissing("configmap", ref.name)
+    raise KeyMissing("ConfigMap", namespace, ref.name, ref.key)
 
 
 def _secret_key(namespace: str, ref: SecretKeySelector, lookup: Secrets) -> str | None:
@@ -161,8 +161,8 @@ def _secret_key(namespace: str, ref: SecretKeySelector, lookup: Secrets) -> str 
     if ref.optional:
         return None
     if secret is None:
-        raise ConfigError(f'secret "{ref.name}" not found')
-    raise ConfigError(f"couldn't find key {ref.key} in Secret {namespace}/{ref.name}")
+        raise ObjectMissing("secret", ref.name)
+    raise KeyMissing("Secret", namespace, ref.name, ref.key)
 
 
 def _secret_text(secret: Secret, key: str) -> str:

@@ -93,7 +93,7 @@ class Folder:
             raise PathRefused(
                 f"hostPath {path} is in the granted folder {self.path}, which is not mounted for "
                 f"pods. Mount its disk, and run `{self.command()}`"
-            )
+            ).with_facts(cause="HostPath")
         return self.view(uid) / path.relative_to(self.path)
 
 
@@ -121,7 +121,9 @@ class Folders:
             return path
         inside = folder.in_view(real, 0)
         if Path(os.path.realpath(inside)) != inside:  # The agent could not see it outside the view.
-            raise PathRefused(f"hostPath {path} has a symbolic link in it. Name where that leads")
+            raise PathRefused(
+                f"hostPath {path} has a symbolic link in it. Name where that leads"
+            ).with_facts(cause="HostPath")
         return inside
 
     def sharing(self, user: int | None, env: Mapping[str, str]) -> Callable[[Mount, str], Mount]:
@@ -154,7 +156,9 @@ class Folders:
             return evolve(mount, source=folder.in_view(source, uid), part=inner, maker=as_owner)
         if not os.path.exists(mount.source):
             remedy = command(folder.path, uid)
-            raise PathRefused(f"hostPath {mount.source} is not shared with uid {uid}: `{remedy}`")
+            raise PathRefused(
+                f"hostPath {mount.source} is not shared with uid {uid}: `{remedy}`"
+            ).with_facts(cause="HostPath")
         return mount
 
 

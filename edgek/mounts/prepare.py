@@ -30,7 +30,7 @@ from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DOCKER_DEFAULTS
 from edgek.api.volume import EmptyDirVolumeSource, HostPathVolumeSource, Volume
-from edgek.classes import evolve, frozen
+from edgek.classes import evolve, field, frozen
 from edgek.config import Config
 from edgek.errors import ConfigError
 from edgek.mounts import etc_files
@@ -62,6 +62,7 @@ class Prepared:
     mounts: Mapping[str, tuple[Mount, ...]]
     missing: tuple[str, ...] = ()
     retry: bool = False
+    facts: Mapping[str, str] = field(factory=dict)  # of the first of `missing`
 
 
 @frozen
@@ -96,6 +97,7 @@ def prepare(
     Raises OSError if a write fails. Containers never see a partial result."""
     sources: dict[str, Source] = {}
     missing: list[str] = []
+    facts: Mapping[str, str] = {}
     retry = True
     for volume in pod.spec.volumes:
         try:
@@ -111,6 +113,8 @@ def prepare(
                 path, read_only = _volume(pod, volume, objects, config, root)
             sources[volume.name] = Source(path, read_only, volume.host_path is not None)
         except ConfigError as error:
+            if not missing:
+                facts = error.facts
             missing.append(f'MountVolume.SetUp failed for volume "{volume.name}": {error}')
             retry = retry and isinstance(error, PathRefused)
     etc = _etc_files(pod, config, pod_ips, node_resolv)
@@ -119,7 +123,7 @@ def prepare(
         mounts[container.name] = (*_mounts(container, sources), *_etc_mounts(container, etc))
         if fenced:
             mounts[container.name] += _lease_mount(container, config, pod.metadata.uid or "")
-    return Prepared(mounts, tuple(missing), retry and bool(missing))
+    return Prepared(mounts, tuple(missing), retry and bool(missing), facts)
 
 
 def pod_dir(config: Config, uid: str) -> Path:
@@ -251,7 +255,9 @@ def _host_path(
 ) -> Path:
     named, kind = Path(source.path), source.type or ""
     if not named.is_absolute() or ".." in named.parts:
-        raise ConfigError(f"hostPath {source.path} must be absolute and without '..'")
+        raise ConfigError(f"hostPath {source.path} must be absolute and without '..'").with_facts(
+            cause="HostPath"
+        )
     path = reach(named)
     if not os.path.exists(path):
         from edgek.mounts.protected import Protected  # Most nodes never need it.
@@ -275,12 +281,14 @@ def _host_path(
         failed = "type check failed" if kind else "cannot be used"
         raise PathRefused(
             f"hostPath {failed}: {source.path}: {error.strerror}", hint=hint
-        ) from error
+        ).with_facts(cause="HostPath") from error
     test = HOST_PATH_TYPES.get(kind)
     if test is None:
-        raise ConfigError(f"hostPath type {kind!r} is unknown")
+        raise ConfigError(f"hostPath type {kind!r} is unknown").with_facts(cause="HostPath")
     if not test(mode):
-        raise PathRefused(f"hostPath type check failed: {source.path} is not a {kind}")
+        raise PathRefused(f"hostPath type check failed: {source.path} is not a {kind}").with_facts(
+            cause="HostPath"
+        )
     return named
 
 

@@ -60,7 +60,9 @@ def project(
         if item.key not in data:
             if optional:
                 continue
-            raise ConfigError(f"{what} references non-existent key: {item.key}")
+            raise ConfigError(f"{what} references non-existent key: {item.key}").with_facts(
+                cause="MissingItem"
+            )
         if not items:
             _check_key(item.key, what)
         files[_checked_path(item.path, what)] = ProjectedFile(

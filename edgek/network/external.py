@@ -78,12 +78,12 @@ def claim(standing: Mapping[str, bool], me: str, claims: Claims) -> dict[str, in
     }
 
 
-def format_claims(epochs: Mapping[str, int]) -> str:
-    return ", ".join(f"{address} (epoch {epoch})" for address, epoch in sorted(epochs.items()))
-
-
 def read_claims(node: Node) -> dict[str, int]:
     condition = get_condition(node.status.conditions, ANNOUNCING)
+    if condition is not None and condition.facts:
+        return {
+            address: int(epoch) for address, epoch in condition.facts.items() if epoch.isdecimal()
+        }
     text = (condition.message or "") if condition is not None else ""
     return released_texts.announced_epochs(text)
 

@@ -34,7 +34,6 @@ from edgek.errors import NetworkUnavailable
 from edgek.membership import Membership, View
 from edgek.network import lan
 from edgek.network.change_tracker import INGRESS_OWNER, KINDS, ChangeTracker
-from edgek.network.external import format_claims
 from edgek.network.foreign import FORWARD, filter_chains, has_legacy_docker
 from edgek.network.host_ports import HostPorts
 from edgek.network.ipv6_support import detect_ipv6
@@ -518,7 +517,7 @@ class _Reconciler:
         if self._health is None:
             return
         if self._swept:
-            self._health.report_announced(format_claims(self._routes.claims))
+            self._health.report_announced(self._routes.claims)
         health = self.dataplane.health
         overlaps = " ".join(map(str, self._overlaps[:PROBLEMS_MAX]))
         if health.error:

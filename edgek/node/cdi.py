@@ -75,14 +75,16 @@ class Specs:
         """Raises Unavailable if a device is unknown, or its spec is older than the driver."""
         for name in names:
             if (device := self.named.get(name)) is None:
-                raise Unavailable(f"no CDI spec on this node has the device {name}")
+                raise Unavailable(f"no CDI spec on this node has the device {name}").with_facts(
+                    cause="CdiSpec"
+                )
             for path in sorted(device.nodes | device.files):
                 try:
                     os.stat(path)
                 except OSError as error:
                     raise Unavailable(
                         f"the CDI spec {device.spec} names {path}: {error.strerror}"
-                    ) from None
+                    ).with_facts(cause="CdiSpec") from None
 
 
 def _is_all(device: Device) -> bool:

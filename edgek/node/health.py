@@ -50,12 +50,12 @@ class HealthRegistry:
         self.manifests: PartHealth | None = None  # None: not known yet
         self.api_port: PartHealth | None = None  # None: not known yet
         self.backup: PartHealth | None = None  # None: not known yet
-        self.announced: str | None = None  # None: not known yet
+        self.announced: dict[str, int] | None = None  # None: not known yet
 
-    def report_announced(self, announced: str) -> None:
-        """Say which LoadBalancer addresses this host carries (`network/external.py`)."""
+    def report_announced(self, announced: Mapping[str, int]) -> None:
+        """Say which LoadBalancer addresses this host carries, each with its epoch."""
         if announced != self.announced:
-            self.announced = announced
+            self.announced = dict(announced)
             self.nudge()
 
     def report_backup(self, backup: PartHealth) -> None:

@@ -36,6 +36,7 @@ from edgek.classes import evolve, frozen
 from edgek.errors import (
     ConfigError,
     EdgekError,
+    ObjectMissing,
     RuntimeFailed,
     RuntimeUnavailable,
     StoreUnavailable,
@@ -43,7 +44,7 @@ from edgek.errors import (
 )
 from edgek.explain.findings import top_workload
 from edgek.images.architectures import OWN
-from edgek.images.manager import ImageUnavailable
+from edgek.images.manager import COPYING, ImageUnavailable
 from edgek.mounts.cleanup import pause_pid
 from edgek.mounts.contents import Sources
 from edgek.mounts.env import resolve_env
@@ -151,7 +152,7 @@ class ActionRunner:
         config = isinstance(error, ConfigError)
         reason = _reason(target, "CreateContainerConfigError" if config else "CreateContainerError")
         if config and not isinstance(error, PathRefused):
-            state.blocked[target] = WaitingReason(reason, error.message, None)
+            state.blocked[target] = WaitingReason(reason, error.message, None, error.facts)
             if target.startswith("container"):
                 self._context.event("Warning", "Failed", f"Error: {error.message}")
             elif target in _EVENTS:
@@ -166,7 +167,7 @@ class ActionRunner:
                 self._context.background(self._turn_into_back_off, target)
             return
         delay = backoff_s(failures, RETRY_S_MIN, RETRY_S_MAX)
-        state.blocked[target] = WaitingReason(reason, error.message, now + delay)
+        state.blocked[target] = WaitingReason(reason, error.message, now + delay, error.facts)
         if isinstance(error, RuntimeFailed):
             state.needs_listing = True  # "name already in use" follows a lost reply
             state.images.clear()  # "image not known": it was removed outside edgek
@@ -214,7 +215,8 @@ class ActionRunner:
             first, *others = prepared.missing
             for message in others:
                 self._context.event("Warning", _EVENTS["prepare"], message)
-            raise PathRefused(first) if prepared.retry else ConfigError(first)
+            kind = PathRefused if prepared.retry else ConfigError
+            raise kind(first).with_facts(**prepared.facts)
 
     def _require_changes(self) -> None:
         """A pod can reach its node before the change that it was created for."""
@@ -237,7 +239,7 @@ class ActionRunner:
         account, name = accounts.account_of(pod, self._deps.snapshot), pod.spec.service_account_name
         if name and account is None and not state.observed.containers:
             remedy = f"kubectl create serviceaccount {name} -n {state.key.namespace}"
-            raise ConfigError(f'serviceaccount "{name}" not found; create it with `{remedy}`')
+            raise ObjectMissing("serviceaccount", name, f"create it with `{remedy}`")
         if not accounts.has_token(pod, account):
             return pod, objects
         from edgek.pods import service_account  # Most nodes never need it.
@@ -275,7 +277,7 @@ class ActionRunner:
         def event(type_: str, reason: str, message: str) -> None:
             """The container's status also shows where the image comes from, except on a retry."""
             self._context.event(type_, reason, self._advised(message))
-            if reason == "Pulling" and (message.startswith("Copying") or first):
+            if reason == COPYING or (reason == "Pulling" and first):
                 now = trio.current_time()
                 state.blocked[action.target] = WaitingReason("ContainerCreating", message, now)
                 self._context.wake()
@@ -540,8 +542,8 @@ class ActionRunner:
             for message in await self._write(lambda: list(found)):
                 self._context.event("Warning", "HostPathNotAccessible", message)
         if inputs.held or any(mount.host_path for mount in mounts):
-            closed = closed_devices(state.pod, spec, user, ids, inputs.devices, deps.devices)
-            state.closed_devices[spec.name] = await self._write(lambda: ", and ".join(closed))
+            find = partial(closed_devices, state.pod, spec, user, ids, inputs.devices, deps.devices)
+            state.closed_devices[spec.name] = await self._write(find)
 
     def _options(self, spec: Container, image: Image) -> dict[str, Any]:
         """Return the fields of the creation request that the pod's annotations ask for."""

@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from attrs import evolve
 
-from edgek import released_texts
 from edgek.api.container import Container
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerStateRunning, ContainerStatus, Pod
@@ -72,9 +71,7 @@ def _remembered(
     end, last, waiting = status.state.terminated, status.last_state.terminated, status.state.waiting
     if end is None and last is not None and last.container_id == status.container_id:
         end = last  # it waits for its next attempt
-    ran = status.state.running is not None or (
-        waiting and released_texts.is_after_boot(waiting.message)
-    )
+    ran = status.state.running is not None or (waiting and waiting.fact("cause") == "HostStarted")
     if end is None and not ran:
         return None
     running = status.state.running or ContainerStateRunning()

@@ -30,7 +30,7 @@ from edgek.api.volume import (
     Volume,
     VolumeProjection,
 )
-from edgek.errors import ConfigError
+from edgek.errors import ObjectMissing
 from edgek.mounts.contents import Sources
 from edgek.pods.dependencies import Dependencies
 from edgek.security import authority, nodekey, trust
@@ -70,7 +70,7 @@ def with_tokens(pod: Pod, sources: Sources, deps: Dependencies) -> tuple[Pod, So
 
     def token(source: ServiceAccountTokenProjection) -> str:
         if uid is None:
-            raise ConfigError(f'serviceaccount "{account.name}" not found')
+            raise ObjectMissing("serviceaccount", account.name)
         return tokens.issue(
             signer,
             account,

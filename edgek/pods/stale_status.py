@@ -85,5 +85,7 @@ def not_running(status: PodStatus, now: float) -> PodStatus:
 def _waits(c: ContainerStatus) -> ContainerStatus:
     if c.state.running is None:
         return c
-    waits = ContainerStateWaiting(reason="ContainerCreating", message=released_texts.HOST_STARTED)
+    waits = ContainerStateWaiting(
+        reason="ContainerCreating", message=released_texts.HOST_STARTED, facts={"cause": REASON}
+    )
     return evolve(c, state=ContainerState(waiting=waits), ready=False, started=False)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from edgek.api.container import Container
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.podspec.devices import ClosedDevices
 from edgek.classes import define, evolve, field, frozen
 from edgek.mounts.pinned import Pinned
 from edgek.mounts.prepare import Prepared, Source
@@ -58,8 +59,8 @@ class PodState:
     probes: dict[str, ProbeFacts] = field(factory=dict)  # of running containers, by name
     stopping: dict[str, Stopping] = field(factory=dict)  # by container id, until it has exited
     confirmed: set[str] = field(factory=set)  # the ids of those that ended by themselves
-    # Why each container that this agent has created cannot open a device, or "".
-    closed_devices: dict[str, str] = field(factory=dict)
+    # What each container that this agent has created cannot open.
+    closed_devices: dict[str, ClosedDevices] = field(factory=dict)
     unkept: dict[str, list[str]] = field(factory=dict)  # likewise, the VOLUMEs that it loses
     next_images: set[str] = field(factory=set)  # the ids of those fetched for its successor
     fenced: bool = False  # it may run only under the fencing lease of `identity`

@@ -25,9 +25,10 @@ from edgek.api.pod import (
     PodIP,
     PodStatus,
 )
+from edgek.api.podspec.devices import ClosedDevices, closed_by_container, closed_facts
 from edgek.api.podspec.state import COMPLETED, LEASED, has_ended
 from edgek.api.quantity import Resources
-from edgek.classes import field, frozen
+from edgek.classes import evolve, field, frozen
 from edgek.runtime.image_names import with_digest
 from edgek.runtime.model import (
     ContainerKind,
@@ -59,7 +60,7 @@ class StatusInputs:
     start_time: float = 0.0  # wall time at which this node accepted the pod
     leased: bool = False  # it runs under a fencing lease
     digests: Callable[[str], tuple[str, ...]] = lambda image_id: ()  # see Runtime.digests
-    closed_devices: Mapping[str, str] = field(factory=dict)  # see PodState
+    closed_devices: Mapping[str, ClosedDevices] = field(factory=dict)  # see PodState
     finished: bool = False  # plan.finished: nothing may be started any more
 
 
@@ -192,12 +193,7 @@ def _container(
 def _state(c: ObservedContainer, name: str, inputs: StatusInputs) -> ContainerState:
     match c.phase:
         case Phase.RUNNING if c.post_start is Hook.DUE:  # as in Kubernetes, it has not started yet
-            told = (
-                released_texts.IN_HOOK + times.epoch_to_wire(c.started_at) if c.started_at else None
-            )
-            return ContainerState(
-                waiting=ContainerStateWaiting(reason="ContainerCreating", message=told)
-            )
+            return ContainerState(waiting=_in_hook(c))
         case Phase.RUNNING:
             started = times.from_epoch(c.started_at) if c.started_at else None
             return ContainerState(running=ContainerStateRunning(started_at=started))
@@ -207,10 +203,23 @@ def _state(c: ObservedContainer, name: str, inputs: StatusInputs) -> ContainerSt
             return ContainerState(waiting=_waiting(name, inputs))
 
 
+def _in_hook(c: ObservedContainer) -> ContainerStateWaiting:
+    if not c.started_at:
+        return ContainerStateWaiting(reason="ContainerCreating")
+    since = times.epoch_to_wire(c.started_at)
+    return ContainerStateWaiting(
+        reason="ContainerCreating",
+        message=released_texts.IN_HOOK + since,
+        facts={"cause": "PostStartHook", "since": since},
+    )
+
+
 def _waiting(name: str, inputs: StatusInputs) -> ContainerStateWaiting:
     waiting = inputs.waiting.get(name) or WaitingReason("ContainerCreating", "")
     return ContainerStateWaiting(
-        reason=waiting.reason, message=waiting.message[:MESSAGE_CHARS_MAX] or None
+        reason=waiting.reason,
+        message=waiting.message[:MESSAGE_CHARS_MAX] or None,
+        facts=waiting.facts,
     )
 
 
@@ -317,12 +326,15 @@ def _conditions(
 def _with_devices(have: tuple[Condition, ...], inputs: StatusInputs) -> tuple[Condition, ...]:
     """Set the condition for closed devices. It keeps what an earlier agent has found."""
     old = get_condition(have, DEVICES_ACCESSIBLE)
-    found = released_texts.devices_by_container(old.message or "") if old is not None else {}
-    message = "; ".join(filter(None, {**found, **inputs.closed_devices}.values()))
+    every = {**closed_by_container(old), **inputs.closed_devices}
+    found = {name: closed for name, closed in sorted(every.items()) if closed.message}
+    message = "; ".join(closed.message for closed in found.values())
     if not message:
         return tuple(c for c in have if c is not old)
     closed = _condition(DEVICES_ACCESSIBLE, False, "PermissionDenied", message)
-    return set_condition(have, closed, times.from_epoch(inputs.now))
+    return set_condition(
+        have, evolve(closed, facts=closed_facts(found)), times.from_epoch(inputs.now)
+    )
 
 
 def _condition(type_: str, holds: bool, reason: str, message: str) -> Condition:

@@ -54,6 +54,7 @@ from edgek.controllers.policies import (
 )
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.explain.findings import top_workload
+from edgek.images.manager import COPYING
 from edgek.mounts.contents import has_downward_api
 from edgek.mounts.pinned import Pinned
 from edgek.mounts.usage import StorageLimits, limits_of
@@ -406,9 +407,12 @@ class PodWorker:
         hold_s = None if state.gone else stop_in_s(state.pod, self._deps.snapshot, wall)
         held = cut_off_message(state.pod, self._deps.snapshot, wall) if hold_s == 0 else None
         blocked, obstacle = {**state.blocked, **self.devices.blocked}, self._obstacle
-        why = catching_up.WAITING if self._awaits_store() else obstacle.message
-        if why:
-            blocked = {**blocked, "prepare": WaitingReason("ContainerCreating", why)}
+        if self._awaits_store():
+            blocked["prepare"] = WaitingReason("ContainerCreating", catching_up.WAITING)
+        elif obstacle.message:
+            blocked["prepare"] = WaitingReason(
+                "ContainerCreating", obstacle.message, facts=obstacle.facts
+            )
         return PlanInputs(
             now=now,
             busy=frozenset(state.busy),
@@ -596,6 +600,7 @@ class PodWorker:
     # --- status ------------------------------------------------------------------------------
 
     def _event(self, type_: str, reason: str, message: str) -> None:
+        reason = "Pulling" if reason == COPYING else reason
         self._deps.events.emit(self.state.pod, type_, reason, message)
 
     def _publish(self, planned: Plan) -> None:

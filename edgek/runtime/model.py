@@ -128,6 +128,7 @@ class WaitingReason:
     reason: str
     message: str
     retry_at: float | None = None
+    facts: Mapping[str, str] = field(factory=dict)  # as in the container's status
 
 
 @frozen(kw_only=True)

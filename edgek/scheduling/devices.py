@@ -21,7 +21,7 @@ GENERATE_SPEC = "sudo nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml"
 
 def needs(pod: Pod, nodes: Sequence[Node]) -> Iterator[Need]:
     closed = get_condition(pod.status.conditions, DEVICES_ACCESSIBLE)
-    grantable = closed_in(closed.message if closed else "")
+    grantable = closed_in(closed)
     for container in pod.spec.every_container:
         for name in classes(container):
             yield _of_class(name)

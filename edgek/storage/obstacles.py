@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -11,7 +11,7 @@ from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.volume import Volume
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
+from edgek.classes import field, frozen
 
 
 @frozen(kw_only=True)
@@ -19,6 +19,7 @@ class Obstacle:
     """Why a pod's containers may not run. It is all empty if they may."""
 
     message: str = ""  # why its volumes cannot be prepared
+    facts: Mapping[str, str] = field(factory=dict)  # of `message`
     switching: bool = False  # that is because of a switch to another volume, which is no fault
     stop: str = ""  # why even running containers must stop
     unheard: str = ""  # why nothing starts before this node has heard from others

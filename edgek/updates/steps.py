@@ -7,7 +7,7 @@ never starts on another's data, wherever the power is cut and in whichever order
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum
 
 from edgek import released_texts
@@ -35,7 +35,7 @@ from edgek.cache.update_marks import (
     why_not_restorable,
     written_by,
 )
-from edgek.classes import evolve, frozen
+from edgek.classes import evolve, field, frozen
 from edgek.controllers.policies import lan_policy
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
@@ -74,6 +74,7 @@ class Step:
     workload: Workload | None = None
     items: Sequence[Item] = ()
     why: str = ""  # why the pod may not start meanwhile; "" if it may
+    facts: Mapping[str, str] = field(factory=dict)  # of `why`
 
     @property
     def annotation(self) -> str:
@@ -171,14 +172,13 @@ def _to_restore(
     if foreign is None or not (is_undone or _is_undone_by_hand(top, update, foreign)):
         return None
     why = why or why_not_restorable(foreign.claim, foreign.volume, None)
-    return Step(
-        Do.WAIT,
-        why=(
-            f"{released_texts.NOT_RESTORED}{why}; choose its data with `edgek volume recover "
-            f"{top.key.namespace}/{foreign.claim}`, or keep what it has: "
-            f"{command('rollout undo', top.key)}"
-        ),
+    why = released_texts.NOT_RESTORED + why
+    remedy = (
+        f"choose its data with `edgek volume recover {top.key.namespace}/{foreign.claim}`, "
+        f"or keep what it has: {command('rollout undo', top.key)}"
     )
+    facts = {"cause": "NotRestored", "why": why, "remedy": remedy}
+    return Step(Do.WAIT, why=f"{why}; {remedy}", facts=facts)
 
 
 def _repeats_the_update(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:

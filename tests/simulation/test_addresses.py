@@ -19,7 +19,6 @@ from edgek.cache.node_liveness import START_GRACE_S
 from edgek.controllers.runtime.sharding import CATCH_UP_S
 from edgek.gossip.extension import level_field
 from edgek.gossip.messages import Alive
-from edgek.network.external import format_claims
 from edgek.network.links.route_reconciler import RouteReconciler
 from edgek.store.api import Apply, Replace
 from tests.simulation import cluster_agent
@@ -67,8 +66,8 @@ class Announcing:
             routes.note(service.key, held_addresses(service))
         routes._keep_announcements(agent.view, self.first)
         self.first = False
-        if agent.board.announced != (claims := format_claims(routes.claims)):
-            agent.board.report_announced(claims)
+        if agent.board.announced != routes.claims:
+            agent.board.report_announced(routes.claims)
             agent.wake()
 
 

@@ -117,10 +117,10 @@ class Told:
 class Board:
     def __init__(self) -> None:
         self.said: dict[str, object] = {}
-        self.announced = ""
+        self.announced: dict[str, str] = {}
 
-    def report_announced(self, announced: str) -> None:
-        self.announced = announced
+    def report_announced(self, announced: dict[str, int]) -> None:
+        self.announced = {address: str(epoch) for address, epoch in announced.items()}
 
     def report(self, part, **said) -> None:
         self.said = said

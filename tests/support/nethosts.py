@@ -24,7 +24,7 @@ class Host:
     def __init__(self, space: Namespace, name: str, block: str, address: str) -> None:
         self.space, self.name, self.block, self.address = space, name, block, address
         self.ipv6 = ""  # on the segment, as its Node shows it
-        self.announced = ""  # as its Node shows it
+        self.announced: dict[str, str] = {}  # as its Node shows it
         self.pods: list[Pod] = []
         self.member: dict = {"nodeID": name}  # of its Member's spec, as its shell says
         self._process: multiprocessing.process.BaseProcess | None = None
@@ -149,7 +149,7 @@ def member(host: Host) -> list[dict]:
                 "addresses": [
                     {"type": "InternalIP", "address": a} for a in (host.address, host.ipv6) if a
                 ],
-                "conditions": [{"type": "Announcing", "status": "True", "message": host.announced}],
+                "conditions": [{"type": "Announcing", "status": "True", "facts": host.announced}],
             },
         },
     ]

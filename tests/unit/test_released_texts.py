@@ -3,6 +3,7 @@
 import pytest
 
 from edgek import released_texts as texts
+from edgek.api.pod import ContainerStateWaiting
 
 AT = "2026-12-01T10:00:00Z"
 NO_ENDPOINT = "sensor queue: Service redis has no ready endpoint"
@@ -27,13 +28,8 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
         ),
         (texts.recovery_deadline, f"it is being recovered, at most until {AT}", AT),
         (texts.is_about_empty_path, "path /srv/photos has no files", True),
-        (texts.is_not_restored, "its data is another revision's, and ", True),
-        (texts.hook_start, f"its postStart hook has been running since {AT}", AT),
-        (texts.is_after_boot, "this host was started anew: its containers do not run yet", True),
         (texts.needs_login, NO_LOGIN, True),
         (texts.is_rate_limited, "wait for the rate limit to end; ", True),
-        (texts.lacks_cdi_spec, NO_CDI, True),
-        (texts.names_something_missing, 'secret "db" not found', True),
         (texts.lacks_free_port, NO_PORT, True),
         (texts.counts_cordoned_nodes, "1 node(s) were unschedulable", True),
         (texts.is_overloaded, "maxReplicas is 3, and the load stays well over its target", True),
@@ -68,8 +64,6 @@ def test_a_text_counts_only_for_the_object_that_it_names():
 def test_texts_are_split_into_their_parts():
     assert texts.split_hint("failed (hint: wait (a bit))") == ("failed", "wait (a bit)")
     assert texts.split_hint("failed (twice)") == ("failed (twice)", "")
-    key = texts.missing_key("couldn't find key url in Secret shop/db")
-    assert key.groupdict() == {"key": "url", "kind": "Secret", "name": "db"}
     failing = f"Ingress a/api: x; y (since {AT}) | Ingress a/web: down; start it (since {AT})"
     failure = texts.backend_failure(failing, "Ingress a/web")
     assert failure == {"fault": "down", "remedy": "start it", "since": AT}
@@ -91,3 +85,22 @@ def test_the_message_of_a_status_counts_only_without_facts(message, facts):
     assert texts.facts_of_status({"message": message}) == facts
     stated = {"message": message, "details": {"facts": {"budget": "web"}}}
     assert texts.facts_of_status(stated) == {"budget": "web"}
+
+
+@pytest.mark.parametrize(
+    ("message", "cause", "facts"),
+    [
+        ("this host was started anew: its containers do not run yet", "HostStarted", {}),
+        (f"its postStart hook has been running since {AT}", "PostStartHook", {"since": AT}),
+        ("its data is another revision's, and x; choose", "NotRestored", {"remedy": "choose"}),
+        ('secret "db" not found', "MissingObject", {"kind": "secret", "name": "db"}),
+        ("couldn't find key url in Secret shop/db", "MissingKey", {"key": "url", "name": "db"}),
+        (NO_CDI, "CdiSpec", {}),
+        ("Pulling image", "", {}),
+    ],
+)
+def test_the_message_of_a_waiting_container_counts_only_without_facts(message, cause, facts):
+    released = ContainerStateWaiting(message=message)
+    assert released.fact("cause") == cause
+    assert {name: released.fact(name) for name in facts} == facts
+    assert ContainerStateWaiting(message=message, facts={"cause": "X"}).fact("cause") == "X"

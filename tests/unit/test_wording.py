@@ -44,6 +44,7 @@ FOREIGN = {
     "runtime.podman.client": 1,
     "runtime.podman.pullstream": 2,
     "storage.archive": 1,
+    "storage.copies.receiver": 1,
     "storage.copies.restoring": 1,
     "store.disk.databases": 2,
 }
@@ -59,11 +60,6 @@ CODES = {
     "server.native.handlers": 1,
     "storage.copies.snapshots": 1,
     "storage.volumes.mover": 2,
-}
-# These still read edgek's own words. Add none.
-OWN = {
-    "api.podspec.devices": 1,
-    "pods.actions": 1,
 }
 
 
@@ -156,7 +152,7 @@ def test_no_module_matches_more_wording_than_is_listed() -> None:
         for path in sorted(ROOT.rglob("*.py"))
     }
     scanner = Scanner(sources)
-    allowed = FOREIGN | CODES | OWN
+    allowed = FOREIGN | CODES
     matches = {module: list(scanner.matches(module)) for module in sources}
     del matches["released_texts"]
     new = {

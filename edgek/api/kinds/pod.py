@@ -11,7 +11,7 @@ from edgek.api.machinery import fields
 from edgek.api.machinery.indexes import all_labels
 from edgek.api.machinery.kind import Kind
 from edgek.api.machinery.rules import Findings
-from edgek.api.meta import Condition, Object, always, merged, wire
+from edgek.api.meta import Condition, Object, StrMap, always, merged, wire
 from edgek.api.podspec import defaults, options
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.podspec.validation import pod_spec
@@ -54,6 +54,12 @@ def unkept_paths(messages: dict[str, str]) -> list[str]:
 class ContainerStateWaiting:
     reason: str | None = None
     message: str | None = None
+    facts: StrMap = field(factory=dict)  # What the message says, for members. Answers omit it.
+
+    def fact(self, name: str) -> str:
+        """Return a fact, such as the "cause", or "". An older node gives only the message."""
+        facts = self.facts or released_texts.facts_of_waiting(self.message or "")
+        return facts.get(name, "")
 
 
 @frozen(kw_only=True)

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from posixpath import normpath
+from typing import NamedTuple
 
+import orjson
+
+from edgek import released_texts
 from edgek.api.container import Container
+from edgek.api.meta import Condition
 from edgek.api.podspec.spec import PodSpec
 
 # These names below /dev are open to everybody, are no devices, or cannot be granted.
@@ -20,7 +26,6 @@ ALWAYS_REFUSED = re.compile(
     r"|(loop|btrfs)-control)"
 )
 REFUSED = " and cannot be granted"
-_CLOSED = re.compile(rf"the device (.*?), which belongs to \S+ with mode \d+({REFUSED})?")
 
 
 def classes(container: Container) -> dict[str, int]:
@@ -50,9 +55,40 @@ def views_of_dev(spec: PodSpec, container: Container) -> list[str]:
     return [*found, "/dev"] if privileged and not covered else found
 
 
-def closed_in(message: str | None) -> dict[str, bool]:
+class ClosedDevices(NamedTuple):
+    """The devices that one container cannot open."""
+
+    message: str
+    grantable: Mapping[str, bool]  # whether a grant opens it, by path
+
+
+def closed_facts(found: Mapping[str, ClosedDevices]) -> dict[str, str]:
+    """Return the facts of the condition DevicesAccessible: one for each container."""
+    return {name: orjson.dumps(closed._asdict()).decode() for name, closed in found.items()}
+
+
+def closed_by_container(condition: Condition | None) -> dict[str, ClosedDevices]:
+    """Read the condition DevicesAccessible. Without valid facts, its message counts."""
+    if condition is None:
+        return {}
+    if condition.facts:
+        with suppress(KeyError, TypeError, ValueError):
+            docs = {name: orjson.loads(text) for name, text in condition.facts.items()}
+            return {
+                name: ClosedDevices(str(doc["message"]), dict(doc["grantable"]))
+                for name, doc in docs.items()
+            }
+    texts = released_texts.devices_by_container(condition.message or "")
+    return {
+        name: ClosedDevices(text, released_texts.grantable_devices(text))
+        for name, text in texts.items()
+    }
+
+
+def closed_in(condition: Condition | None) -> dict[str, bool]:
     """Map the devices that the condition DevicesAccessible names to whether a grant opens them."""
-    return {path: not refused for path, refused in _CLOSED.findall(message or "")}
+    every = closed_by_container(condition).values()
+    return {path: opens for closed in every for path, opens in closed.grantable.items()}
 
 
 def is_device(path: str) -> bool:

@@ -10,6 +10,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence, Set
 from functools import lru_cache
 
+from edgek import released_texts
 from edgek.api.core import Node, Service, ServicePort
 from edgek.api.kinds.pod import PORTS_OPEN
 from edgek.api.machinery.indexes import label_pair
@@ -26,6 +27,7 @@ from edgek.network.listeners import TCP
 from edgek.network.policy.ranges import holds, named_ports, port_span, resolved
 
 SIMILAR = 0.6  # "wbe" and "web" have 0.67
+_PORT_LISTS = ("closed", "open", "loopback")  # the facts of the condition PortsOpen
 PORTS_NAMED_MAX = 8
 
 # --- labels ----------------------------------------------------------------------------------
@@ -80,13 +82,21 @@ class Sockets:
         lists = (self.closed, self.open[:PORTS_NAMED_MAX], self.loopback)
         closed, open_, loopback = (", ".join(map(str, ports)) or "none" for ports in lists)
         message = f"closed ports: {closed}; open: {open_}; only on localhost: {loopback}"
-        return Condition(type=PORTS_OPEN, status="False", reason="NotListening", message=message)
+        facts = {
+            name: " ".join(map(str, ports)) for name, ports in zip(_PORT_LISTS, lists, strict=True)
+        }
+        return Condition(
+            type=PORTS_OPEN, status="False", reason="NotListening", message=message, facts=facts
+        )
 
 
 def sockets_of(pod: Pod) -> Sockets:
     """Read what `Sockets.condition` wrote. Without the condition, no port is known to be closed."""
     condition = get_condition(pod.status.conditions, PORTS_OPEN)
-    parts = (condition.message or "").split(";")[:3] if condition is not None else ()
+    if condition is None:
+        return Sockets()
+    facts = condition.facts or released_texts.facts_of_ports(condition.message or "")
+    parts = (facts.get(name, "") for name in _PORT_LISTS)
     return Sockets(*(tuple(map(int, re.findall(r"[0-9]{1,5}", part))) for part in parts))
 
 

@@ -62,6 +62,7 @@ def _conditions(
             reason=reason,
             message=message,
             observed_generation=obj.metadata.generation,
+            facts=values.facts if isinstance(values, Condition) else {},
         )
         old = set_condition(old, new, from_epoch(now))
     return old
@@ -72,12 +73,20 @@ def _class_status(class_: GatewayClass, snapshot: Snapshot, now: float) -> Gatew
     if not class_.is_ours():
         return GatewayClassStatus() if _is_signed(old) else class_.status
     note = "" if class_.spec.controller_name == CONTROLLER else f"{released_texts.SERVED} it"
-    accepted = Condition(type="Accepted", status="True", reason="Accepted", message=note)
+    accepted = Condition(
+        type="Accepted",
+        status="True",
+        reason="Accepted",
+        message=note,
+        facts={"servedBy": "edgek"} if note else {},
+    )
     return GatewayClassStatus(conditions=_conditions(class_, old, now, Accepted=accepted))
 
 
 def _is_signed(conditions: Conditions) -> bool:
     accepted = get_condition(conditions, "Accepted")
+    if accepted is not None and accepted.facts:
+        return accepted.facts.get("servedBy") == "edgek"
     return accepted is not None and released_texts.is_served_by_edgek(accepted.message or "")
 
 
@@ -104,6 +113,7 @@ def _gateway_status(gateway: Gateway, snapshot: Snapshot, now: float) -> Gateway
         status=str(bool(served)),
         reason="Accepted" if len(served) == len(listeners) else "ListenersNotValid",
         message=f"{released_texts.SERVED} {len(served)} of {len(listeners)} listeners",
+        facts={"servedBy": "edgek"},
     )
     hosts = tuple(GatewayStatusAddress(value=ip) for ip in addresses(snapshot))
     lacking = (

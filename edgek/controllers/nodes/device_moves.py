@@ -45,7 +45,7 @@ def reconcile(pod: Pod, lacks: Condition, snapshot: Snapshot, now: float) -> Res
 def remedy(pod: Pod, lacks: Condition, snapshot: Snapshot) -> str:
     node = pod.spec.node_name
     if lacks.type == DEVICES_ACCESSIBLE:
-        closed = closed_in(lacks.message)
+        closed = closed_in(lacks)
         if refused := [path for path, grantable in closed.items() if not grantable]:
             return f"no grant opens {' or '.join(refused)}: remove it from the pod, or use another"
         path = next(iter(closed), "")

@@ -187,7 +187,7 @@ def reconcile_node(
     image_store: NodeImages | None = None,
     shares_images: bool = True,
     archives: PartHealth | None = None,
-    announced: str | None = None,
+    announced: Mapping[str, int] | None = None,
     devices: tuple[NodeDevice, ...] = (),
     grants: tuple[Grant, ...] = (),
 ) -> Result:
@@ -377,10 +377,17 @@ def _with_problem(
     return set_condition(have, refused, times.from_epoch(now))
 
 
-def _with_announced(have: tuple[Condition, ...], text: str, now: float) -> tuple[Condition, ...]:
-    if not text:
+def _with_announced(
+    have: tuple[Condition, ...], epochs: Mapping[str, int], now: float
+) -> tuple[Condition, ...]:
+    if not epochs:
         return tuple(c for c in have if c.type != ANNOUNCING)
-    listed = Condition(type=ANNOUNCING, status="True", reason="LoadBalancers", message=text)
+    facts = {address: str(epoch) for address, epoch in sorted(epochs.items())}
+    # Older members read the epochs from this text.
+    text = ", ".join(f"{address} (epoch {epoch})" for address, epoch in facts.items())
+    listed = Condition(
+        type=ANNOUNCING, status="True", reason="LoadBalancers", message=text, facts=facts
+    )
     return set_condition(have, listed, times.from_epoch(now))
 
 

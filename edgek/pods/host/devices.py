@@ -22,7 +22,15 @@ from edgek.api.container import Container
 from edgek.api.kinds.pod import DEVICES_ACCESSIBLE, DEVICES_ATTACHED, DEVICES_CURRENT
 from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import Pod
-from edgek.api.podspec.devices import REFUSED, classes, host_paths, is_device, views_of_dev
+from edgek.api.podspec.devices import (
+    REFUSED,
+    ClosedDevices,
+    classes,
+    closed_by_container,
+    host_paths,
+    is_device,
+    views_of_dev,
+)
 from edgek.mounts.model import Mount
 from edgek.node import device_nodes as nodes
 from edgek.node.devices import Devices, has_twin
@@ -98,9 +106,9 @@ class DeviceWatch:
             if f"{_in_table(source)}//deleted " in mounts:
                 return f"container {c.name} lost the device {path}"
         closed = get_condition(state.pod.status.conditions, DEVICES_ACCESSIBLE)
-        said = state.closed_devices.get(c.name, (closed.message or "") if closed else "")
+        known = {**closed_by_container(closed), **state.closed_devices}.get(c.name)
         for path in (*held, *mounted):
-            if _cannot_open(spec, path) in said and self._twin(path):
+            if known and path in known.grantable and self._twin(path):
                 return f"container {c.name} starts again to get the device {path}"
         return ""
 
@@ -176,11 +184,13 @@ def _in_table(path: str) -> str:
 
 def closed_devices(
     pod: Pod, container: Container, user: User, ids: Ids, assigned: Sequence[str], devices: Devices
-) -> Iterator[str]:
-    """Yield a message for each device without a twin that the user cannot open at all, and for
+) -> ClosedDevices:
+    """Describe each device without a twin that the user cannot open at all, and
     each folder or CDI device with only such nodes. `assigned` has those that Podman adds."""
     # A container with an assigned device keeps the agent's groups, unless it has its own.
     kept = os.getgroups() if assigned and not user.groups else ()
+    messages = []
+    grantable = {}
     for path in (*assigned, *host_paths(pod.spec, container)):
         with suppress(OSError):
             of_spec = devices.specs.named.get(path) if devices.specs else None
@@ -194,8 +204,10 @@ def closed_devices(
             if found and not any(each & (os.R_OK | os.W_OK) for each in rights):
                 owner, mode = f"{found[0].st_uid}:{found[0].st_gid}", stat.S_IMODE(found[0].st_mode)
                 facts = f"which belongs to {owner} with mode {mode:o}"
-                facts += "" if of_spec else _refused(inside)
-                yield f"{_cannot_open(container, path)} {facts}"
+                refusal = "" if of_spec else _refused(inside)
+                messages.append(f"{_cannot_open(container, path)} {facts}{refusal}")
+                grantable[path] = not refusal
+    return ClosedDevices(", and ".join(messages), grantable)
 
 
 def _refused(paths: Sequence[str]) -> str:

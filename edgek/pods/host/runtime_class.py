@@ -17,7 +17,9 @@ def verify(name: str, snapshot: Snapshot, runtime: str, gpus: Sequence[str]) -> 
     the CDI specs do."""
     handler = handler_of(name, snapshot.get(RuntimeClass, "", name))
     if not handler:
-        raise Unavailable(f'RuntimeClass "{name}" not found: create it, or remove runtimeClassName')
+        raise Unavailable(
+            f'RuntimeClass "{name}" not found: create it, or remove runtimeClassName'
+        ).with_facts(cause="MissingObject", kind="RuntimeClass", name=name)
     if handler == runtime or {handler, runtime} <= _PLAIN:
         return
     if handler != NVIDIA:
@@ -25,9 +27,11 @@ def verify(name: str, snapshot: Snapshot, runtime: str, gpus: Sequence[str]) -> 
             f'RuntimeClass "{name}" needs the handler {handler}, but Podman on this node '
             f"runs containers with {runtime or 'an unknown runtime'} (the setting `runtime` in "
             "containers.conf)"
-        )
+        ).with_facts(cause="RuntimeHandler")
     if not gpus:
-        raise Unavailable(f'RuntimeClass "{name}" needs a CDI spec with a GPU of this node')
+        raise Unavailable(
+            f'RuntimeClass "{name}" needs a CDI spec with a GPU of this node'
+        ).with_facts(cause="CdiSpec")
 
 
 def visible_gpus(

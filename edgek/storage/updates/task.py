@@ -68,7 +68,7 @@ class Updates:
         stop = found.stop
         if not stop and step.do is Do.RESTORE:
             stop = why
-        return evolve(found, message=why, switching=True, stop=stop)
+        return evolve(found, message=why, facts=step.facts, switching=True, stop=stop)
 
     async def run(self) -> None:
         """Carry out each step that `obstacle` queues, until cancelled."""

@@ -289,7 +289,7 @@ async def test_a_peer_is_asked_before_the_registry_unless_the_policy_is_always(
     await rest()
     assert "pull policy of Never" in await b.gets(PULLED, "Never")
     assert await b.gets(PULLED) == WEB.id
-    assert f'Pulling: Copying image "{PULLED}" from a' in b.told
+    assert f'Copying: Copying image "{PULLED}" from a' in b.told
     assert await c.gets(PULLED, "Always") == newer.id
     d.runtime.stalls[PULLED] = trio.Event()
     assert await d.gets(PULLED, "Always") == WEB.id

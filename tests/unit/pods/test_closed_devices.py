@@ -4,6 +4,7 @@ from attrs import evolve
 
 from edgek.api.meta import get_condition
 from edgek.api.pod import DEVICES_ACCESSIBLE
+from edgek.api.podspec.devices import ClosedDevices
 from edgek.pods.status import StatusInputs, status
 from edgek.runtime.model import ObservedPod
 from tests.support.podman_rig import make_pod
@@ -12,8 +13,9 @@ from tests.support.podman_rig import make_pod
 def test_each_container_is_remembered_until_it_is_created_again():
     pod = make_pod()
 
-    def said(**closed):
+    def said(**messages):
         nonlocal pod
+        closed = {name: ClosedDevices(text, {}) for name, text in messages.items()}
         inputs = StatusInputs(now=1.0, waiting={}, probes={}, closed_devices=closed)
         pod = evolve(pod, status=status(pod, ObservedPod(), inputs))
         found = get_condition(pod.status.conditions, DEVICES_ACCESSIBLE)

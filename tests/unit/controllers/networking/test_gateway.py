@@ -134,7 +134,9 @@ def test_a_class_that_nothing_serves_is_one_cause(cluster):
     assert causes(cluster)
     assert not served(cluster).routes
 
-    theirs = evolve(accepted, conditions=(evolve(accepted.conditions[0], message="valid"),))
+    theirs = evolve(
+        accepted, conditions=(evolve(accepted.conditions[0], message="valid", facts={}),)
+    )
     cluster.commit(*put_status(cluster.snapshot.get(GatewayClass, "", "envoy"), theirs))
     assert not causes(cluster)
     assert not served(cluster).routes

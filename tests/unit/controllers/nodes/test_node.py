@@ -8,7 +8,7 @@ from edgek.api.meta import ObjectKey, get_condition
 from edgek.cache.node_liveness import Away, NodeLiveness, present_node
 from edgek.controllers.nodes import node
 from edgek.controllers.nodes.node import conditions
-from edgek.network.external import format_claims, read_claims
+from edgek.network.external import read_claims
 from edgek.node.health import (
     DISK,
     MEMORY,
@@ -198,11 +198,11 @@ def test_the_health_registry_reports_only_changes():
 
 def test_the_node_lists_its_announced_addresses_even_while_it_is_away(bench):
     claims = {"192.0.2.200": 2, "2001:db8::200": 0}
-    bench.board.report_announced(format_claims(claims))
+    bench.board.report_announced(claims)
     bench.settle()
     assert read_claims(bench.node()) == claims
     away = present_node(bench.doc(Node, "n1", ""), NodeLiveness(away={"n1": Away(bench.now)}))
     assert read_claims(structure_lenient(away)) == claims
-    bench.board.report_announced("")
+    bench.board.report_announced({})
     bench.settle()
     assert get_condition(bench.node().status.conditions, "Announcing") is None
