@@ -66,9 +66,12 @@ def names_successor(reason: str, namespace: str, name: str) -> bool:
     return f"the new claim {namespace}/{name} " in reason
 
 
-def is_about_cluster_port(message: str) -> bool:
+def is_about_cluster_port(finding: Mapping[str, Any]) -> bool:
     """Return whether a finding of the doctor's check `ports` is about a port that members need."""
-    return "gossip_port" in message or "peer_port" in message
+    settings = ("gossip_port", "peer_port")
+    if "setting" in finding:
+        return finding["setting"] in settings
+    return any(setting in finding["message"] for setting in settings)
 
 
 def exceeded_quota(message: str) -> str:
@@ -184,8 +187,8 @@ def is_rate_limited(hint: str) -> bool:
     return "rate limit" in hint
 
 
-def scheduling_obstacle(message: str) -> str:
-    """Return a code for the most telling of the scheduler's reasons to reject nodes."""
+def scheduling_obstacles(message: str) -> list[str]:
+    """Return the codes of the scheduler's reasons to reject nodes."""
     codes = {
         "is only for": "Architecture",
         "has its volume on node": "VolumeNode",
@@ -199,17 +202,7 @@ def scheduling_obstacle(message: str) -> str:
         "unschedulable": "Cordon",
         "node affinity/selector": "Selector",
     }
-    return next((code for words, code in codes.items() if words in message), "Other")
-
-
-def lacks_free_port(message: str) -> bool:
-    """Return whether the scheduler rejected a node because a host port is in use."""
-    return "free ports" in message
-
-
-def counts_cordoned_nodes(message: str) -> bool:
-    """Return whether the scheduler rejected a node because it is cordoned."""
-    return "were unschedulable" in message
+    return [code for words, code in codes.items() if words in message]
 
 
 # --- conditions of an autoscaler ---------------------------------------------------------------
@@ -231,9 +224,24 @@ def silent_nodes(message: str) -> list[str]:
     return names.split(", ") if names else []
 
 
-def sensor_failures(message: str) -> list[str]:
-    """Split the message of ScalingActive into the failures of the single sensors."""
-    return message.split("; sensor ")
+def sensor_failures(message: str) -> list[dict[str, str]]:
+    """Return the facts of each failed sensor, for a ScalingActive that has none."""
+    return [
+        {
+            "cause": "NoEndpoint" if lacks_endpoint(text) else "Failed",
+            "ingress": starved_ingress(text),
+            "pod": unread_pod(text),
+            "service": unread_service(text),
+        }
+        for text in message.split("; sensor ")
+    ]
+
+
+def facts_of_reading(message: str) -> dict[str, str]:
+    """Return the facts of an incomplete reading, for a ScalingActive that has none."""
+    if has_no_ready_pod(message):
+        return {"cause": "NoPods"}
+    return {"silent": " ".join(silent_nodes(message))}
 
 
 def starved_ingress(failure: str) -> str:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from edgek import released_texts
 from edgek.api.kinds.autoscaler import Autoscaler, pauses
 from edgek.api.kinds.horizontalpodautoscaler import HorizontalPodAutoscaler
-from edgek.api.meta import ObjectKey, get_condition
+from edgek.api.meta import Condition, ObjectKey, get_condition
 
 AnyAutoscaler = Autoscaler | HorizontalPodAutoscaler
 AUTOSCALERS: tuple[type[Any], ...] = (Autoscaler, HorizontalPodAutoscaler)
@@ -27,7 +28,29 @@ def is_paused(autoscaler: AnyAutoscaler) -> bool:
 
 def is_overloaded(autoscaler: AnyAutoscaler) -> bool:
     limited = get_condition(autoscaler.status.conditions, SCALING_LIMITED)
+    if limited is not None and limited.facts:
+        return limited.facts.get("cause") == "Overloaded"
     return limited is not None and released_texts.is_overloaded(limited.message or "")
+
+
+def failure_facts(failures: Sequence[Mapping[str, str]]) -> dict[str, str]:
+    """Join the facts of the failed sensors for ScalingActive, with keys such as "0.service"."""
+    return {
+        f"{number}.{name}": value
+        for number, facts in enumerate(failures)
+        for name, value in {"cause": "Failed", **facts}.items()
+    }
+
+
+def sensor_failures(active: Condition) -> list[dict[str, str]]:
+    """Return the facts of each failed sensor."""
+    if not active.facts:
+        return released_texts.sensor_failures(active.message or "")
+    failures: dict[str, dict[str, str]] = {}
+    for key, value in active.facts.items():
+        number, _, name = key.partition(".")
+        failures.setdefault(number, {})[name] = value
+    return list(failures.values())
 
 
 def autoscalers_of(view: Any, workload: ObjectKey) -> tuple[AnyAutoscaler, ...]:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from edgek import released_texts
 from edgek.api.pod import Pod
 from edgek.autoscaling import latency
 from edgek.autoscaling.policy import Policy, Rules, Source
-from edgek.classes import evolve, frozen
+from edgek.classes import evolve, field, frozen
 from edgek.util.humanize import binary_size
 
 STALE_S = 10.0  # An older reading is not used.
@@ -27,6 +27,7 @@ class Sample:
     partial: str = ""
     pods: int | None = None
     rate: float = 0.0  # requests per second, beside a latency
+    facts: Mapping[str, str] = field(factory=dict)  # of `error` or `partial`
 
 
 @frozen
@@ -41,6 +42,7 @@ class Demand:
     memory: latency.Memory | None = None  # what the next call needs
     target: float | None = None  # what the value was compared with
     lacks_pods: bool = False  # There is no reading because no pod is ready.
+    facts: Mapping[str, str] = field(factory=dict)  # of the failure, or of `partial`
 
 
 def demand(
@@ -62,10 +64,15 @@ def demand(
     requested = _mean_request(source.name, ready) if source.utilization else 0.0
     target = requested * source.utilization / 100 if source.utilization else source.target
     if problem := _problem(source, sample, target, now):
-        return Demand(None, problem, failed=True, memory=memory)
+        facts = sample.facts
+        if source.module == "ingress" and not sample.error and now - sample.at > STALE_S:
+            facts = {"ingress": source.spec.ingress}
+        return Demand(None, problem, failed=True, memory=memory, facts=facts)
     if value is None:
         return Demand(None, "it has no reading yet", memory=memory)
-    made = Demand(None, "", value, partial=sample.partial, pods=pods, target=target)
+    made = Demand(
+        None, "", value, partial=sample.partial, pods=pods, target=target, facts=sample.facts
+    )
     shown = amount(value, source.unit)
     if source.rate_spec is not None:
         seen = latency.Observation(value / target, value, sample.rate, current, len(ready))

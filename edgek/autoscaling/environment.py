@@ -47,7 +47,7 @@ class ClusterEnvironment:
     def address(self, service: str, port: int) -> tuple[str, int]:
         found = self.snapshot.get(Service, self.namespace, service)
         if found is None:
-            raise SensorError(f"Service {service} does not exist")
+            raise SensorError(f"Service {service} does not exist").with_facts(service=service)
         names = [p.name or "" for p in found.spec.ports if p.port == port and p.protocol != "UDP"]
         if found.spec.ports and not names:
             raise SensorError(f"Service {service} has no TCP port {port}")
@@ -61,7 +61,9 @@ class ClusterEnvironment:
                 reachable = endpoint.node_name not in self.snapshot.presence.away
                 if reachable and endpoint.conditions.ready is not False and endpoint.addresses:
                     return endpoint.addresses[0], ports[0] or port
-        raise SensorError(f"Service {service} has no ready endpoint")
+        raise SensorError(f"Service {service} has no ready endpoint").with_facts(
+            service=service, cause="NoEndpoint"
+        )
 
     def secret(self, key: SecretKeySelector) -> str:
         found = self.snapshot.get(Secret, self.namespace, key.name or "")

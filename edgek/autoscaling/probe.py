@@ -54,7 +54,7 @@ class Probe:
                 return self._of([await reader.read() for reader in self._readers])
             error = f"it did not answer within {READ_S:g}s"
         except EdgekError as failure:
-            error = failure.message
+            return Sample(trio.current_time(), error=failure.message, facts=failure.facts)
         except Exception as bug:  # A bug in a sensor or its library must not stop the agent.
             error = f"it failed with {type(bug).__name__}; the agent's log has the details"
             if error != self.sample.error:
@@ -66,7 +66,8 @@ class Probe:
         if first is None or rate is None:  # The last sample stays until it is stale.
             return Sample(now) if self.sample.error else self.sample
         beside = float(rate.value) if self._source.rate_spec else 0.0
-        return Sample(now, float(first.value), "", first.partial, first.pods, beside)
+        facts = {"silent": " ".join(first.silent)} if first.silent else {}
+        return Sample(now, float(first.value), "", first.partial, first.pods, beside, facts)
 
     async def _open(self) -> list[Reader]:
         source = self._source

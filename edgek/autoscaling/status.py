@@ -9,7 +9,7 @@ from typing import Any
 from attrs import evolve
 
 from edgek import released_texts
-from edgek.api.autoscalers import ABLE_TO_SCALE, SCALING_ACTIVE, SCALING_LIMITED
+from edgek.api.autoscalers import ABLE_TO_SCALE, SCALING_ACTIVE, SCALING_LIMITED, failure_facts
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, get_condition, set_condition
 from edgek.autoscaling.decision import Decision
@@ -34,25 +34,27 @@ def active(policy: Policy, demands: Sequence[Demand], current: int) -> Condition
     named = [(source.name, d) for source, d in zip(policy.sources, demands, strict=True)]
     if failed := [f"sensor {name}: {d.text}" for name, d in named if d.failed]:
         reason = "FailedGetResourceMetric" if policy.off_at_zero else "SensorFailed"
-        return _condition(SCALING_ACTIVE, "False", reason, "; ".join(failed))
+        facts = failure_facts([d.facts for d in demands if d.failed])
+        return _condition(SCALING_ACTIVE, "False", reason, "; ".join(failed), **facts)
     for name, d in named:
         if d.partial or d.replicas is None:
             reason = "PartialReading" if d.partial else "NoReading"
             message = d.text if d.lacks_pods else f"sensor {name}: {d.partial or d.text}"
-            return _condition(SCALING_ACTIVE, "Unknown", reason, message)
+            facts = {**d.facts, "cause": "NoPods" if d.lacks_pods else reason}
+            return _condition(SCALING_ACTIVE, "Unknown", reason, message, **facts)
     return _condition(SCALING_ACTIVE, "True", "ValidMetricFound", "every sensor has a reading")
 
 
 def limited(decision: Decision) -> Condition:
     if decision.limit:
-        return _condition(SCALING_LIMITED, "True", decision.limit, decision.text)
+        return _condition(SCALING_LIMITED, "True", decision.limit, decision.text, cause="Limit")
     message = "the desired replicas are within the bounds"
     return _condition(SCALING_LIMITED, "False", "DesiredWithinRange", message)
 
 
 def overloaded(policy: Policy) -> Condition:
     message = f"maxReplicas is {policy.max_replicas}, and {released_texts.OVERLOADED}"
-    return _condition(SCALING_LIMITED, "True", "TooManyReplicas", message)
+    return _condition(SCALING_LIMITED, "True", "TooManyReplicas", message, cause="Overloaded")
 
 
 def with_conditions(status: Any, conditions: Sequence[Condition], now: float) -> Any:
@@ -80,5 +82,7 @@ def _same(old: Condition, new: Condition) -> bool:
     return _NUMBERS.sub("", old.message or "") == _NUMBERS.sub("", new.message or "")
 
 
-def _condition(type_: str, status: str, reason: str, message: str) -> Condition:
-    return Condition(type=type_, status=status, reason=reason, message=message[:MESSAGE_CHARS_MAX])
+def _condition(type_: str, status: str, reason: str, message: str, **facts: str) -> Condition:
+    return Condition(
+        type=type_, status=status, reason=reason, message=message[:MESSAGE_CHARS_MAX], facts=facts
+    )

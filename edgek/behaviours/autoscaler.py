@@ -19,6 +19,7 @@ from edgek.api.autoscalers import (
     is_overloaded,
     is_paused,
     obstacle,
+    sensor_failures,
 )
 from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
@@ -110,10 +111,7 @@ def _by_readings(
     if active.reason == "ScalingDisabled":
         return Settled(SETTLED, message, since_s)
     if active.status == "False":
-        each = [
-            _failure(autoscaler, text, snapshot, now)
-            for text in released_texts.sensor_failures(message)
-        ]
+        each = [_failure(autoscaler, failure, snapshot, now) for failure in sensor_failures(active)]
         worst = min(each, key=lambda it: (it.state != UNSETTLED, bool(it.causes)))
         causes = dict.fromkeys(key for it in each if worst.causes for key in it.causes)
         return evolve(worst, reason=message, since_s=since_s, causes=tuple(causes))
@@ -124,9 +122,10 @@ def _by_readings(
         return Settled(UNSETTLED, reason, held_s, remedy=remedy)
     if active.status != "True":
         found = _waiting(message, since_s, f"see what is missing: {command('why', autoscaler.key)}")
-        silent = released_texts.silent_nodes(message)
+        facts = active.facts or released_texts.facts_of_reading(message)
+        silent = facts.get("silent", "").split()
         away = tuple(ObjectKey(Node.KIND, "", n) for n in silent if n in snapshot.presence.away)
-        no_pods = released_texts.has_no_ready_pod(message)
+        no_pods = facts.get("cause") == "NoPods"
         return evolve(found, causes=(autoscaler.target_key(),) if no_pods else away)
     if status.observed_generation != autoscaler.metadata.generation:
         return Settled(SETTLING, "waiting for its loop to see the change")
@@ -135,24 +134,26 @@ def _by_readings(
     return Settled(SETTLED, "", since_s)
 
 
-def _failure(autoscaler: AnyAutoscaler, text: str, snapshot: Snapshot, now: float) -> Settled:
+def _failure(
+    autoscaler: AnyAutoscaler, facts: dict[str, str], snapshot: Snapshot, now: float
+) -> Settled:
     """Judge one sensor's failure by the state of what it reads."""
     namespace = autoscaler.key.namespace
     remedy = f"provide what the sensor needs, or correct it: {command('edit', autoscaler.key)}"
     failed = Settled(UNSETTLED, remedy=remedy)
-    if name := released_texts.starved_ingress(text):  # Requests arrive, and none is answered.
+    if name := facts.get("ingress"):  # Requests arrive, and none is answered.
         return evolve(failed, causes=(ObjectKey("Ingress", namespace, name),))
-    if name := released_texts.unread_pod(text):
+    if name := facts.get("pod"):
         pod = snapshot.get(Pod, namespace, name)
         return _patient(failed, RECOVERY_S - all_ready_s((pod,), now)) if pod else failed
-    service = snapshot.get(Service, namespace, released_texts.unread_service(text))
+    service = snapshot.get(Service, namespace, facts.get("service", ""))
     if service is None:
         return failed
     selector = service.spec.selector
     pods = [pod for pod in selected_pods(service, snapshot) if is_active(pod)] if selector else []
     if ready := serving_pods(pods, snapshot.presence):
         return _patient(failed, RECOVERY_S - all_ready_s(ready, now), service.key)
-    if not selector and not released_texts.lacks_endpoint(text):
+    if not selector and facts.get("cause") != "NoEndpoint":
         return failed  # Its endpoints are listed by hand.
     workloads = workloads_in(namespace, snapshot, selector) if selector else ()
     makers = (w.key for w in workloads if w.desired())

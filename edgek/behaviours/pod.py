@@ -323,9 +323,10 @@ def _unbound(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         return Settled(SETTLING, "its group is being updated")
     if condition is not None and condition.status == "False":
         message = condition.message or ""
+        obstacles = remedies.obstacles_of(condition)
         return evolve(
-            remedies.unschedulable(pod, message, snapshot),
-            reason=f"{condition.reason}: {message}{remedies.port_holder(pod, message, snapshot)}",
+            remedies.unschedulable(pod, obstacles, snapshot),
+            reason=f"{condition.reason}: {message}{remedies.port_holder(pod, obstacles, snapshot)}",
             since_s=seconds_since(condition.last_transition_time, now),
         )
     return Settled(

@@ -326,7 +326,7 @@ def _ports(facts: Facts) -> Iterator[Finding]:
                 f"set {setting} to a free port."
             )
             fix = (_edit_settings(facts), "sudo systemctl restart edgek")
-            yield Finding("ports", ERROR if needed else WARNING, message, fix)
+            yield Finding("ports", ERROR if needed else WARNING, message, fix, setting)
     outside = {it.port for it in facts.listeners if it.protocol == "tcp" and not it.on_loopback}
     for setting in ("ingress_http_port", "ingress_https_port") if facts.has_routes else ():
         if (port := getattr(config, setting)) in outside:
@@ -335,7 +335,7 @@ def _ports(facts: Facts) -> Iterator[Finding]:
                 f"-lnptu sport = {port}` names it. Stop it, or set {setting} to a free port."
             )
             fix = (_edit_settings(facts), "sudo systemctl restart edgek")
-            yield Finding("ports", WARNING, message, fix)
+            yield Finding("ports", WARNING, message, fix, setting)
 
 
 def _docker(facts: Facts) -> Iterator[Finding]:

@@ -26,7 +26,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import define, field, frozen
 from edgek.controllers.runtime.writes import controller_of
 from edgek.controllers.scheduler.needs import needs
-from edgek.controllers.scheduler.placement import Placer, decide, namespaces_of, room_of
+from edgek.controllers.scheduler.placement import Placement, Placer, decide, namespaces_of, room_of
 from edgek.controllers.storage.planner import VolumePlanner
 
 T = TypeVar("T", bound=Object)
@@ -50,6 +50,7 @@ class SchedulingDryRun:
     evicted: tuple[ObjectKey, ...] = ()
     stalls: str = ""
     sample: Pod | None = field(default=None, eq=False)  # one of its new pods
+    obstacles: dict[str, list[str]] = field(factory=dict, eq=False)  # the codes of each reason
 
 
 def place_all(
@@ -80,10 +81,15 @@ def place_all(
             it.waiting[TOO_MANY] = it.new - simulated
         for number in range(simulated):
             pod = it.pod(number)
-            node, why, victims = _placed(pod, placer)
-            it.placed.update([node] if node else [])
-            it.waiting.update([] if node else [why])
-            it.evicted += [victim.key for victim in victims]
+            placement = _placed(pod, placer)
+            if placement.preemption is not None:
+                it.placed[placement.preemption.node] += 1
+                it.evicted += [victim.key for victim in placement.preemption.victims]
+            elif placement.node:
+                it.placed[placement.node] += 1
+            else:
+                it.waiting[placement.message] += 1
+                it.obstacles[placement.message] = placement.obstacles
             yield None
     yield from (it.result() for it in sets)
 
@@ -137,6 +143,7 @@ class PodSet:
     creates_first: bool = False  # no old pod is deleted until a new one runs
     placed: Counter[str] = field(factory=Counter)
     waiting: Counter[str] = field(factory=Counter)
+    obstacles: dict[str, list[str]] = field(factory=dict)
     evicted: list[ObjectKey] = field(factory=list)
     stalls: str = ""
 
@@ -152,7 +159,7 @@ class PodSet:
 
     def result(self) -> SchedulingDryRun:
         counts = len(self.stays), len(self.removed), self.placed, self.waiting, tuple(self.evicted)
-        return SchedulingDryRun(self.obj.key, *counts, self.stalls, self.pod(0))
+        return SchedulingDryRun(self.obj.key, *counts, self.stalls, self.pod(0), self.obstacles)
 
 
 def pod_set(
@@ -185,14 +192,12 @@ def _waiting(snapshot: Snapshot, sets: Sequence[PodSet]) -> list[Pod]:
     return [p for p in waiting if p.metadata.uid not in ours]
 
 
-def _placed(pod: Pod, placer: Placer) -> tuple[str | None, str, tuple[Pod, ...]]:
-    """Place one pod, and return its node (or None and the reason) and the victims it removes."""
+def _placed(pod: Pod, placer: Placer) -> Placement:
+    """Place one pod, and remove the pods that it preempts."""
     placement = placer.place(pod)
-    found = placement.preemption
-    if found is None:
-        return placement.node, placement.message, ()
-    placer.clear({victim.metadata.uid for victim in found.victims})
-    return found.node, "", found.victims
+    if placement.preemption is not None:
+        placer.clear({victim.metadata.uid for victim in placement.preemption.victims})
+    return placement
 
 
 def _stalls(it: PodSet, snapshot: Snapshot) -> str:

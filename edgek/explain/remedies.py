@@ -36,7 +36,7 @@ GRACE_S = 30.0  # What an object refers to may be applied this much later withou
 LOCAL_IMAGE = "localhost/"  # Podman's prefix for images that are not in a registry
 NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 _LASTING = ("MissingObject", "MissingItem", "HostPath", "RuntimeHandler", "CdiSpec")
-# What helps, by the code from `released_texts.scheduling_obstacle`.
+# What helps, by the code of the scheduler's refusal. The first that applies counts.
 _UNSCHEDULABLE = {
     "Architecture": "name another image with `{edit}`, or see why no host takes this one: {why}",
     "VolumeNode": "bring that host back, or follow the claim's line of `edgek status`",
@@ -51,9 +51,16 @@ _UNSCHEDULABLE = {
 }
 
 
-def port_holder(pod: Pod, message: str, snapshot: Snapshot) -> str:
+def obstacles_of(scheduled: Condition) -> list[str]:
+    """Return the codes of the reasons for which the scheduler has rejected nodes."""
+    if "obstacles" in scheduled.facts:
+        return scheduled.facts["obstacles"].split()
+    return released_texts.scheduling_obstacles(scheduled.message or "")
+
+
+def port_holder(pod: Pod, obstacles: list[str], snapshot: Snapshot) -> str:
     """Return what the scheduler's message leaves out: the port, and the pod that has it."""
-    every = snapshot.list(Pod) if released_texts.lacks_free_port(message) else ()
+    every = snapshot.list(Pod) if "Port" in obstacles else ()
     bound = (p for p in every if p.spec.node_name and not podstate.is_terminal(p))
     # The pods of its own service come last, since they may be the ones that it replaces.
     found = taken(pod, sorted(bound, key=lambda p: _service(p) == _service(pod)))
@@ -87,13 +94,13 @@ def of_refusal(message: str, key: ObjectKey) -> str:
     return f"change it so that the namespace's rules accept it: {command('edit', key)}"
 
 
-def unschedulable(pod: Pod, message: str, snapshot: Snapshot) -> Settled:
+def unschedulable(pod: Pod, obstacles: list[str], snapshot: Snapshot) -> Settled:
     """Return the verdict without its reason."""
-    obstacle = released_texts.scheduling_obstacle(message)
+    obstacle = next((code for code in _UNSCHEDULABLE if code in obstacles), "Other")
     remedy = _UNSCHEDULABLE[obstacle].format(
         edit=change(pod, snapshot), why=command("why", pod.key)
     )
-    if obstacle != "Cordon" and released_texts.counts_cordoned_nodes(message):
+    if obstacle != "Cordon" and "Cordon" in obstacles:
         remedy = f"if a cordoned node suits it, run `edgek uncordon NODE`; otherwise {remedy}"
     causes = tuple(_claims_in_the_way(pod, snapshot)) or tuple(_nodes_in_the_way(pod, snapshot))
     return Settled(UNSETTLED, remedy=remedy, causes=causes)

@@ -20,6 +20,7 @@ class Finding(NamedTuple):
     severity: Literal["error", "warning"]
     message: str
     fix: tuple[str, ...]
+    setting: str = ""  # for the check `ports`: the setting that names the port
 
     def __str__(self) -> str:
         return f"{self.message} To fix it, run: {' && '.join(self.fix)}"

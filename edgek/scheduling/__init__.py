@@ -2,6 +2,7 @@
 
     demand       pod requests and free node capacity
     affinity     node selectors and node affinity
+    refusal      the codes of the reasons to reject a node
     topology     pod affinity, anti-affinity and topology spread
     filters      whether a node can run a pod
     images       image locality

@@ -17,6 +17,7 @@ from edgek.api.pod import Pod, Toleration
 from edgek.api.podspec.hostports import ALLOWED, taken
 from edgek.scheduling.affinity import admits
 from edgek.scheduling.demand import NodeUsage, demand
+from edgek.scheduling.refusal import coded
 from edgek.scheduling.topology import Topology
 
 Filter = Callable[[Pod, NodeUsage, Topology], Iterator[str]]
@@ -40,7 +41,7 @@ def unschedulable(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
     if room.node.spec.unschedulable:
         taint = Taint(key="node.kubernetes.io/unschedulable", effect="NoSchedule")
         if not tolerated(pod, taint):
-            yield "node(s) were unschedulable"
+            yield coded("Cordon", "node(s) were unschedulable")
 
 
 def leaving(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
@@ -57,7 +58,7 @@ def taints(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
 
 def node_affinity(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
     if not admits(pod, room.node):
-        yield "node(s) didn't match Pod's node affinity/selector"
+        yield coded("Selector", "node(s) didn't match Pod's node affinity/selector")
 
 
 def topology(_: Pod, room: NodeUsage, around: Topology) -> Iterator[str]:
@@ -66,7 +67,7 @@ def topology(_: Pod, room: NodeUsage, around: Topology) -> Iterator[str]:
 
 def ports(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
     if taken(pod, room.pods) is not None:
-        yield "node(s) didn't have free ports for the requested pod ports"
+        yield coded("Port", "node(s) didn't have free ports for the requested pod ports")
 
 
 def host_network(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
@@ -79,7 +80,8 @@ def resources(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
         yield "Too many pods"
     for resource, wanted in sorted(demand(pod).items()):
         if wanted > room.left(resource):
-            yield f"Insufficient {resource}"
+            code = "Requests" if resource in ("cpu", "memory") else "Device"
+            yield coded(code, f"Insufficient {resource}")
 
 
 FILTERS: tuple[Filter, ...] = (

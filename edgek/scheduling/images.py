@@ -16,6 +16,7 @@ from edgek.api.kinds.image import Image
 from edgek.api.pod import Pod
 from edgek.api.workload import REPLACES
 from edgek.scheduling.demand import NodeUsage
+from edgek.scheduling.refusal import coded
 
 MB_MIN, MB_MAX = 23, 1000
 _MB = 1 << 20
@@ -64,7 +65,10 @@ def wrong_architecture(
         for room in rooms if found else ():
             if not suits(host := architecture(room.node), found):
                 built = " and ".join(sorted(found))
-                reason = f"node(s) were {host}, but image {container.image} is only for {built}"
+                reason = coded(
+                    "Architecture",
+                    f"node(s) were {host}, but image {container.image} is only for {built}",
+                )
                 refused.setdefault(room.name, reason)
     return refused
 

@@ -19,13 +19,14 @@ from edgek.api.pod import Pod
 from edgek.api.selectors import matches
 from edgek.scheduling import affinity
 from edgek.scheduling.demand import NodeUsage
+from edgek.scheduling.refusal import coded
 
 Namespaces = Mapping[str, StrMap]  # name -> labels
 
 AFFINITY = "node(s) didn't match pod affinity rules"
-ANTI_AFFINITY = "node(s) didn't match pod anti-affinity rules"
-EXISTING = "node(s) didn't satisfy existing pods anti-affinity rules"
-SPREAD = "node(s) didn't match pod topology spread constraints"
+ANTI_AFFINITY = coded("Spread", "node(s) didn't match pod anti-affinity rules")
+EXISTING = coded("Spread", "node(s) didn't satisfy existing pods anti-affinity rules")
+SPREAD = coded("Spread", "node(s) didn't match pod topology spread constraints")
 MISSING = " (missing required label)"
 
 
@@ -96,7 +97,7 @@ class Topology:
         for constraint, counts in self._hard:
             value = labels.get(constraint.topology_key)
             if value is None:
-                yield SPREAD + MISSING
+                yield coded("Spread", SPREAD + MISSING)
                 return
             least = min(counts.values(), default=0)
             if len(counts) < (constraint.min_domains or 1):

@@ -66,7 +66,9 @@ async def test_connections_are_added_up_and_a_silent_node_makes_them_partial(aut
     nodes = Nodes()
     reader = connections.reader(OpenConnectionsSensor(service="web", per_replica=ONE), nodes)
     assert await nodes.read(reader, a={"d/web": 2, "e/web": 9}, b={"d/web": 3}, c={}) == Reading(5)
-    assert await nodes.read(reader, a={"d/web": 2}, b=None) == Reading(2, "no answer from b")
+    assert await nodes.read(reader, a={"d/web": 2}, b=None) == Reading(
+        2, "no answer from b", silent=("b",)
+    )
 
 
 @pytest.mark.parametrize(("name", "message"), [("wbe", "no Service"), ("headless", "cluster IP")])
@@ -87,7 +89,7 @@ async def test_the_request_rate_survives_a_reload_and_a_silence(autojump_clock):
     assert await read(a=1000, b=500) is None
     assert await read(a=1010, b=520) == Reading(30)
     assert await read(a=10, b=540) == Reading(30)
-    assert await read(a=40, b=None) == Reading(30, "no answer from b")
+    assert await read(a=40, b=None) == Reading(30, "no answer from b", silent=("b",))
     assert await read(a=70, b=9000) == Reading(30)
     for _ in range(10):
         last = await read(a=70, b=9000)
@@ -109,7 +111,7 @@ async def test_resources_are_added_up_over_the_ready_pods(autojump_clock):
     reader = resources.reader("cpu", nodes)
     a = {"p": {"cpu": 0.5}, "unready": {"cpu": 9}}
     assert await nodes.read(reader, a=a, b={"q": {"cpu": 0.25}}) == Reading(0.75, "", 2)
-    assert await nodes.read(reader, a=a, b=None) == Reading(0.5, "no answer from b", 1)
+    assert await nodes.read(reader, a=a, b=None) == Reading(0.5, "no answer from b", 1, ("b",))
     assert "pod q" in (await nodes.read(reader, a=a, b={"q": {"memory": 1}})).partial
     assert await nodes.read(reader, a={}, b={}) is None
 

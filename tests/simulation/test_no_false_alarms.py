@@ -108,7 +108,7 @@ class Day(HistoryBench):
                 "redis", 6379
             )
         except SensorError as error:
-            demand = Demand(None, str(error), failed=True)
+            demand = Demand(None, str(error), failed=True, facts=error.facts)
             self.done["failed reading"] += 1
         active = status.active(policy_of(scaler), [demand], 1)
         seen = evolve(scaler.status, observed_generation=scaler.metadata.generation)

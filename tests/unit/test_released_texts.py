@@ -30,8 +30,8 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
         (texts.is_about_empty_path, "path /srv/photos has no files", True),
         (texts.needs_login, NO_LOGIN, True),
         (texts.is_rate_limited, "wait for the rate limit to end; ", True),
-        (texts.lacks_free_port, NO_PORT, True),
-        (texts.counts_cordoned_nodes, "1 node(s) were unschedulable", True),
+        (texts.scheduling_obstacles, NO_PORT, ["Port"]),
+        (texts.scheduling_obstacles, "1 node(s) were unschedulable", ["Cordon"]),
         (texts.is_overloaded, "maxReplicas is 3, and the load stays well over its target", True),
         (texts.has_no_ready_pod, "no pod is ready", True),
         (texts.silent_nodes, "sensor load: no answer from n2, n3", ["n2", "n3"]),
@@ -69,7 +69,10 @@ def test_texts_are_split_into_their_parts():
     assert failure == {"fault": "down", "remedy": "start it", "since": AT}
     closed = {name: f"container {name} cannot open the device /dev/dri," for name in "ab"}
     assert texts.devices_by_container("; ".join(closed.values())) == closed
-    assert texts.scheduling_obstacle(f"1 node(s) were unschedulable, {NO_PORT}") == "Port"
+    assert texts.scheduling_obstacles(f"1 node(s) were unschedulable, {NO_PORT}") == [
+        "Port",
+        "Cordon",
+    ]
 
 
 @pytest.mark.parametrize(

@@ -88,7 +88,7 @@ class BrokerReader(ABC):
         await self.aclose()
         raise SensorError(
             f"{self.SYSTEM} at Service {self._service} ({authority(*address)}): {problem}"
-        )
+        ).with_facts(service=self._service)
 
     async def aclose(self) -> None:
         if self._address:

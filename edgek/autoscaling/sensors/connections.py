@@ -47,7 +47,8 @@ class _Reader:
             )
         answers, silent = await self._environment.ask_nodes("connections")
         count = sum(answer.get(f"{namespace}/{name}", 0) for answer in answers.values())
-        return Reading(count, f"no answer from {', '.join(silent)}" if silent else "")
+        partial = f"no answer from {', '.join(silent)}" if silent else ""
+        return Reading(count, partial, silent=tuple(silent))
 
     async def aclose(self) -> None:
         pass

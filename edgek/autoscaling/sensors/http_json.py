@@ -49,7 +49,7 @@ class _HTTPJSON:
         except (HTTPError, ValueError) as error:
             path = spec.path.partition("?")[0]  # A query may hold a key.
             where = f"{path} at Service {spec.service} ({authority(*address)})"
-            raise SensorError(f"{where}: {error}") from None
+            raise SensorError(f"{where}: {error}").with_facts(service=spec.service) from None
 
     async def aclose(self) -> None:
         if self._client:

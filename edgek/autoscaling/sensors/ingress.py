@@ -57,7 +57,7 @@ class _Reader:
             return None
         value = self._value(sum((counts for _, counts in increases), Counter()), now - start)
         partial = f"no answer from {', '.join(silent)}" if silent else ""
-        return None if value is None else Reading(value, partial)
+        return None if value is None else Reading(value, partial, silent=tuple(silent))
 
     async def aclose(self) -> None:
         pass

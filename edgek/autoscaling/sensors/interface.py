@@ -40,6 +40,7 @@ class Reading:
     value: float
     partial: str = ""  # what is missing from it, if anything; a partial reading can only scale up
     pods: int | None = None  # the number of pods that were measured, for a sum over pods
+    silent: tuple[str, ...] = ()  # the nodes whose answers are missing from it
 
 
 class Agent(Protocol):

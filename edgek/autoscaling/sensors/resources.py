@@ -61,7 +61,8 @@ class _Reader:
                 partial = f"no answer from {node}"
             else:
                 partial = partial or f"pod {pod.metadata.name} has not been measured yet"
-        reading = Reading(sum(amounts), partial, len(amounts))
+        missed = {pod.spec.node_name or "" for pod in pods}.intersection(silent)
+        reading = Reading(sum(amounts), partial, len(amounts), tuple(sorted(missed)))
         self._last = (pods, now + holds_s - EARLY_S, reading) if amounts else None
         return reading if amounts else None
 

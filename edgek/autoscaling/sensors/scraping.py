@@ -136,7 +136,7 @@ class Scraper:
         others = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
         problem = f"port {self._spec.port} of pod {pod[0]}{others}: {problems[pod]}"
         if not scrapes:
-            raise SensorError(problem)
+            raise SensorError(problem).with_facts(pod=pod[0])
         return Scrapes(scrapes, problem)
 
     async def aclose(self) -> None:

@@ -67,7 +67,7 @@ def _install(host: Host, builds: Builds) -> Any:
 def _join(cluster: Cluster, host: Host, flags: list[str]) -> None:
     # A lone host runs without these ports, but a member's agent would not start.
     for finding in host.ask("doctor").get("findings", ()):
-        if finding["check"] == "ports" and released_texts.is_about_cluster_port(finding["message"]):
+        if finding["check"] == "ports" and released_texts.is_about_cluster_port(finding):
             raise Failure(f"edgek is installed on {host.name}, but cannot join", finding["message"])
     step(f"Joining {host.name} to the cluster")
     token, joined = cluster.ask("token", "create", "--ttl=10m"), False

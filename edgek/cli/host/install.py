@@ -167,7 +167,7 @@ def _join(token: str) -> None:
             return
     # A lone host runs without these ports, but a member's agent would not start.
     for finding in json.loads(run(_EDGEK, "doctor", "-o", "json", check=False).stdout)["findings"]:
-        if finding["check"] == "ports" and released_texts.is_about_cluster_port(finding["message"]):
+        if finding["check"] == "ports" and released_texts.is_about_cluster_port(finding):
             raise Failure("edgek is installed, but this host cannot join.", finding["message"])
     _step("Joining the cluster")
     _edgek("join", "-", stdin=token.encode())

@@ -109,7 +109,7 @@ def _gate(pod: Pod, snapshot: Snapshot, node_name: str, now: float) -> home.Gate
         if not gate.open:
             why = home.waiting(claim, snapshot)
             message = f'persistentvolumeclaim "{claim.metadata.name}" is {why}'
-            result = _unschedulable(pod, message, now) if why else DONE
+            result = _unschedulable(pod, message, ["Claim"], now) if why else DONE
             return home.Gate(
                 False, attrs.evolve(result, requeue_after_s=gate.result.requeue_after_s)
             )
@@ -173,14 +173,14 @@ def _result(pod: Pod, placement: Placement, snapshot: Snapshot, now: float) -> R
     found = placement.preemption
     if found is not None:
         message = f"{placement.message} Waiting for pods on {found.node} to terminate."
-        waits = _unschedulable(pod, message, now)
+        waits = _unschedulable(pod, message, placement.obstacles, now)
         titles = ((v, pod.key.title_in(v.key.namespace)) for v in found.victims)
         events = ((v, f"{by.removeprefix('Pod ')} on node {found.node}") for v, by in titles)
         gone = (Notice(v, "Normal", "Preempted", f"Preempted by {text}") for v, text in events)
         deletes = (w for victim in found.victims for w in disrupt(victim, "PreemptionByScheduler"))
         return Result((*waits.writes, *deletes), (*waits.notices, *gone))
     if placement.node is None:
-        return _unschedulable(pod, placement.message, now)
+        return _unschedulable(pod, placement.message, placement.obstacles, now)
     name = f"{pod.metadata.namespace}/{pod.metadata.name}"
     where = f"Successfully assigned {name} to {placement.node}"
     status = _with(pod, Condition(type=SCHEDULED, status="True"), now)
@@ -230,8 +230,14 @@ def _attracted(snapshot: Snapshot) -> Iterator[ObjectKey]:
     return (pod.key for pod in snapshot.indexed(Pod, "pendingWithAffinity", ""))
 
 
-def _unschedulable(pod: Pod, message: str, now: float) -> Result:
-    condition = Condition(type=SCHEDULED, status="False", reason="Unschedulable", message=message)
+def _unschedulable(pod: Pod, message: str, obstacles: list[str], now: float) -> Result:
+    condition = Condition(
+        type=SCHEDULED,
+        status="False",
+        reason="Unschedulable",
+        message=message,
+        facts={"obstacles": " ".join(obstacles)},
+    )
     before = get_condition(pod.status.conditions, SCHEDULED)
     reported = before is not None and before.message == message
     notices = () if reported else (Notice(pod, "Warning", "FailedScheduling", message),)

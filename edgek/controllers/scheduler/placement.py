@@ -32,6 +32,7 @@ from edgek.scheduling.filters import refusals, summary
 from edgek.scheduling.images import wrong_architecture
 from edgek.scheduling.need import Need
 from edgek.scheduling.preemption import EvictionFilter, Preemption, preempt
+from edgek.scheduling.refusal import codes_of
 from edgek.scheduling.scores import Score, scores
 from edgek.scheduling.topology import Namespaces, Topology
 from edgek.store.api import PutStatus, Write
@@ -52,6 +53,13 @@ class Placement:
     @property
     def node(self) -> str | None:
         return self.scores[0].node if self.scores else None
+
+    @property
+    def obstacles(self) -> list[str]:
+        """Return the codes of the reasons for which nodes reject the pod."""
+        if self.blocked:
+            return codes_of([self.blocked]) or ["Claim"]
+        return codes_of(reason for reasons in self.refused.values() for reason in reasons)
 
     @property
     def message(self) -> str:

@@ -36,6 +36,7 @@ from edgek.controllers.storage import ephemeral, folder_claims, matching
 from edgek.controllers.storage.problems import why_unusable
 from edgek.controllers.storage.space import room_bytes, storage_on
 from edgek.scheduling.demand import NodeUsage
+from edgek.scheduling.refusal import coded
 
 NAME_CHARS_MAX = 253
 
@@ -192,7 +193,9 @@ class VolumePlanner:
             problem = matching.why_unmatched(claim, snapshot)
             return f"{what}: {problem}" if problem else ""
         if volume.node() in snapshot.presence.away:
-            return f"{what} has its volume on node {volume.node()}, which is unreachable"
+            return coded(
+                "VolumeNode", f"{what} has its volume on node {volume.node()}, which is unreachable"
+            )
         if reason := volume.metadata.annotations.get(pv.HOLD):
             return f"{what} is on hold: {reason}"
         if "ReadWriteOncePod" in claim.spec.access_modes:

@@ -62,7 +62,10 @@ def _entry(context: Context, result: SchedulingDryRun) -> dict[str, Any]:
     placed, waiting = dict(sorted(result.placed.items())), dict(result.waiting)
     if pod is not None and context.may("list", ObjectKey("Node", "", "")):
         snapshot = context.cache.snapshot
-        waiting = {why + port_holder(pod, why, snapshot): n for why, n in waiting.items()}
+        waiting = {
+            why + port_holder(pod, result.obstacles.get(why, []), snapshot): n
+            for why, n in waiting.items()
+        }
         if me in placed and (why := context.port_obstacle(pod)):
             waiting[why] = placed.pop(me)
     return {

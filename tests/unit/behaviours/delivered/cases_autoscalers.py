@@ -73,7 +73,16 @@ def reports(*demands, current=1, limit="", overloaded=False, refusal=None):
 
 
 def fails(*texts):
-    return reports(*(Demand(None, text, failed=True) for text in texts))
+    facts = {
+        NO_ENDPOINT: {"service": "redis", "cause": "NoEndpoint"},
+        REFUSED: {"service": "redis"},
+    }
+    return reports(*(Demand(None, text, failed=True, facts=facts.get(text, {})) for text in texts))
+
+
+def fails_at_newest_pod(cluster):
+    facts = {"pod": cluster.live()[-1].metadata.name}
+    reports(Demand(None, "refused", failed=True, facts=facts))(cluster)
 
 
 def steps(*each):
@@ -178,7 +187,7 @@ CASES = (
         healthy=healthy(sensors=[METRIC]), words="refused",
         broken=steps(
             applied(workload("web", image="app:2")),
-            lambda c: fails(f"port 9100 of pod {c.live()[-1].metadata.name}: refused")(c),
+            fails_at_newest_pod,
         ),
     ),
     down(broken=steps(breaks, fails(NO_ENDPOINT)), causes=BOTH),
@@ -190,7 +199,7 @@ CASES = (
         healthy=healthy(service("web"), sensors=[CONNECTIONS]), words="no answer", causes=("Node",),
         broken=steps(
             lambda cluster: cluster.away("n3"),
-            reports(Demand(1, "", partial="no answer from n3")), waits(601),
+            reports(Demand(1, "", partial="no answer from n3", facts={"silent": "n3"})), waits(601),
         ),
     ),
     *(
