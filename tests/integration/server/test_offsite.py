@@ -18,7 +18,7 @@ from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.manifest import load
 from edgek.backup import offsite
 from edgek.backup.context import Job
-from edgek.errors import Unavailable
+from edgek.errors import RepositoryMissing, Unavailable
 from edgek.runtime.exec.nsexec import open_zygote
 from edgek.server.context import Context
 from edgek.storage.offsite import layout, restic, sender
@@ -101,6 +101,7 @@ async def node(tmp_path, monkeypatch, nursery, repository):
             rig.config, rig.store, cache, SimpleNamespace(start_as_root=start), dict,
             volumes=partial(given, side.volumes), images=partial(given, rig.pods.images),
         )  # fmt: skip
+        node.start = start
         yield node
 
 
@@ -328,3 +329,11 @@ def test_sftp_works_and_names_an_unknown_or_absent_server(repository, tmp_path):
                 assert (repository / "new/config").exists()
         with net.entered():
             assert failure(address, "snapshots", secret=secret) == "Unreachable"
+
+
+async def test_only_a_missing_repository_is_reported_as_missing(node, repository):
+    with pytest.raises(RepositoryMissing, match=restic.MISSING):
+        await sender.listing(node.start, sender.Access(f"{repository}-absent", SECRET))
+    with pytest.raises(Unavailable, match="password") as refused:
+        await sender.listing(node.start, sender.Access(str(repository), {"RESTIC_PASSWORD": "no"}))
+    assert not isinstance(refused.value, RepositoryMissing)
