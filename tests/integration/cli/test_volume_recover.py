@@ -7,7 +7,7 @@ import pytest
 from edgek.cli import options
 from edgek.cli.root import run
 from edgek.cli.volumes import recover
-from edgek.errors import NotFound
+from edgek.server.streams import forward
 from edgek.server.volumes import serve as route
 from tests.integration.cli.test_verbs import Edgek
 from tests.integration.cli.test_volume_files import put_claim
@@ -115,7 +115,7 @@ async def test_without_a_copy_it_says_how_to_go_on(tmp_path):
 
 async def test_older_agents_are_named(tmp_path, monkeypatch):
     async def older(*_):
-        raise NotFound("find path: no such path")
+        raise forward._refusal("old", 404, b'{"message": "find path: no such path"}')
 
     async with serving(remote=older) as world:
         edgek = Edgek(world, tmp_path)

@@ -38,7 +38,7 @@ def test_the_remedy_names_the_limit(message, words):
     ended = ContainerStateTerminated(exit_code=128, reason="StartError", message=message)
     status = ContainerStatus(name="c", last_state=ContainerState(terminated=ended))
     remedy = remedies.of_exit(pod, status, bench.snapshot)
-    assert remedies.waits_for_a_person(message) == bool(words)
+    assert remedies.waits_for_a_person(ContainerStateWaiting(message=message)) == bool(words)
     if not words:
         assert "check its command" in remedy
         return

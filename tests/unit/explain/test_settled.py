@@ -185,12 +185,12 @@ def test_unschedulable_says_why_per_node(bench):
     assert "cordoned" in why(bench, bench.node())
 
 
-@pytest.mark.parametrize("other", ["didn't match pod topology spread", "Insufficient cpu"])
+@pytest.mark.parametrize("other", ["Spread", "Requests"])
 def test_a_cordoned_node_is_the_first_remedy_beside_other_refusals(bench, other):
     bench.settle()
-    pod, cordoned = bench.pods()[0], "1 node(s) were unschedulable"
-    alone = remedies.unschedulable(pod, other, bench.snapshot).remedy
-    both = remedies.unschedulable(pod, f"{cordoned}, {other}", bench.snapshot).remedy
+    pod = bench.pods()[0]
+    alone = remedies.unschedulable(pod, [other], bench.snapshot).remedy
+    both = remedies.unschedulable(pod, ["Cordon", other], bench.snapshot).remedy
     assert "uncordon" not in alone
     assert both.endswith(f"run `edgek uncordon NODE`; otherwise {alone}")
 

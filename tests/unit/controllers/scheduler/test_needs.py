@@ -154,7 +154,7 @@ def test_the_remedies_for_a_cdi_spec_lead_to_the_guide(bench):
     waits = ContainerState(waiting=ContainerStateWaiting(reason="X", message=stale))
     rejected = ContainerStateTerminated(exit_code=128, message="unresolvable CDI devices a/b=0")
     status = ContainerStatus(name="c", state=waits, last_state=ContainerState(terminated=rejected))
-    assert remedies.waits_for_a_person(stale)
+    assert remedies.waits_for_a_person(ContainerStateWaiting(message=stale))
     assert "edgek help devices" in remedies.waiting(pod, status, bench.snapshot).remedy
     assert "rejects the CDI spec" in remedies.of_exit(pod, status, bench.snapshot)
 
