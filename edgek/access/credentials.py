@@ -13,7 +13,6 @@ from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.certificate import Certificate
 from edgek.api.kinds.gitsource import SECRETS_NAMESPACE, GitSource
-from edgek.api.kinds.ingress import Ingress
 from edgek.api.kinds.issuer import CLUSTER_NAMESPACE, ClusterIssuer, Issuer
 from edgek.api.kinds.notifier import Notifier
 from edgek.api.meta import Object, ObjectKey
@@ -78,7 +77,7 @@ def lost_with(obj: Object, snapshot: Snapshot) -> Iterator[str]:
 def named_by(obj: Object) -> Iterator[ObjectKey]:
     """Yield the Secrets that an object names, if it has no pods."""
     doc = unstructure(obj)
-    if isinstance(obj, Ingress):
+    if obj.KIND in ("Ingress", "IngressRoute"):
         found = config_references.of_document(doc)
     else:  # The field `secrets` of a ServiceAccount gives no access to them.
         fields = {name: doc.get(name) for name in ("spec", "imagePullSecrets")}

@@ -135,3 +135,13 @@ async def test_an_editor_cannot_delete_what_renews_the_root_of_a_cluster_issuer(
             await it.put(signer, root := doc("Certificate", name, at, spec=asked))
             for each in (signer, root):
                 assert await it.code("all", "DELETE", path(each)) == code
+
+
+async def test_an_ingressroute_cannot_imply_a_credential():
+    notifier = doc("Notifier", spec={"webhook": {"url": {"name": "a-tls", "key": "k"}}})
+    route = {"kind": "Rule", "match": "Host(`a.test`)", "services": [{"name": "web", "port": 80}]}
+    spec = {"routes": [route], "tls": {}}
+    async with cluster() as it:
+        await it.put(notifier, binding("all", "edit", "shop"))
+        await it.refuses("all", doc("IngressRoute", "a", spec=spec), "the Secret a-tls")
+        assert (await it.create("all", doc("IngressRoute", "b", spec=spec))).status == 201
