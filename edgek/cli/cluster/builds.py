@@ -37,9 +37,30 @@ def _header(file: Path) -> tuple[str, str]:
     return found.get("version", ""), found.get("arch", "")
 
 
+def _trusted_users() -> set[int]:
+    return {0, os.geteuid(), int(os.environ.get("SUDO_UID") or 0)}
+
+
+def _is_strangers(file: Path) -> bool:
+    """Return whether another user has left the file in a folder that is open to all, like /tmp."""
+    is_public = bool(file.parent.stat().st_mode & stat.S_IWOTH)
+    return is_public and file.lstat().st_uid not in _trusted_users()
+
+
+def _builds_in(folder: Path) -> list[Path]:
+    """Return the files in a folder that are named like builds. Raises Failure for a stranger's."""
+    files = sorted(file for file in folder.glob("edgek-*-a??64") if file.is_file())
+    for file in filter(_is_strangers, files):
+        raise Failure(
+            f"every user can write to {folder}, and {file.name!r} belongs to another one",
+            "name the file that you trust with --file, or copy your builds to a folder of your own",
+        )
+    return files
+
+
 def _others_can_write(file: Path) -> bool:
     """Return whether another user or a pod could have put this file there, or can replace it."""
-    trusted = {0, os.geteuid(), int(os.environ.get("SUDO_UID", 0))}
+    trusted = _trusted_users()
     for path in (file, *file.parents):
         found = path.lstat()
         is_sticky = stat.S_ISDIR(found.st_mode) and found.st_mode & stat.S_ISVTX
@@ -67,9 +88,10 @@ class Builds:
         named = given or sys._xoptions.get("edgek_file")  # The running file's header sets that.
         self._beside = [Path(named).parent.resolve()] if named and not Path(named).is_dir() else []
         self._given: dict[tuple[str, str], Path] = {}
+        self._searched = [given] if given and given.is_dir() else []
         if given:
-            self._folders = [given] if given.is_dir() else []
-            files = given.glob("edgek-*-a??64") if given.is_dir() else [given]
+            self._folders = []
+            files = _builds_in(given) if given.is_dir() else [given]
             self._given = {head: file for file in files if all(head := _header(file))}
             if not self._given:
                 raise Failure(f"{given} is no file edgek-VERSION-ARCH, and no folder with one")
@@ -83,14 +105,16 @@ class Builds:
         for file in (folder / name for folder in self._beside):
             if file.is_file() and _header(file) == wanted:
                 if _others_can_write(file):
+                    # Naming the folder would choose its newest build, whoever put that there.
                     raise Failure(
                         f"{host.name} needs {name}, but another user or a pod can write {file}",
-                        f"if you trust that folder, use: --file {shlex.quote(str(file.parent))}",
+                        "copy the builds to a folder that only you can write, and name that; or, "
+                        f"if you trust this file, use: --file {shlex.quote(str(file))}",
                     )
                 return file
         raise Failure(
             f"{host.name} needs {name}, which is not in "
-            + " or ".join(dict.fromkeys(map(str, self._folders + self._beside))),
+            + " or ".join(dict.fromkeys(map(str, self._folders + self._searched + self._beside))),
             f"get it where you got edgek, or make it with `scripts/build {host.arch}` in edgek's "
             "source; then name it with --file",
         )

@@ -174,8 +174,28 @@ def test_a_neighbour_that_others_can_write_must_be_named(site, node, monkeypatch
     monkeypatch.setitem(sys._xoptions, "edgek_file", str(named))
     said = node("add", "attic", *([] if is_running else ["--file", named]), code=1)
     assert site.lines("installs") == []
-    node("add", "attic", *said.partition("use: ")[2].split())
+    site.build("2099.1.0", "arm64", "downloads")
+    assert str(file) in node("add", "attic", *said.partition("use: ")[2].split())
     assert site.lines("installs") == ["attic arm64 install --packages"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="giving a file away needs root")
+def test_another_users_build_in_a_public_folder_is_refused(site, node):
+    site.host("attic")
+    own = site.build(folder="public")
+    own.parent.chmod(0o1777)
+    os.chown(site.build("2099.1.0", folder="public"), 4321, 4321)
+    assert "belongs to another" in node("add", "attic", "--file", own.parent, code=1)
+    assert site.lines("installs") == []
+    assert str(own) in node("add", "attic", "--file", own)
+
+
+def test_only_files_count_as_builds_in_a_folder(site, node):
+    site.host("attic")
+    file = site.build(folder="downloads")
+    file.with_name("edgek-1-amd64").mkdir()
+    file.with_name("edgek-2-amd64").symlink_to("gone")
+    assert str(file) in node("add", "attic", "--file", file.parent)
 
 
 def test_a_password_is_asked_once_and_reaches_only_sudo(site, node, monkeypatch):
