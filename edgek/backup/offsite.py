@@ -17,7 +17,7 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.backup import images
 from edgek.backup.context import Context, Job
-from edgek.errors import Unavailable
+from edgek.errors import NotFound, Unavailable
 from edgek.mounts.protected import Protected
 from edgek.storage.layout import checks
 from edgek.storage.layout.on_disk import MARKER
@@ -76,7 +76,10 @@ async def send(context: Context, job: Job) -> str:
         return str((await save("path", source, job.parent, excluded=excluded))["snapshot"])
     local = await node_volumes(context)
     limit = schedule.spec.freeze_limit
-    volume = lookup.named(snapshot, PersistentVolume, job.volume)
+    volume = snapshot.get(PersistentVolume, "", job.volume)
+    if volume is None:
+        message = f"its volume {job.volume} was moved, restored or deleted during the backup"
+        raise NotFound(message, hint="edgek tries again by itself")
     assert limit is not None, "it has a default"
     tags += f",origin={volume.claim_uid()}:{volume.epoch()}"
     one_pass = partial(save, "volume", only=volume.only())

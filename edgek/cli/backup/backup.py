@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import sys
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
@@ -19,6 +21,7 @@ import click
 from edgek.cli import options
 from edgek.cli.backup import age, archive, common, repository
 from edgek.cli.backup.archive import Backup
+from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
@@ -27,6 +30,13 @@ from edgek.document import Doc
 from edgek.storage.offsite import layout
 from edgek.util.atomic import draft
 from edgek.util.humanize import binary_size, counted
+
+RESTARTS_MAX = 3  # of a backup whose volumes are moved or restored meanwhile
+ARRIVAL_S, POLL_S = 120.0, 0.5
+
+
+class _VolumeChanged(Exception):
+    """A volume was replaced after the backup had listed it."""
 
 
 @click.command(
@@ -84,12 +94,20 @@ def backup(
             found = common.verified(file, passphrase, path)
     else:
         sys.stderr.write(age.warning(passphrase))
-        found = _create(
-            path,
-            passphrase,
-            notes,
-            lambda writer: _write(writer, volumes, skip_static, partial, bytes_per_s),
-        )
+        for left in reversed(range(RESTARTS_MAX + 1)):
+            write = functools.partial(
+                _write,
+                volumes=volumes,
+                skip_static=skip_static,
+                partial=partial,
+                bytes_per_s=bytes_per_s,
+                may_restart=left > 0,
+            )
+            try:
+                found = _create(path, passphrase, notes, write)
+                break
+            except _VolumeChanged as change:
+                sys.stderr.write(printable(f"Starting again, because {change}.\n"))
     left_out = common.left_out(found)
     if form != "text":
         cluster.show({**_summary(found), "leftOut": left_out}, form)
@@ -143,9 +161,14 @@ def _check_target(path: str) -> None:
 
 
 def _write(
-    writer: archive.Writer, volumes: bool, skip_static: bool, partial: bool, bytes_per_s: int
+    writer: archive.Writer,
+    volumes: bool,
+    skip_static: bool,
+    partial: bool,
+    bytes_per_s: int,
+    may_restart: bool = False,
 ) -> list[str]:
-    """Return the agent's warnings."""
+    """Return the agent's warnings. With `may_restart`, raises _VolumeChanged."""
     with closing(Client()) as client:
         lines = client.stream(f"{common.PATH}/cluster").lines()
         about = json.loads(next(lines))
@@ -165,6 +188,8 @@ def _write(
                 source, more = _open(client, group, urlencode(query))
                 size = writer.add_stream(path, common.transfer(what, source, bytes_per_s))
         except Failure as failure:
+            if may_restart and group == "volumes" and _wait_if_replaced(item["name"]):
+                raise _VolumeChanged(f"{what} was moved, restored or deleted meanwhile") from None
             cut = f"the transfer broke off; `journalctl -u edgek` on node {item['node']} says why"
             lack(f"{what}: {cut if failure.reason == 'Disconnected' else failure.message}")
         else:
@@ -181,6 +206,27 @@ def _write(
         add("images", f"images/{number}", f"image {item['name']}", item, **query)
     writer.finish(contents)
     return [*about["warnings"], *(about["volumeWarnings"] if volumes else ())]
+
+
+def _wait_if_replaced(name: str) -> bool:
+    """Return whether a volume is gone, was given up, or has only now received its data. Wait a
+    while for data that is still being put in place."""
+    from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY  # It is slow to import.
+
+    deadline = time.monotonic() + ARRIVAL_S
+    was_arriving = False
+    while time.monotonic() < deadline:
+        try:
+            with closing(Client()) as client:
+                meta = client.get(kinds.find("PersistentVolume").path("", name))["metadata"]
+        except Failure as failure:
+            return failure.reason == "NotFound"
+        marks = meta.get("annotations", {})
+        if FROM_COPY not in marks:
+            return was_arriving or DISCARD in marks or "deletionTimestamp" in meta
+        was_arriving = True
+        time.sleep(POLL_S)
+    return False
 
 
 def _open(client: Client, group: str, query: str) -> tuple[Iterator[bytes], Doc]:
