@@ -103,13 +103,19 @@ def hold(move: Move, snapshot: Snapshot) -> tuple[Write, ...]:
     return switch.hold(members(move, snapshot), released_texts.MOVE_HOLD, snapshot)
 
 
-def finish(move: Move, snapshot: Snapshot) -> tuple[Write, ...]:
-    """The target must have complete copies, taken while the pods were stopped."""
+def finish(move: Move, snapshot: Snapshot, copied_until: int | None = None) -> tuple[Write, ...]:
+    """The target must have complete copies, taken while the pods were stopped.
+
+    They hold all changes up to the end of the second `copied_until`, which each folder records."""
     successors = []
     for volume in members(move, snapshot):
         new = switch.successor(volume, move.node, snapshot, from_copy=move.copy_name(volume))
         successors.append(with_annotations(new, {pv.MOVED: f"{volume.epoch()}-{new.epoch()}"}))
-    return switch.switch(successors, snapshot, keep=False)
+    writes = switch.switch(successors, snapshot, keep=False)
+    for volume in members(move, snapshot):
+        if volume.is_folder() and copied_until is not None:
+            writes += edit(volume, with_annotations(volume, {pv.WRITTEN_AT: str(copied_until)}))
+    return writes
 
 
 def confirm(volume: PersistentVolume) -> tuple[Write, ...]:

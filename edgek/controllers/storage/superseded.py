@@ -34,7 +34,8 @@ def dispose(volume: PersistentVolume, snapshot: Snapshot, now: float) -> tuple[W
         return ()
     confirmed = pv.FROM_COPY not in current.metadata.annotations
     if current.metadata.deletion_timestamp is None and volume.is_folder():  # It stays, as stale.
-        left = {pv.DISCARD: None, pv.WRITTEN_AT: str(int(_created(current)))}
+        written_at = volume.time(pv.WRITTEN_AT) or _created(current)
+        left = {pv.DISCARD: None, pv.WRITTEN_AT: str(int(written_at))}
         return edit(volume, with_annotations(volume, left), expected=True) if confirmed else ()
     if current.metadata.deletion_timestamp is None:
         # The node moves only the directory of a volume with this policy to the trash.

@@ -24,19 +24,28 @@ class Guard:
     def check(self, path: str) -> None:
         """Raise Failed if a file of the folder has new content that exists nowhere else."""
         status = lstat(path)
-        if status is None or not stat.S_ISREG(status.st_mode) or status.st_ctime < self.since:
+        if status is None or status.st_ctime < self.since:
             return
         name = path.removeprefix(f"{self.folder}/")
         if any(part.startswith(DRAFT) for part in name.split("/")):
             return
         copies = [f"{top}/{name}" for top in (*self.saved, self.source)]
-        if any(_has_size_and_time(copy, status) for copy in copies):
-            return
-        if not any(is_partial_copy(path, copy) for copy in copies):
+        if not _is_saved(path, status, copies):
             raise Failed(
                 f"{name!r} was changed meanwhile, and the trash lacks that version",
                 "move that file out of the folder, and edgek goes on",
             )
+
+
+def _is_saved(path: str, status: os.stat_result, copies: Sequence[str]) -> bool:
+    """Return whether one of the copies has a file's content or a symlink's target."""
+    if stat.S_ISLNK(status.st_mode):
+        return os.readlink(path) in map(os.readlink, filter(os.path.islink, copies))
+    if not stat.S_ISREG(status.st_mode):
+        return True
+    if any(_has_size_and_time(copy, status) for copy in copies):
+        return True
+    return any(is_partial_copy(path, copy) for copy in copies)
 
 
 def is_partial_copy(short: str, whole: str) -> bool:

@@ -11,7 +11,7 @@ import os
 import sys
 from collections.abc import Callable
 
-from edgek.storage.copies import differences, host, in_place, receiver, sender, stored
+from edgek.storage.copies import differences, host, in_place, open_files, receiver, sender, stored
 from edgek.storage.copies.wire import Failed, Wire
 
 # The jobs that change nothing, and answer in JSON on stdout.
@@ -20,6 +20,7 @@ QUERIES: dict[str, Callable[..., object]] = {
     "untouched": differences.untouched,
     "differing": differences.differing,
     "compare": differences.compare,
+    "open_files": open_files.find,
 }
 
 

@@ -374,6 +374,8 @@ async def _replace(
     try:
         risk = await _stop_pods(context, key, volumes)
         _refuse_risk(risk, force)
+        if new and copy.kind in (SNAPSHOT, BACKUP):
+            new = await volumes.folder_restore.carry_over_if_readable(claim, new)
         with trio.CancelScope(shield=True):  # The rename and the commit belong together.
             if new and chosen.entry:
                 await volumes.restore(copy.name, new)
@@ -585,5 +587,5 @@ async def _outcome(
         "folder": next((v.data_path() for v in rewritten), ""),
         "elsewhere": apart,
         "stalled": next(stalls, ""),
-        "note": folders.placed_note(rewritten[0], snapshot) if rewritten else "",
+        "note": folders.placed_note(before[0], snapshot) if before else "",
     }

@@ -101,6 +101,32 @@ class FolderRestore:
         noted: PersistentVolume = with_annotations(new, {pv.PLACED: note if names else None})
         return noted
 
+    async def carry_over_if_readable(
+        self, claim: PersistentVolumeClaim, new: PersistentVolume
+    ) -> PersistentVolume:
+        """Do as `carry_over` for a recovery, which must also succeed if the present volume is
+        damaged or on another node. The note then says that nothing was spared."""
+        snapshot = self._context.snapshot
+        bound = claims.volumes_of(claim, snapshot)
+        here = [volume for volume in bound if volume.node() == new.node()]
+        if here and not folders.left_by(here[0], snapshot):
+            return new
+        problem = f"they are not on node {new.node()}"
+        if here:
+            try:
+                await self._volumes.ensure(here[0])
+                return await self.carry_over(here[0], new)
+            except EdgekError as error:
+                problem = error.message
+        elif not project_files.pattern(claim, snapshot):
+            return new
+        note = (
+            f"The project's present files could not be spared: {problem}. "
+            "Check them in the new volume; the former one was not changed."
+        )
+        noted: PersistentVolume = with_annotations(new, {pv.PLACED: note})
+        return noted
+
     async def check_target(self, volume: PersistentVolume, node: str) -> None:
         """Raise Unavailable if an older member would drop files of a volume that moves home."""
         snapshot = self._context.snapshot
@@ -138,7 +164,9 @@ class FolderRestore:
         plan = await self._plan(volume, path, source, used)
         await self._check_plan(volume, plan, used)
         if plan.scope.parts and not folder_restore.has_begun(volume):
+            await self._check_closed(plan)
             await self._begin(volume, plan)
+        await self._check_closed(plan)
         await self._write_files(volume, plan, former)
         await self._snapshots.commit(
             lambda: folder_restore.end(self._latest(volume), target, snapshot)
@@ -188,6 +216,24 @@ class FolderRestore:
         await self._check_files(
             volume, plan.path, plan.scope, plan.source, replaces=replaces, unsaved=unsaved
         )
+
+    async def _check_closed(self, plan: _Plan) -> None:
+        """Raise Unavailable if a program could go on writing to a file that has been replaced."""
+        inspection = await self._volumes.disks.inspect(self._volumes.reach(plan.path))
+        if inspection.mount.is_remote:  # There, every file may look open.
+            return
+        found = await self._copies.query(
+            f"look for open files in {plan.path}",
+            "open_files",
+            folder=plan.folder,
+            parts=plan.scope.parts,
+            spared=plan.scope.spared,
+        )
+        if names := listed(found):
+            raise Unavailable(
+                f"a program has files in {plan.path} open for writing: {names}",
+                hint="close them or move them out of the folder, and edgek goes on",
+            )
 
     async def _begin(self, volume: PersistentVolume, plan: _Plan) -> None:
         """Copy the folder's present files to the trash, and record that the restore has begun."""

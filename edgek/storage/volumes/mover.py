@@ -36,6 +36,7 @@ from edgek.util.humanize import binary_size
 log = logging.getLogger(__name__)
 
 FAILURES_MAX = 3  # while the target is reachable; each may have stopped the pods
+TICK_S = 0.02  # The times of files lag behind the clock by less than this.
 RETRY_S = 10.0  # This is long enough to notice that a target that failed is unreachable.
 REPORT_S = 1.0
 ARRIVAL_S = 3.0
@@ -178,6 +179,7 @@ class Mover:
         """Copy the volumes and switch their claims. Return what went wrong, or ""."""
         context = self._context
         volumes = steps.members(move, context.snapshot)
+        copied_until: int | None = None
 
         def checked(step: Callable[..., Sequence[Write]]) -> Sequence[Write]:
             """Return the writes of a step, after checking that the move can still succeed."""
@@ -187,10 +189,13 @@ class Mover:
         @asynccontextmanager
         async def stopped() -> AsyncIterator[None]:
             """Put the volumes on hold, and enter once their pods have stopped."""
+            nonlocal copied_until
             attempt.text = "stopping its pods"
             await self._commit(partial(checked, steps.hold))
             for volume in volumes:
                 await self._volumes.wait_stopped(volume)
+            if copied_until is None and any(volume.is_folder() for volume in volumes):
+                copied_until = await end_of_second()
             yield  # The hold lasts until the switch.
 
         async def send(volume: PersistentVolume, pause: Pause | None) -> None:
@@ -222,7 +227,8 @@ class Mover:
                 await self._check_way_home(volume, move.node)  # It is final now.
             if not all(map(steps.is_held, steps.members(move, context.snapshot))):
                 return "the hold on its pods was removed"
-            await self._commit(partial(checked, steps.finish))
+            finish = partial(steps.finish, copied_until=copied_until)
+            await self._commit(partial(checked, finish))
         except (EdgekError, OSError) as error:
             return with_hint(error)
         self._failures.pop(move, None)
@@ -431,3 +437,13 @@ def with_hint(error: EdgekError | OSError) -> str:
     if isinstance(error, OSError):
         return str(error)
     return f"{error.message} ({error.hint})" if error.hint else error.message
+
+
+async def end_of_second() -> int:
+    """Wait until the present second is over, and return it.
+
+    A folder records in whole seconds when its data left. After this wait, a person's edit has a
+    later second than the last write of the stopped pods."""
+    now = time.time()
+    await trio.sleep(1 - now % 1 + TICK_S)
+    return int(now)

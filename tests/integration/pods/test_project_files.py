@@ -4,6 +4,7 @@ import os
 import shutil
 import time
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -15,12 +16,15 @@ from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folder_restore, losses, switch
+from edgek.controllers.storage.known_copies import SNAPSHOT, KnownCopy
 from edgek.errors import Unavailable
 from edgek.runtime.exec.nsexec import open_zygote
-from edgek.storage.volumes.mover import Mover
+from edgek.storage.operations import recover
+from edgek.storage.volumes.mover import Mover, end_of_second
 from edgek.store.api import Create
 from tests.integration.pods.test_copies import Side, pytestmark  # noqa: F401
 from tests.integration.pods.test_copies_in_place import files, tree
+from tests.shell.storage.volumes.test_recover import context
 from tests.support.podman_rig import NODE, pod_document
 from tests.support.volume_rig import volume_rig
 
@@ -269,11 +273,11 @@ async def test_an_edit_that_the_trash_lacks_is_not_overwritten(site, monkeypatch
 async def test_an_edit_between_the_comparison_and_the_trash_is_a_loss(site, monkeypatch):
     await site.create(".", WRITTEN)
     await site.switch(moved=True)
-    await trio.sleep(1.1)  # The time at which the data left is recorded in whole seconds.
+    await site.left_at(await end_of_second())  # as a move does before its last pass
     edit_before("check", site, monkeypatch, {"late.env": "mine"})
     await site.place()
     (loss,) = losses.of(site.claim())
-    assert "'late.env'" in loss.cause
+    assert "('late.env')" in loss.cause
     assert site.trashed()["late.env"] == "mine"
 
 
@@ -297,3 +301,47 @@ async def test_a_rewind_away_from_the_folder_spares_the_same(site, source, mount
     wanted = dict.fromkeys(ALL, "sent") | dict.fromkeys(replaced, "old")
     assert files(Path(site.bound().path())) == wanted
     assert ("'compose.yaml'" in site.note()) == (source == "." and WRITTEN in mounts)
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+async def test_a_recovery_away_from_the_folder_spares_what_it_can(site, monkeypatch, is_readable):
+    await site.create(".", WRITTEN)
+    await site.switch()
+    await site.mark(site.bound(), dict.fromkeys((pv.INTO_FOLDER, pv.INTO_PARTS, pv.FROM_COPY)))
+    new = switch.successor(site.bound(), NODE, site.snapshot)
+    tree(Path(new.path()), dict.fromkeys(ALL, "old"))
+    monkeypatch.setattr(recover, "_prepare_successor", AsyncMock(return_value=new))
+    if not is_readable:
+        shutil.rmtree(site.sent)
+    copy = recover.LocalCopy(KnownCopy(kind=SNAPSHOT, name="s", node=NODE, time=5, epoch=1))
+    await recover._replace(context(site.rig), site.claim(), copy, site.volumes, force=False)
+    spared = {name for name, text in files(Path(site.bound().path())).items() if text == "sent"}
+    assert spared == (OWN if is_readable else set())
+    assert ("'compose.yaml'" if is_readable else "could not be spared") in site.note()
+
+
+async def test_a_link_that_the_trash_lacks_is_not_removed(site, monkeypatch):
+    await site.create(".", WRITTEN)
+    await site.switch(moved=True)
+    (site.folder / "saved").symlink_to("data")
+    edit_before("put", site, monkeypatch, {"late": "mine"})
+    with pytest.raises(Unavailable):
+        await site.place()
+    (site.folder / "late").unlink()
+    (site.folder / "late").symlink_to("nowhere")
+    with pytest.raises(Unavailable, match="'late' was changed meanwhile"):
+        await site.place()
+    (site.folder / "late").unlink()
+    assert await site.place() == ALL
+
+
+async def test_a_file_that_is_open_for_writing_is_not_replaced(site):
+    await site.create(".", WRITTEN)
+    await site.switch()
+    with (site.folder / "app.conf").open(), (site.folder / ".env").open("a"):
+        with (site.folder / "data/rows").open("a") as rows:
+            with pytest.raises(Unavailable, match="open for writing: 'data/rows'"):
+                await site.place()
+            rows.write(" and more")
+        assert await site.place() == ALL - OWN
+    assert site.trashed()["data/rows"] == "here and more"

@@ -51,8 +51,8 @@ def cluster(*manifests, names=("data",)):
 class World:
     """A pod on n2 counts up in two volumes, which move to n3. `faults` maps steps to functions."""
 
-    def __init__(self, faults=None):
-        self.bench = cluster(workload_yaml(claims=NAMES), names=NAMES)
+    def __init__(self, faults=None, bench=None):
+        self.bench = bench or cluster(workload_yaml(claims=NAMES), names=NAMES)
         self.disks = {v.metadata.name: 0 for v in volumes(self.bench)}
         self.copies, self.written, self.steps = {}, 0, 0
         self.faults, self.broken, self.holds = faults or {}, "", 0
@@ -301,3 +301,27 @@ def test_the_target_needs_room_beside_the_volumes_on_their_way():
     assert found == ("n1", ["node n3 lacks 512 MiB of disk space"])
     report(bench, data.node(), volumes=[{"name": data.key.name, "usedBytes": GI // 4}])
     assert move_checks.why_refused([data], "n3", bench.snapshot) == ""
+
+
+async def test_a_folder_records_the_second_in_which_its_pods_stopped(monkeypatch, autojump_clock):
+    clock = SimpleNamespace(time=lambda: 1000 + trio.current_time())
+    monkeypatch.setattr("edgek.storage.volumes.mover.time", clock)
+    bench = three_nodes()
+    folder = volume_yaml(on=["n2"]), claim_yaml(volumeName="disk")
+    bench.apply(*folder, claim_yaml("logs"), workload_yaml(claims=NAMES))
+    bench.run_all()
+    world = World(bench=bench)
+    send, final_passes = world.send, []
+
+    async def slow_send(*args, pause, **more):
+        await send(*args, pause=pause, **more)
+        if pause:
+            final_passes.append(clock.time())
+            await trio.sleep(5)
+
+    world.send = slow_send
+    await world.run()
+    assert bound(bench, "data")[0].node() == "n3"
+    left = bench.snapshot.get(pv.PersistentVolume, "", "disk")
+    assert pv.DISCARD not in left.metadata.annotations
+    assert left.time(pv.WRITTEN_AT) == int(final_passes[0]) - 1
