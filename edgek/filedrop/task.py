@@ -261,23 +261,28 @@ class FileDrop:
         before = applied.hash if applied and applied.hash else None
         if found.changing or before == (found.seen.hash if found.seen else None):
             return found
-        directory = self._config.manifests_dir.absolute()
-        link = directory / name.partition("/")[0]
-        if not await trio.to_thread.run_sync(os.path.islink, link, limiter=self._thread):
-            return found
-        from edgek.filedrop import exposure
-
-        paths = [str(directory / name)]
-        if self._projects is not None:
-            paths += self._projects.definitions(name)
-        writer = await exposure.writer(self._config, self._store, paths)
+        writer = await self._writer_behind_link(name)
         if not writer:
             return found
+        link = self._config.manifests_dir.absolute() / name.partition("/")[0]
         message = (
             f"{name}: this change is not applied, because {writer}; its objects stay; check the "
             f"files, copy them to a folder that no pod mounts, and point the link {link} there"
         )
         return Read(ManifestFile("", error=shown(message)))
+
+    async def _writer_behind_link(self, name: str) -> str:
+        """Say which workload may have written a linked file, and remember it. Return "" if none."""
+        directory = self._config.manifests_dir.absolute()
+        link = directory / name.partition("/")[0]
+        if not await trio.to_thread.run_sync(os.path.islink, link, limiter=self._thread):
+            return ""
+        from edgek.filedrop import exposure
+
+        paths = [str(directory / name)]
+        if self._projects is not None:
+            paths += self._projects.definitions(name)
+        return await exposure.writer(self._config, self._store, paths)
 
     def _lost_head(self, name: str) -> str:
         """For a file without a kustomization beside it: the one whose objects are still there."""
@@ -411,6 +416,7 @@ class FileDrop:
         self._again.discard(name)
         self._report_applied(name, len(manifests), len(changed), len(action.deletes))
         self._report_contested(name, [k for k in changed if k in there])
+        await self._writer_behind_link(name)  # The file's own pods may write as they are deleted.
         return [applied] if before is None or applied.objects != before.objects else []
 
     async def _own_files(self, name: str) -> tuple[ProjectRecord, ...]:

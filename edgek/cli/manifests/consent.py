@@ -76,13 +76,6 @@ class Consent:
                     names.add(compose_project(doc))
         return names.pop() if len(names) == 1 else dns_name(os.path.basename(folder))
 
-    def is_written_by_project(self) -> bool:
-        """Return whether a Compose service can write here. It may have removed the Compose file."""
-        if not self._cluster:
-            return False
-        mounted = self._writable(filter(compose_project, self._cluster.users), self._cluster.claims)
-        return bool(self.guard.exposed_by(mounted | self._once_writable(self.guard.folder)))
-
     def is_written_by_pod(self) -> bool:
         """Return whether any pod is known to write here, whether of a Compose project or not."""
         return self._cluster is not None and self.guard.is_exposed()

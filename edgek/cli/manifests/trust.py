@@ -106,7 +106,7 @@ def of_project(folder: str) -> Consent:
 
 
 def of_file(file: str) -> Consent | None:
-    """Return the checks for a file in a project's folder, or in one that a service writes."""
+    """Return the checks for a file in a project's folder, or in one that a pod can write."""
     if file == "-" or click.get_current_context(silent=True) is None:
         return None
     folder = str(Path(file).absolute().parent)
@@ -118,7 +118,7 @@ def of_file(file: str) -> Consent | None:
         return of_project(folder)
     if _is_granted(folder) or _is_open(folder):
         consent = _new(folder)
-        if consent.is_written_by_project():
+        if consent.is_written_by_pod():
             _consents()[folder] = consent
     return _consents().get(folder)
 

@@ -240,3 +240,17 @@ async def test_a_granted_project_is_validated_without_an_agent(site, edgek, monk
     monkeypatch.setenv("EDGEK_SOCKET", str(edgek.home / "no.sock"))
     await site.does("validate")
     assert "cannot list the pods" in await site.refuses("render")
+
+
+async def test_plain_manifests_that_any_pod_can_write_take_an_agreement(site, edgek):
+    site.write({"a.yaml": config_map("a"), "../pod.yaml": mounting_pod(site.folder)})
+    await site.does("apply")
+    await site.invoke("apply", "-f", str(edgek.home / "pod.yaml"))
+    await site.does("apply")  # The cluster has these objects already.
+    site.write({"left.yaml": config_map("left")})
+    assert "left.yaml" in await site.refuses()
+    await site.invoke("delete", "pod/writer")
+    assert "writer" not in names(edgek, "Pod", "default")
+    assert "left.yaml" in await site.refuses()
+    await site.does("apply", "--trust-files")
+    await site.does("apply")

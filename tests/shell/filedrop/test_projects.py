@@ -1,5 +1,8 @@
 """Kustomizations and Compose projects in the manifests folder, with real inotify and kustomize."""
 
+import os
+import re
+
 import pytest
 from attrs import evolve
 
@@ -256,5 +259,21 @@ async def test_a_mount_of_data_or_a_read_only_one_stops_nothing(world, tmp_path,
     (world.directory / "site").symlink_to(tmp_path / "site")
     async with world.agent(DEADLINE_S):
         await world.state_is("site/pod.yaml", "Applied")
+        write(tmp_path, {"site/a.yaml": manifest("a")})
+        await world.value_is("a", "1")
+
+
+async def test_files_stay_untrusted_when_their_writer_is_deleted(world, tmp_path):
+    write(tmp_path, {"site/pod.yaml": mounting_pod(tmp_path / "site")})
+    (world.directory / "site").symlink_to(tmp_path / "site")
+    async with world.agent(DEADLINE_S):
+        await world.state_is("site/pod.yaml", "Applied")
+        await world.drop.level()
+    write(tmp_path, {"site/a.yaml": manifest("a")})
+    await world.store.commit([Delete(ObjectKey("Pod", "default", "writer"), grace_s=0)])
+    async with world.agent(DEADLINE_S):
+        await says(world, "site/a.yaml", "a former pod could write")
+        assert not names(world)
+        os.unlink(re.search(r"remove (\S+) to forget", str(world.drop.status()))[1])
         write(tmp_path, {"site/a.yaml": manifest("a")})
         await world.value_is("a", "1")
