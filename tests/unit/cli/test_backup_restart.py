@@ -1,6 +1,7 @@
 """A backup starts again if a move replaces a volume that it has listed."""
 
 import json
+import tarfile
 from contextlib import nullcontext
 from types import SimpleNamespace
 
@@ -10,6 +11,7 @@ from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY
 from edgek.cli.backup import age, archive, backup, common
 from edgek.cli.failure import Failure
 from edgek.cli.root import run
+from tests.unit.cli.test_backup_file import tar
 
 
 class Agent:
@@ -26,7 +28,7 @@ class Agent:
             lines = [json.dumps(doc).encode() for doc in (about, {"authority": {}})]
             return SimpleNamespace(lines=lambda: iter(lines))
         if path.endswith("=new"):
-            return SimpleNamespace(chunks=lambda: iter([b"data"]))
+            return SimpleNamespace(chunks=lambda: iter([tar(("rows", tarfile.REGTYPE, ""))]))
         raise Failure("not found", reason="NotFound")
 
     def get(self, path):
