@@ -118,7 +118,7 @@ class FolderRestore:
                 return await self.carry_over(here[0], new)
             except EdgekError as error:
                 problem = error.message
-        elif not project_files.pattern(claim, snapshot):
+        elif not spared_files.pattern(claim, snapshot):
             return new
         note = (
             f"The project's present files could not be spared: {problem}. "
