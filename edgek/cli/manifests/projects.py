@@ -108,7 +108,7 @@ def _warn_of_other_sources(client: Client, project: str, previews: Sequence[Doc]
         if node and project in namespaces:
             warning = (
                 f"Warning: {applied.file} in the manifests folder of {node} also delivers "
-                f"{project}, and removing it there deletes its workloads, but no data "
+                f"{project}, and removing it there deletes its workloads, but not its claims "
                 "(hint: after removing it, run `edgek wait --settled` and apply again)\n"
             )
             sys.stderr.write(printable(warning))
