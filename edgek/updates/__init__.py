@@ -42,6 +42,7 @@ port_check.py     judges a service without a health check by its published ports
 steps.py          the snapshots and restores of a workload outside a group
 groups.py         a group's members, claims and attempt, and what the attempt waits for
 group_leader.py   takes a group from phase to phase
+leader_choice.py  which node does that
 group_pods.py     whether a member's pod may run, and when a failure is the member's own
 group_undo.py     reopens a passed update for `edgek rollout undo --with-data`
 migrations.py     the Jobs that run again with a member's new image

@@ -34,9 +34,11 @@ from edgek.api.codec import unstructure
 from edgek.api.core import Node, Service
 from edgek.api.machinery.dualstack import ipv4_of
 from edgek.api.meta import ObjectKey, ObjectMeta
+from edgek.api.registry import KINDS
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import define, evolve, field, frozen
 from edgek.config import Config
+from edgek.controllers.partition import home
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.writes import create, edit, revision
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable
@@ -174,7 +176,18 @@ def admission(
     )
     meta = ObjectMeta(name=name, finalizers=(BLOCKS_FINALIZER,))
     member = create(Member(metadata=meta, spec=spec))
-    return given, (*_delete_former_pods(snapshot, name), *set_blocks(own, kept), member)
+    former = (*_delete_former_pods(snapshot, name), *_take_former_homes(snapshot, name, me.name))
+    return given, (*former, *set_blocks(own, kept), member)
+
+
+def _take_former_homes(snapshot: Snapshot, name: str, me: str) -> Iterator[Write]:
+    """Take over what still has a removed member of that name as its home node."""
+    if not snapshot.is_deleted(ObjectKey(Member.KIND, "", name)):
+        return
+    for kind in KINDS.kinds:
+        for obj in snapshot.list(kind.cls) if kind.home else ():
+            if home.holder_of(obj, snapshot) is obj and home.home_of(obj, snapshot) == name:
+                yield from home.take_over(obj, me)
 
 
 def _delete_former_pods(snapshot: Snapshot, name: str) -> Iterator[Write]:

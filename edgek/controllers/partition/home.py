@@ -37,6 +37,7 @@ from edgek.controllers.nodes.disk_pressure import unable
 from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Notice, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.scheduling.ownership import root
+from edgek.store.api import Write
 
 ACKNOWLEDGE_S = 0.05  # A write reaches the other members within about 15 ms on a LAN.
 RETRY_S = 1.0  # for waits that end without a change of any object
@@ -79,10 +80,15 @@ def gate(obj: Object, snapshot: Snapshot, me: str, now: float, *, due: bool = Fa
         return Gate(False)
     if not _may_replace(home, snapshot):
         return _closed(snapshot)
-    marks = {HOME: me, HOME_PINNED: None, HOME_REPLACES: home or None}
-    writes = edit(obj, with_annotations(obj, marks), expected=True)
     notice = Notice(obj, "Normal", "HomeChanged", f"Node {me} replaces {home} as the home node")
-    return Gate(False, Result(writes, (notice,) if home else ()))
+    return Gate(False, Result(take_over(obj, me), (notice,) if home else ()))
+
+
+def take_over(obj: Object, me: str) -> tuple[Write, ...]:
+    """Return the write that makes `me` the home node. It decides once its peers have that."""
+    former = obj.metadata.annotations.get(HOME)
+    marks = {HOME: me, HOME_PINNED: None, HOME_REPLACES: former or None}
+    return edit(obj, with_annotations(obj, marks), expected=True)
 
 
 def acknowledged(obj: Object, snapshot: Snapshot, *, by_majority: bool = False) -> Gate:
