@@ -7,9 +7,13 @@ A peer's Hello says how far the logs reach, and the node is behind until it has 
 took long, the peer has written more meanwhile. The node then sends a Ping, and also waits for what
 arrives before the Pong. Every release answers that.
 
-A node that loses its peer in the middle stays behind, because the rest may undo an edit that it has
-received. The exception is a backlog of that peer's own routine writes: any part of it is what the
-node would have if the link had failed a little later. So the survivor of a flapping peer goes on.
+The rest of a backlog may undo an edit that has arrived. A node with one peer therefore stages the
+backlog in memory and stores it in one commit, so losing the peer leaves the store as it was. That
+peer's routine writes before the first edit are stored at once: any part of them is what the node
+would have if the link had failed a little later.
+
+Where staging is not possible (`_may_stage`), the backlog is stored as it arrives, and a node that
+loses all peers in the middle stays behind.
 """
 
 from __future__ import annotations
@@ -18,13 +22,16 @@ from collections.abc import Collection, Iterable
 from enum import Enum
 
 from edgek.classes import define
-from edgek.replication.foreign import Absorb, Adopt, ForeignWrite
+from edgek.replication.foreign import Absorb, Adopt, ForeignWrite, Purge, Repeat
 from edgek.replication.session import Session
 from edgek.replication.streams import Streams
 from edgek.replication.wire import At, Ping, Pong
 
 FRESH_S = 2.0  # Positions that are reached within this time still count as the present.
 NONCE = 0  # The pings that keep a stream alive carry the time instead.
+WAKE_NONCE = 1  # Its Pong only makes the stream's reader commit what is staged.
+STAGED_BYTES_MAX = 16 << 20  # A whole log of ordinary entries is about 12 MB.
+DISCARDS_MAX = 3  # A link that always breaks before the end must still make progress.
 
 
 class Behind(Enum):
@@ -49,7 +56,8 @@ class Backlog:
         self._streams = streams
         self._joining = behind is Behind.JOINING
         self._partial = behind is not None  # The store has a part that it must not act on.
-        self._routine = True  # All that has arrived for the goals is one peer's routine work.
+        self._routine = True  # What was stored for the goals is routine work, or a whole backlog.
+        self._discards = 0  # Staged backlogs that were lost since the last complete one.
         self._goals: dict[str, _Goal] = {}  # by node id
         self._offered: dict[str, dict[str, int]] = {}  # the positions when each peer was met
         self._expected: Collection[str] = ()
@@ -89,6 +97,15 @@ class Backlog:
         end = {o: at.seq for o, at in session.theirs.items() if at.seq > position(o).seq}
         self._goals[session.peer] = _Goal(now, {o: position(o).seq for o in end}, end)
         self._offered[session.peer] = self._positions()
+        for other in self._streams.sessions.values():
+            if other.staged.writes:
+                self._streams.say(other, Ping(WAKE_NONCE))
+        self.look(now)
+
+    def lose(self, session: Session, now: float) -> None:
+        """Discard what was staged on a stream that has ended."""
+        if session.unstage():
+            self._discards += 1
         self.look(now)
 
     def pong(self, session: Session, pong: Pong, now: float) -> Iterable[ForeignWrite]:
@@ -103,14 +120,53 @@ class Backlog:
         self.look(now)
         return ()
 
-    def receive(self, peer: str, writes: Iterable[ForeignWrite]) -> None:
-        """Examine a peer's writes before they are stored."""
-        if self._goals and not self.must_finish:
-            self._routine = all(self._is_routine(peer, write) for write in writes)
+    def receive(
+        self, session: Session, writes: list[ForeignWrite], now: float
+    ) -> list[ForeignWrite]:
+        """Take a peer's writes, and return those that are to be stored now, in one commit."""
+        if not session.staged.writes:
+            if not self._goals or self.must_finish:
+                return writes
+            if all(self._is_routine(session.peer, write) for write in writes):
+                return writes
+        if not self._may_stage(session, writes):
+            self._routine = False
+            self._partial = self._partial or bool(session.staged.writes)
+            return [*session.unstage(), *writes]
+        at_once: list[ForeignWrite] = []
+        for write in writes:
+            if isinstance(write, Adopt | Absorb | Purge | Repeat):
+                session.stage(write)
+            else:
+                at_once.append(write)
+        self._streams.woken.add(session.peer)
+        self.look(now)
+        goal = self._goals[session.peer]
+        has_arrived = not goal.pinged and not self._lacks(goal, session)
+        if has_arrived or session.staged.has_whole_snapshot:
+            return [*session.unstage(), *at_once]
+        return at_once
+
+    def _may_stage(self, session: Session, writes: list[ForeignWrite]) -> bool:
+        """Return whether those writes can wait for the rest of the backlog.
+
+        Several peers each send a part of it. A promotion must stop this node's pods at once.
+        """
+        linked = [peer for peer, other in self._streams.sessions.items() if other.ready]
+        if linked != [session.peer] or session.peer not in self._goals or self.must_finish:
+            return False
+        if session.staged.size_bytes > STAGED_BYTES_MAX or self._discards >= DISCARDS_MAX:
+            return False
+        return not any(map(self._streams.source.replaces_volume, writes))
+
+    def diverged(self) -> None:
+        """Record that the store refused a write, so it may have only a part of a staged backlog."""
+        if self._goals:
+            self._routine = False
 
     def absorbed(self) -> None:
         """Record that a batch of a snapshot was stored, which moves no position."""
-        if self._goals:
+        if self._goals and not self._routine:
             self._partial = True
 
     def look(self, now: float) -> None:
@@ -128,10 +184,15 @@ class Backlog:
                 if session is None and (is_lost or not self._partial):
                     del self._goals[peer]
             elif session is None or (not goal.pinged and now <= goal.since + FRESH_S):
+                if session is not None and session.staged.writes:
+                    continue  # `receive` has them stored first.
+                if session is not None:
+                    self._discards = 0
                 del self._goals[peer]
                 is_complete = True
             elif not goal.pinged:
-                self._goals[peer] = _Goal(now, self._positions(), {}, pinged=True)
+                received = self._positions() | session.staged.seqs
+                self._goals[peer] = _Goal(now, received, {}, pinged=True)
                 self._streams.say(session, Ping(NONCE))
         if self._joining:
             is_complete = any(map(_has_written, linked.values()))
@@ -163,7 +224,8 @@ class Backlog:
         theirs = {} if session is None else session.theirs
         for origin, seq in goal.end.items():
             offered = min(seq, theirs[origin].seq) if origin in theirs else seq
-            if self._streams.source.position(origin).seq < offered:
+            stored = self._streams.source.position(origin).seq
+            if (stored if session is None else session.received(origin)) < offered:
                 return True
         return False
 

@@ -11,6 +11,7 @@ This module tracks the connected peers and their log positions. Other modules ha
     forks.py            a third node's log that differs between this node and a peer
     orphaned_writes.py  writes from the abandoned branch of a forked log
     ownlog.py           this node's log is longer or different on a peer: the disk is an old copy
+    staging.py          writes that wait in memory for the rest of a backlog
     statuses.py         in-memory statuses, which are sent outside the logs
     comparisons.py      whether stores with equal logs are equal
 
@@ -175,7 +176,7 @@ class Exchange:
         self._own.lose(peer)
         self._feeds.lose(peer)
         self.comparisons.lose(peer)
-        self.backlog.look(now)
+        self.backlog.lose(session, now)
         self._announce_links()
         self._resume(now)
 
@@ -196,8 +197,7 @@ class Exchange:
             session.end(error.message)
             self.woken.add(peer)
             raise
-        self.backlog.receive(peer, writes)
-        return writes
+        return self.backlog.receive(session, writes, now)
 
     def next_bytes(self, peer: str, now: float) -> bytes:
         session = self.sessions.get(peer)
@@ -236,6 +236,8 @@ class Exchange:
         self._streams.held = held
         self._own.reopening = False  # a rejected Reopen opened no epoch
         self._feeds.clear()
+        for session in self.sessions.values():
+            session.unstage()
         self._end_snapshot()
 
     def committed(
@@ -249,7 +251,8 @@ class Exchange:
         if isinstance(write, Absorb):
             self.backlog.absorbed()
         if isinstance(write, Absorb) and session is not None:
-            self._streams.say(session, SnapshotAck(1))
+            session.acknowledge_absorbed()
+            self.woken.add(peer)
             if write.positions and self._snapshots.is_from(peer):
                 self._end_snapshot(whole=True)
                 self._resume(now)
@@ -262,6 +265,7 @@ class Exchange:
         """Handle a peer's write that the store rejected because it does not continue the local log.
         Returns whether the stream can continue."""
         session = self.sessions.get(peer)
+        self.backlog.diverged()
         return session is not None and self._forks.diverged(session, write, now)
 
     def _end_snapshot(self, *, whole: bool = False) -> None:

@@ -96,7 +96,7 @@ class Feeds:
         origin, rows = entries.origin, entries.rows
         if not rows or self._streams.held:
             return
-        mine = self._streams.source.position(origin).seq
+        mine = session.received(origin)
         last = rows[-1][0]
         known = session.theirs.get(origin, At(0))
         if last > known.seq:
@@ -112,6 +112,7 @@ class Feeds:
         if origin in session.forks and self._snapshots.incoming is not None:
             return  # these entries are from another branch; wait for the snapshot
         if not new:  # an acknowledgement is due all the same
+            session.open_window(origin)
             session.haves.add(origin)
             self._streams.woken.add(session.peer)
             return
@@ -136,7 +137,7 @@ class Feeds:
         streams = self._streams
         if origin == streams.source.origin or self._snapshots.incoming is not None or streams.held:
             return
-        having = streams.lacking(origin)
+        having = [s for s in streams.lacking(origin) if s.theirs[origin].seq > s.received(origin)]
         feed = self._feeds.get(origin)
         if not having:
             self._patience.pop(origin, None)
@@ -160,7 +161,7 @@ class Feeds:
             self._patience.setdefault(origin, now + PATIENCE_S)  # it is on its way
             return
         self._patience.pop(origin, None)
-        able = [s for s in having if s.theirs[origin].base <= mine]
+        able = [s for s in having if s.theirs[origin].base <= s.received(origin)]
         if feed is not None and len(able) > 1:
             able = [s for s in able if s.peer != feed.peer]
         if not able:
@@ -168,7 +169,7 @@ class Feeds:
             return
         chosen = writer if writer in able and not pushed else streams.rng.choice(able)
         assert chosen is not None
-        self._subscribe(origin, chosen, feed, mine, now)
+        self._subscribe(origin, chosen, feed, chosen.received(origin), now)
 
     def _subscribe(
         self, origin: str, chosen: Session, feed: Feed | None, mine: int, now: float

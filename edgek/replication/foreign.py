@@ -200,6 +200,10 @@ class Source(Protocol):
         """Whether a log entry changes what users ask for, unlike a controller's routine work."""
         ...
 
+    def replaces_volume(self, write: ForeignWrite) -> bool:
+        """Whether the write gives a claim that is here a new volume, as a promotion does."""
+        ...
+
     def floor(self) -> int:
         """All dropped tombstones had incarnation numbers below this."""
         ...

@@ -19,7 +19,16 @@ from collections import deque
 from edgek.api.meta import ObjectKey
 from edgek.classes import define, field, frozen
 from edgek.errors import PeerError
-from edgek.replication.foreign import START, Cursor, ForeignStatus, Source
+from edgek.replication.foreign import (
+    START,
+    Absorb,
+    Adopt,
+    Cursor,
+    ForeignStatus,
+    ForeignWrite,
+    Source,
+)
+from edgek.replication.staging import Staged
 from edgek.replication.wire import (
     HASH_BYTES,
     At,
@@ -31,6 +40,7 @@ from edgek.replication.wire import (
     Message,
     Ping,
     Snapshot,
+    SnapshotAck,
     Status,
     encode,
 )
@@ -101,6 +111,7 @@ class Session:
     unsent_links: tuple[str, ...] | None = None
     unsent_floor: int = 0
     outgoing: Outgoing | None = None
+    staged: Staged = field(factory=Staged)
     counters: Counters = field(factory=Counters)
     decoder: Decoder = field(factory=Decoder)
     heard_at_s: float = field(init=False)
@@ -109,7 +120,9 @@ class Session:
     overrun: bool = False
     _control: deque[bytes] = field(factory=deque)
     _under_way: deque[Sent] = field(factory=deque)
+    _receipts: dict[str, At] = field(factory=dict)  # staged positions to acknowledge
     _in_flight: int = 0
+    _batches_staged: int = 0  # snapshot batches that were acknowledged before their commit
     _acknowledged_at_s: float = 0.0
 
     def __attrs_post_init__(self) -> None:
@@ -142,6 +155,41 @@ class Session:
     def is_receiving(self, now: float) -> bool:
         """Whether messages are arriving in parts, as large ones do on a slow link."""
         return self.part_at_s is not None and now < self.part_at_s + PART_S
+
+    def received(self, origin: str) -> int:
+        """Return the last seq of that log that is stored, or staged on this stream."""
+        return max(self.source.position(origin).seq, self.staged.seqs.get(origin, 0))
+
+    def stage(self, write: ForeignWrite) -> None:
+        """Keep a write for a later commit, and let the peer send more."""
+        self.staged.add(write)
+        if isinstance(write, Adopt):
+            self.open_window(write.origin)
+        elif isinstance(write, Absorb):
+            self._batches_staged += 1
+            self.say(SnapshotAck(1))
+
+    def unstage(self) -> list[ForeignWrite]:
+        """Remove the staged writes, and return them."""
+        writes = self.staged.writes
+        self.staged = Staged()
+        return writes
+
+    def open_window(self, origin: str) -> None:
+        """Acknowledge that log's staged entries for flow control only.
+
+        The stored position follows in the same send, so that the peer does not count them as
+        stored. Every release takes the later of the two as this node's position.
+        """
+        if origin in self.staged.seqs:
+            self._receipts[origin] = At(self.staged.seqs[origin])
+
+    def acknowledge_absorbed(self) -> None:
+        """Acknowledge a stored batch of a snapshot, unless that was done when it was staged."""
+        if self._batches_staged:
+            self._batches_staged -= 1
+        else:
+            self.say(SnapshotAck(1))
 
     def note_theirs(self, positions: dict[str, At], now: float) -> None:
         """Record the peer's positions, which acknowledge the entries sent to it."""
@@ -200,6 +248,10 @@ class Session:
             return data
         if not self.ready:
             return b""
+        if self._receipts:
+            receipts, self._receipts = self._receipts, {}
+            stored = {origin: self._stored(origin) for origin in receipts}
+            return encode(Have(receipts)) + encode(Have(stored))
         if self.haves or self.lazy or self.unsent_links is not None or self.unsent_floor:
             have = self._have(now)
             if have is not None:
@@ -207,15 +259,19 @@ class Session:
         # Entries first: a status is of no use before its object.
         return self._entries(now) or self._statuses() or self._snapshot()
 
+    def _stored(self, origin: str) -> At:
+        at = self.source.position(origin)
+        return At(at.seq, at.head[:HASH_BYTES], at.base_seq) if at.seq else At(0)
+
     def _have(self, now: float) -> Have | None:
         self._announce_lazy(now)
         if not self.haves and self.unsent_links is None and not self.unsent_floor:
             return None
         positions = {}
         for origin in sorted(self.haves):
-            at = self.source.position(origin)
+            at = self._stored(origin)
             if at.seq:
-                positions[origin] = At(at.seq, at.head[:HASH_BYTES], at.base_seq)
+                positions[origin] = at
         self.haves.clear()
         links, self.unsent_links = self.unsent_links, None
         floor, self.unsent_floor = self.unsent_floor, 0

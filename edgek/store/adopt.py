@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 
 import orjson
 from attrs import evolve
@@ -24,11 +25,13 @@ from edgek.replication.foreign import (
     Absorb,
     Adopt,
     Flag,
+    ForeignWrite,
     Forget,
     Purge,
     Reconcile,
     Repeat,
     ShowStatus,
+    SnapshotItem,
 )
 from edgek.replication.hlc import is_far_future
 from edgek.replication.log import Entry, Position
@@ -357,6 +360,29 @@ def is_edit(data: bytes) -> bool:
         return isinstance(delta, Record) and authors.is_edit(decode_key(entry.key).kind, delta)
     except (*_GARBAGE, struct.error):  # Its commit will report that.
         return True
+
+
+def claims_by_volume(write: ForeignWrite) -> dict[ObjectKey, ObjectKey]:
+    """Return the claim of each PersistentVolume whose spec is in a peer's write."""
+    found = {}
+    with suppress(*_GARBAGE, struct.error):  # Its commit will report that.
+        for item in _items(write):
+            key = decode_key(item.key)
+            state = decode(item.body) if key.kind == "PersistentVolume" else None
+            if not isinstance(state, Record) or "spec" not in state.registers:
+                continue
+            ref = state.value("spec")["spec"].get("claimRef")
+            if ref:
+                found[key] = ObjectKey("PersistentVolumeClaim", ref["namespace"], ref["name"])
+    return found
+
+
+def _items(write: ForeignWrite) -> tuple[SnapshotItem, ...]:
+    """Return the encoded states in a run of log entries or in a batch of a snapshot."""
+    if isinstance(write, Adopt):
+        entries = (log.decode_entry(data) for _, data in write.entries)
+        return tuple(SnapshotItem(entry.key, entry.delta) for entry in entries)
+    return write.items if isinstance(write, Absorb) else ()
 
 
 def _check_origin(origin: str) -> bytes:

@@ -15,7 +15,7 @@ from itertools import islice
 
 from edgek.api.meta import Object, ObjectKey
 from edgek.replication import log
-from edgek.replication.foreign import Cursor, ForeignStatus, Progress, SnapshotItem
+from edgek.replication.foreign import Cursor, ForeignStatus, ForeignWrite, Progress, SnapshotItem
 from edgek.replication.log import NOWHERE, Position
 from edgek.replication.registers import Conflict, Record, conflicts, decode_record
 from edgek.store import adopt, layout
@@ -155,6 +155,10 @@ class ReplicaSide:
 
     def is_edit(self, entry: bytes) -> bool:
         return adopt.is_edit(entry)
+
+    def replaces_volume(self, write: ForeignWrite) -> bool:
+        claims = adopt.claims_by_volume(write)
+        return any(self.uid(claim) and not self.uid(volume) for volume, claim in claims.items())
 
     def floor(self) -> int:
         """All dropped tombstones had incarnation numbers below this."""

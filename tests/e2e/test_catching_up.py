@@ -60,3 +60,28 @@ def test_a_replacement_does_not_run_a_deleted_pod(two: tuple[Node, ...]) -> None
     second.edgek("wait", "pod/wanted", "--for=condition=Ready", "--timeout=110s")
     assert "catching up" not in second.edgek("status", check=False)
     assert not list(second.state_dir.glob("catching-up*"))
+
+
+def test_a_host_goes_on_when_its_only_peer_dies_in_mid_backlog(two: tuple[Node, ...]) -> None:
+    first, second = two
+    cluster("kill", second.name, name=NAME)
+    files = second.state_dir / "pods" / create_pod(first, "undone", second)
+    fillers = (config(f"filler-{number}", secrets.token_hex(32_000)) for number in range(24))
+    first.apply("\n---\n".join(fillers))
+    first.edgek("delete", "pod", "undone", "--force", "--grace-period=0")
+    inside = ["ip", "netns", "exec", first.netns]
+    subprocess.run([*inside, *SLOW.split()], check=True)
+    cluster("restart", second.name, name=NAME)
+
+    def sent_bytes() -> int:
+        shown = subprocess.check_output([*inside, "tc", "-s", "-j", "qdisc", "show", "dev", "eth0"])
+        return json.loads(shown)[0]["bytes"]
+
+    until(lambda: sent_bytes() > 300_000, "the pod's creation has arrived", 120)
+    assert "catching up" in second.edgek("status", check=False)
+    cluster("kill", first.name, name=NAME)
+    create_pod(second, "wanted", second)
+    second.edgek("wait", "pod/wanted", "--for=condition=Ready", "--timeout=110s")
+    second.edgek("node", "remove", first.name, "--force")
+    assert "undone" not in second.edgek("get", "pods")
+    assert not files.exists()

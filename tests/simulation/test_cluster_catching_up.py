@@ -8,12 +8,17 @@ from collections.abc import Iterator
 
 import pytest
 
+from edgek.api.home import HOME
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.updates import group_of, update_of
 from edgek.cache.cache import Cache
+from edgek.replication import backlog
 from edgek.replication.backlog import Behind
+from edgek.replication.session import IN_FLIGHT_BYTES
 from edgek.store import history
 from edgek.store.api import Create, Delete
+from edgek.updates import groups
+from edgek.updates.leader_choice import leading_node
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_operators import _admit
 from tests.simulation.cluster_world import ClusterWorld, small_limits
@@ -70,6 +75,11 @@ def has_pod(machine: Machine, name: str) -> bool:
     return machine.agent.store.get(ObjectKey("Pod", "default", name)) is not None
 
 
+def has_received(machine: Machine) -> bool:
+    sessions = machine.agent.exchange.sessions.values()
+    return any(session.counters.entries_new > 2 for session in sessions)
+
+
 def replace(world: ClusterWorld, old: Machine, by: Agent) -> Machine:
     world.remove(old, by)
     world.net.run(30.0)
@@ -102,7 +112,7 @@ def replacement(seed: int) -> None:
 
 
 def half_returned(seed: int) -> tuple[ClusterWorld, dict[str, str]]:
-    """The second host has replayed the creation of the pod "deleted", but not its deletion."""
+    """The second host has received the creation of the pod "deleted", but not its deletion."""
     world = ClusterWorld(seed, 2)
     other, away = world.staying
     uids = {name: create_pod(other.agent, name, away.name) for name in ("stays", "replaced")}
@@ -115,7 +125,7 @@ def half_returned(seed: int) -> tuple[ClusterWorld, dict[str, str]]:
     uids["successor"] = create_pod(other.agent, "successor", away.name)
     away.bytes_per_s = BYTES_PER_S
     world.start(away)
-    until(world, lambda: has_pod(away, "deleted"))
+    until(world, lambda: has_received(away))
     world.net.run(10.0)
     assert set(away.containers) == {uids["stays"], uids["replaced"]}, "it acts on history"
     return world, uids
@@ -134,8 +144,25 @@ def returning(seed: int) -> None:
 
 
 def left_alone(seed: int) -> None:
-    """It loses its peer and its power, and only a person's word ends its wait."""
+    """It loses its peer, and with odd seeds its power. It goes on from where it was before."""
     world, uids = half_returned(seed)
+    other, away = world.staying
+    world.stop(other, power=True)
+    if seed % 2:
+        world.stop(away, power=True)
+        world.start(away)
+    world.net.run(120.0)
+    assert away.agent.cache.presence.behind is None
+    wanted = create_pod(away.agent, "wanted", away.name)
+    until(world, lambda: wanted in away.containers)
+    world.remove(other, away.agent)
+    world.net.run(60.0)
+    assert away.ran == set(away.containers) == {uids["stays"], uids["replaced"], wanted}
+
+
+def test_half_of_a_backlog_that_is_too_large_to_stage_is_not_acted_on(monkeypatch):
+    monkeypatch.setattr(backlog, "STAGED_BYTES_MAX", -1)
+    world, uids = half_returned(0)
     other, away = world.staying
     world.stop(other, power=True)
     world.stop(away, power=True)
@@ -146,6 +173,37 @@ def left_alone(seed: int) -> None:
     world.remove(other, away.agent)
     wanted = create_pod(away.agent, "wanted", away.name)
     until(world, lambda: wanted in away.containers)
+
+
+def test_a_backlog_larger_than_the_window_arrives_on_one_stream_unacknowledged():
+    world = ClusterWorld(0, 2)
+    other, away = world.staying
+    world.stop(away, power=False)
+    write_much(other.agent, "missed", 300)
+    away.bytes_per_s = 3 * BYTES_PER_S
+    world.start(away)
+    until(world, lambda: has_received(away))
+    (session,) = away.agent.exchange.sessions.values()
+    until(world, lambda: session.staged.size_bytes > 2 * IN_FLIGHT_BYTES)
+    origin = other.agent.store.replica.origin
+    known = other.agent.exchange.acknowledged([away.agent.node_id])
+    assert known[origin] <= away.agent.store.replica.position(origin).seq
+    until(world, lambda: not away.agent.cache.presence.behind)
+    assert away.agent.store.get(ObjectKey("ConfigMap", "default", "missed-59"))
+    assert list(away.agent.exchange.sessions.values()) == [session]
+
+
+def test_connected_hosts_do_not_pause_for_each_others_writes(monkeypatch):
+    world = ClusterWorld(0, 3)
+    world.net.run(30.0)
+    pauses = []
+    monkeypatch.setattr(Cache, "set_behind", lambda cache, behind: pauses.append(behind))
+    for agent in world.agents:
+        write_much(agent, agent.name, 20)
+        create_pod(agent, agent.name, agent.name)
+    world.net.run(30.0)
+    assert all(agent.machine.containers for agent in world.agents)
+    assert not pauses
 
 
 def finished_update(seed: int) -> None:
@@ -186,7 +244,8 @@ def test_a_host_acts_on_the_present(trial):
 
 
 @pytest.mark.parametrize("reboots", [False, True])
-def test_a_survivor_goes_on_if_its_peer_dies_while_sending_routine_writes(reboots):
+@pytest.mark.parametrize("routine", [False, True])
+def test_a_survivor_can_promote_if_its_peer_dies_while_sending(routine, reboots):
     world, source, holder, _ = _replicated(0)
     for third in set(world.machines) - {source.name, holder.name}:
         world.remove(world.machines[third], holder.agent)
@@ -194,10 +253,10 @@ def test_a_survivor_goes_on_if_its_peer_dies_while_sending_routine_writes(reboot
     world.net.cut([source.place], [holder.place])
     world.net.run(60.0)
     node = source.agent.snapshot.find(ObjectKey("Node", "", source.name))
-    write_much(source.agent, "routine", 90, owner=node)
+    write_much(source.agent, "routine", 90, owner=node if routine else None)
     holder.bytes_per_s = BYTES_PER_S
     world.heal_links()
-    until(world, lambda: holder.agent.store.get(ObjectKey("ConfigMap", "default", "routine-0")))
+    until(world, lambda: has_received(holder))
     assert holder.agent.cache.presence.behind is Behind.REPLAYING
     world.stop(source, power=True)
     if reboots:
@@ -250,6 +309,51 @@ def test_a_promotion_stops_the_pod_of_a_host_that_is_still_catching_up():
     assert source.agent.cache.presence.behind is Behind.REPLAYING
 
 
+def test_a_new_host_does_not_lead_the_update_that_the_removed_one_left_open():
+    world = GroupWorld(0, TAGS)
+    first = world.agents[0]
+
+    def leader(agent: Agent) -> str:
+        group = group_of(agent.snapshot.find(world.key))
+        return group.leader if group else ""
+
+    world.apply(first, "crashes:2")
+    until(world, lambda: all(map(leader, world.agents)))
+    old = world.machines[leader(first)]
+    others = [agent for agent in world.agents if agent.machine is not old]
+    for agent in others:  # They find no step to take before the new host is there.
+        agent.loops = [each for each in agent.loops if each.controller.name != "groups"]
+    new = replace(world, old, others[0])
+    until(world, lambda: not new.agent.cache.presence.behind)
+    world.net.run(60.0)
+    group = group_of(new.agent.snapshot.find(world.key))
+    assert group.is_led
+    attempt = groups.recorded(world.key.namespace, group.policy, new.agent.snapshot)
+    (chosen,) = {leading_node(attempt, agent.snapshot, agent.name) for agent in world.agents}
+    assert chosen != new.name
+
+
+def test_a_new_host_is_not_the_home_node_of_what_the_removed_one_left():
+    world = ClusterWorld(0, 2)
+    other, old = world.staying
+    pod = {"restartPolicy": "Never", "containers": [{"name": "c", "image": "img:1"}]}
+    spec = {"suspend": True, "template": {"spec": pod}}
+    create(old.agent, "Job", "left", apiVersion="batch/v1", spec=spec)
+    other.agent.loops = [each for each in other.agent.loops if each.controller.name != "job"]
+
+    def home() -> str:
+        job = other.agent.snapshot.find(ObjectKey("Job", "default", "left"))
+        return job.metadata.annotations[HOME]
+
+    world.net.run(10.0)
+    world.remove(old, other.agent)
+    world.net.run(30.0)
+    assert home() == old.name
+    world.start(world.replace(old, other.agent))
+    world.net.run(60.0)
+    assert home() == other.name
+
+
 def test_a_new_host_gets_no_pod_that_the_removed_one_left():
     world = ClusterWorld(0, 2)
     other, old = world.staying
@@ -266,5 +370,6 @@ def test_a_new_host_gets_no_pod_that_the_removed_one_left():
 @pytest.mark.parametrize("trial", [replacement, returning, finished_update])
 def test_the_trials_notice_a_host_that_does_not_wait(trial, monkeypatch):
     monkeypatch.setattr(Cache, "set_behind", lambda cache, behind: None)
+    monkeypatch.setattr(backlog, "STAGED_BYTES_MAX", -1)
     with pytest.raises(AssertionError, match="it acts on history"):
         trial(0)

@@ -9,6 +9,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
+from edgek.cache.cache import Cache
 from edgek.errors import Conflict
 from edgek.storage.operations.context import (
     Context,
@@ -17,6 +18,18 @@ from edgek.storage.operations.context import (
 from edgek.store.api import Document
 
 ACTIVATE_WAIT_S = 10.0
+CATCH_UP_WAIT_S = 10.0
+
+
+async def require_current(cache: Cache, node: str) -> None:
+    """Wait briefly for this node's store to catch up, and raise Conflict if it does not."""
+    with trio.move_on_after(CATCH_UP_WAIT_S):
+        await cache.wait_current()
+        return
+    raise Conflict(
+        f"node {node} is catching up and could start no pod, so nothing was changed",
+        hint=f"`edgek status` on {node} says what it waits for",
+    )
 
 
 async def promote(
@@ -25,6 +38,7 @@ async def promote(
     """Go on from the replica that `promotion.choose` has found on this node."""
     snapshot = context.cache.snapshot
     node = context.config.node_name
+    await require_current(context.cache, node)
     await node_volumes(context)  # It waits until the agent has started.
     task = context.replicas()
     if task is None:

@@ -1,8 +1,11 @@
 """The pods of a node whose store is catching up."""
 
+import pytest
 import trio
 
+from edgek.errors import Conflict
 from edgek.replication.backlog import Behind
+from edgek.storage.operations.replicas import require_current
 from edgek.store.api import Delete
 from tests.support.podman_rig import Rig, key, pod_document, running_rig
 
@@ -25,6 +28,14 @@ async def test_pods_neither_begin_nor_end_until_it_has_caught_up(tmp_path, autoj
         await rig.until_phase("new", "Running")
         await rig.until(lambda: rig.pod("old") is None)
         assert running(rig) == {"new"}
+
+
+async def test_a_promotion_is_refused_while_no_pod_could_start(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        await require_current(rig.cache, "one")
+        rig.cache.set_behind(Behind.INTERRUPTED)
+        with pytest.raises(Conflict, match="node one is catching up"):
+            await require_current(rig.cache, "one")
 
 
 async def test_without_peers_it_runs_what_it_ran_before(tmp_path, autojump_clock):

@@ -12,7 +12,7 @@ from edgek.api.meta import ObjectKey
 from edgek.errors import Diverged, PeerError
 from edgek.replication import session as session_module
 from edgek.replication import statuses as statuses_module
-from edgek.replication.backlog import Behind
+from edgek.replication.backlog import DISCARDS_MAX, Behind
 from edgek.replication.exchange import Exchange
 from edgek.replication.feeds import PATIENCE_S, STALLED_S
 from edgek.replication.foreign import START, ForeignStatus
@@ -372,6 +372,7 @@ def test_it_is_current_once_it_has_what_a_peer_had_when_they_met(node, other):
     assert not node.exchange.current, "it lacks what one that is not here once wrote"
     node.exchange.disconnect(PEER, node.now)
     node.connect(positions={origin: At(2)})
+    node.hear(entries_of(other))  # They were staged, and ended with the stream.
     assert node.exchange.current
     node.hear(Have({origin: At(9)}))
     assert node.exchange.current, "once and for all"
@@ -393,9 +394,11 @@ def test_a_store_that_takes_no_writes_replays_nothing(node):
 def test_half_a_backlog_is_the_present_only_among_peers_and_once_its_source_is_dead(node, other):
     other.commit_now([Create(deployment("d"), {"spec": {}})])
     backlog = node.exchange.backlog
-    node.connect(positions={other.replica.origin: At(2)})
-    node.hear(entries_of(other))
-    node.exchange.disconnect(PEER, node.now)
+    for _ in range(DISCARDS_MAX + 1):  # The last time, it is stored as it arrives.
+        assert backlog.behind is None
+        node.connect(positions={other.replica.origin: At(2)})
+        node.hear(entries_of(other))
+        node.exchange.disconnect(PEER, node.now)
     assert backlog.behind is Behind.INTERRUPTED
     backlog.expect({PEER, THIRD}, node.now, sole_member=False)
     node.connect(THIRD)
@@ -405,14 +408,14 @@ def test_half_a_backlog_is_the_present_only_among_peers_and_once_its_source_is_d
 
 
 @pytest.mark.parametrize(
-    ("writer", "others", "behind"),
+    ("writer", "others", "is_stored"),
     [
-        ("controller/node", {}, None),
-        ("client/edgek", {}, Behind.INTERRUPTED),
-        ("controller/node", {f"{THIRD}.1": At(1)}, Behind.INTERRUPTED),
+        ("controller/node", {}, True),
+        ("client/edgek", {}, False),
+        ("controller/node", {f"{THIRD}.1": At(1)}, False),
     ],
 )
-def test_only_one_peers_routine_writes_may_end_anywhere(node, other, writer, others, behind):
+def test_only_one_peers_routine_writes_may_end_anywhere(node, other, writer, others, is_stored):
     key = ObjectKey("Node", "", "n")
     (made,) = other.commit_now([Create(key, {"spec": {}})])
     token = WRITER.set(writer)
@@ -421,14 +424,21 @@ def test_only_one_peers_routine_writes_may_end_anywhere(node, other, writer, oth
     node.connect(positions={other.replica.origin: At(3), **others})
     node.hear(entries_of(other))
     node.exchange.disconnect(PEER, node.now)
-    assert node.exchange.backlog.behind is behind
+    assert node.exchange.backlog.behind is None
+    assert (node.store.get(key) is not None) == is_stored
 
 
-def test_half_a_snapshot_is_not_the_present(node):
+@pytest.mark.parametrize("is_whole", [False, True])
+def test_a_snapshot_is_stored_whole_or_not_at_all(node, other, is_whole):
+    other.commit_now([Create(deployment(), {"spec": {}})])
+    items, _ = other.replica.snapshot((0, b""), count_max=10, bytes_max=1 << 20)
     node.connect(positions={f"{PEER}.1": At(900, b"12345678", base=500)})
-    node.hear(Snapshot((), None))
+    node.hear(Snapshot(tuple(items), None))
+    if is_whole:
+        node.hear(Snapshot((), {f"{PEER}.1": (900, b"12345678" * 4)}))
     node.exchange.disconnect(PEER, node.now)
-    assert node.exchange.backlog.behind is Behind.INTERRUPTED
+    assert node.exchange.backlog.behind is None
+    assert (node.store.get(deployment()) is not None) == is_whole
 
 
 def test_a_half_taken_snapshot_makes_nobody_current(node):
