@@ -22,7 +22,6 @@ from typing import NamedTuple
 from attrs import evolve
 
 from edgek.api import updates
-from edgek.api.core import Node
 from edgek.api.groups import (
     FAILED,
     FETCHING,
@@ -52,6 +51,7 @@ from edgek.controllers.workloads import next_images
 from edgek.store.api import Write
 from edgek.updates import group_undo, groups, migrations, probation
 from edgek.updates.groups import Attempt, Part
+from edgek.updates.leader_choice import leading_node
 
 QUIET_S = 2.0  # An apply changes the members one by one, and that makes one attempt.
 STARTING_S = 60.0  # An unchanged member that is not ready after this long is not judged.
@@ -89,13 +89,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result
     attempt = groups.current(key.namespace, key.name, snapshot)
     if attempt is None or (attempt.group.is_over and not group_undo.asker(attempt)):
         return DONE
-    candidates = (
-        attempt.group.leader,
-        *attempt.hosts(snapshot),
-        *(n.key.name for n in snapshot.list(Node)),
-    )
-    leading_node = next((name for name in candidates if snapshot.get(Node, "", name)), me)
-    if leading_node != me:
+    if leading_node(attempt, snapshot, me) != me:
         return DONE
     if not attempt.is_whole or home.may_be_stale(attempt.parts[0].workload, snapshot):
         return Result(requeue_after_s=home.RETRY_S)
