@@ -159,8 +159,8 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     eventually(lambda: "is stale" in pi.attempt("edgek data -n shop").stdout, "the warning")
     assert pi.run(OWNERS) == owners
     # An edit before pi has examined its stale folders is reported then, and not by the move.
-    examined = "edgek get pv -o json | grep -o edgek.dev/written-at | wc -l"
-    eventually(lambda: int(pi.run(examined)) >= len(CLAIMS), "the examination")
+    mark = "edgek.dev/written-at"
+    eventually(lambda: pi.run("edgek get pv -o json").count(mark) >= len(CLAIMS), "the examination")
     began = time.time()
     pi.run("echo edited > /srv/shop/motd.txt")
     attic.run(re.search(r"`(edgek volume move .*?)`", attic.attempt("edgek status").stdout)[1])
