@@ -58,6 +58,7 @@ class Context(operations.Context, Protocol):
 
 
 def cluster_of(context: Context) -> Cluster:
+    """Return the agent's cluster. Raises Unavailable if clustering is not enabled."""
     if context.cluster is None:
         raise Unavailable("serve backup: clustering is not enabled on this agent")
     return context.cluster

@@ -24,7 +24,8 @@ class _Writer(NamedTuple):
 
 
 def second_writer(old: Sequence[Document], created: Sequence[Document]) -> Danger | None:
-    """Find a service that would run under two names, which can ruin a database."""
+    """Return a Danger if a new Deployment would write to the same data with the same image as an
+    old one, or else None. That happens when a service is renamed, and can ruin a database."""
     for before, after in product(old, created):
         if set(_writers(before)) & set(_writers(after)):
             project = before["metadata"]["namespace"]
@@ -55,7 +56,8 @@ def _writers(doc: Document) -> Iterator[_Writer]:
 
 
 def files_left_behind(before: Doc, after: Doc, local_node: str) -> Danger | None:
-    """Find the danger that a Deployment leaves another node, which has its host paths."""
+    """Return a Danger if the change would take a Deployment off the remote node that has its host
+    paths, or else None."""
     old = before["spec"]["template"]["spec"]
     new = after["spec"]["template"]["spec"]
     paths = (v["hostPath"]["path"] for v in old.get("volumes", ()) if "hostPath" in v)

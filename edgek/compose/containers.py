@@ -175,6 +175,7 @@ def _set_user(draft: Draft, unit: Unit) -> None:
 
 
 def _is_number(text: str) -> bool:
+    """Return whether the text consists of one to ten decimal digits."""
     return re.fullmatch(r"[0-9]{1,10}", text) is not None
 
 

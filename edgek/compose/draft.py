@@ -116,7 +116,8 @@ class Draft:
         return doc
 
     def once(self, api: str, kind: str, name: str, at: Node, origin: Any, **fields: Any) -> Doc:
-        """As `add`, but return the object that the same `origin` has already made."""
+        """Add an object and return it. If the same `origin` has already added one of this kind and
+        name, return that one instead."""
         doc, first = self.objects.get((kind, name), ({}, None))
         if first is not None and first.value == origin:
             return doc

@@ -108,6 +108,7 @@ def _is_host_path_for(current: Mounted, path: str) -> bool:
 
 
 def _refuse_leaving_host_path(draft: Draft, at: Node, current: Mounted) -> None:
+    """Refuse a relative path that would no longer lead to the host folder with the data."""
     message = (
         f"{draft.namespace}/{current.service} has its files on {current.node or 'its host'}, "
         "and a relative path does not lead to them from this source"

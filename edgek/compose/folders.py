@@ -62,6 +62,7 @@ def choose(draft: Draft) -> None:
 
 
 def _annotate_lacking_grants(draft: Draft, binds: list[_Bind]) -> None:
+    """Annotate each workload with the folders that it mounts and that still lack a grant."""
     for bind in binds:
         lacked = [top for top in draft.ungranted.lacking if storage.holds(top, bind.path)]
         if lacked:

@@ -23,7 +23,10 @@ class Inputs:
     texts: dict[str, bytes] = Factory(dict)  # the Compose files and env files, as they were read
 
     def read(self, file: str, at: Value | None, *, required: bool = True) -> bytes:
-        """Return a file's bytes and list the file, or report at `at` why it cannot be read."""
+        """Return a file's bytes, and add its path to `paths`.
+
+        If it cannot be read, report an error at `at` and return empty bytes. A missing file that is
+        not `required` gives empty bytes without an error."""
         at = at or Value(None, FileSpot((1, 1), file))
         try:
             data = self.tree.read(file) if required or self.tree.names(file) is None else None

@@ -80,7 +80,8 @@ def _keep_ports_here(draft: Draft, unit: Unit) -> None:
 
 
 def _near(node: str) -> Doc:
-    """Prefer the node, or else the project's other pods, which may be placed at the same moment."""
+    """Return an affinity that prefers `node`. Without a node, it prefers the hosts of the project's
+    other pods, which may be placed at the same moment."""
     if node:
         term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
         return {"nodeAffinity": _preferred(preference=term)}

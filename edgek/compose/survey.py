@@ -65,6 +65,7 @@ def _granted_folders(docs: Lister, node: str) -> tuple[str, ...]:
 
 
 def _peers_know_folder_claims(docs: Lister, node: str) -> bool:
+    """Return whether all members other than `node` have the feature level for claims on folders."""
     peers = (member for member in docs("Member", "") if member["metadata"]["name"] != node)
     return all(levels.advertised(_annotations(peer)) >= FOLDER_LEVEL for peer in peers)
 

@@ -25,7 +25,7 @@ class Value:
     replaces: bool = False  # It is not merged with what an earlier file says.
 
     def made(self, data: Any) -> Value:
-        """Returns plain data as a value at this place."""
+        """Wrap plain data, recursively, in a Value that has this value's place in the file."""
         if isinstance(data, dict):
             data = {key: self.made(child) for key, child in data.items()}
         elif isinstance(data, list):

@@ -61,7 +61,8 @@ def substitute(
 
 
 def _closing(text: str, start: int) -> int:
-    """Returns the end of the matching brace, or else of the last one, or else -1."""
+    """Return the index after the brace that closes the one opened before `start`. If the braces do
+    not balance, return the index after the last closing brace, or -1 if there is none."""
     depth = 1
     end = -1
     for brace in _BRACE.finditer(text, start):

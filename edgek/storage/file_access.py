@@ -325,6 +325,7 @@ def _children(directory: int, path: str, depth: int = 0) -> list[str]:
 
 
 def _check_depth(path: str, depth: int) -> None:
+    """Raise Refused if directories are nested more than DEPTH_MAX deep."""
     if depth > DEPTH_MAX:
         raise Refused(f"{path}: directories are nested more than {DEPTH_MAX} deep")
 

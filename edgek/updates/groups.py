@@ -196,6 +196,7 @@ class GroupState:
 
     @property
     def is_over(self) -> bool:
+        """Whether the update has ended as Passed or RolledBack."""
         return self.phase in (ROLLED_BACK, PASSED)
 
 
@@ -299,10 +300,12 @@ def _images(template: PodTemplateSpec) -> object:
 
 
 def asked_of(members: Sequence[Workload], snapshot: Snapshot) -> tuple[list[Part], str]:
-    """Return what each member would run in a new attempt, and the last failure's cause.
+    """Return each member with the template that it would run in a new attempt, and the uid of the
+    member that caused the last failure, or "" if that failure no longer applies.
 
-    All that was rolled back is tried again with a retry, or with a new image for the member that
-    failed. A person's other changes leave the images alone, and another member's new image all."""
+    A retry, or a new image for the member that failed, tries every rolled-back template again. A
+    person's edit tries the rolled-back edits again, but not the rolled-back image updates. A new
+    image for any other member tries nothing again."""
     parts = [part_of(workload, snapshot) for workload in members]
     due = [part for part in parts if not (part.fault or probation.is_same(part.good, part.new))]
     causes = sorted({group.cause for group in map(group_of, members) if group} - {""})
@@ -349,7 +352,7 @@ def good_of(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
 
 
 def policy_of(workload: Workload, snapshot: Snapshot) -> str:
-    """Return the name of the policy that makes it a member of a group, or ""."""
+    """Return the name of the policy that puts the workload into a group, or ""."""
     policy = policy_for(workload, "together", snapshot)
     return policy.key.name if policy and policy.spec.together else ""
 
@@ -381,7 +384,8 @@ def marks_of(volume: PersistentVolume, group: Group) -> Marks:
 
 
 def taken_of(volume: PersistentVolume, group: Group) -> Taken | None:
-    """Return the attempt's snapshot, until it is restored or a person has chosen other data."""
+    """Return the record of the snapshot that the group's attempt took of the volume. Return None if
+    there is none, it has been restored, or a person has chosen other data."""
     every = marks_of(volume, group).snapshots
     return next((taken for taken in every if taken.name == group.snapshot and taken.attempt), None)
 

@@ -10,10 +10,10 @@ from edgek.updates.groups import Attempt
 
 
 def leading_node(attempt: Attempt, snapshot: Snapshot, me: str) -> str:
-    """Return the recorded leader or, if it was removed, preferably a node with the group's data.
+    """Return the name of the node that leads the attempt.
 
-    A new host with the removed leader's name leads only if there is no other node.
-    """
+    That is the first that still exists of the recorded leader, the nodes with the group's data,
+    those with its pods, and all others. A new host with a removed leader's name comes last."""
     recorded = attempt.group.leader
     names = [recorded, *attempt.hosts(snapshot), *(node.key.name for node in snapshot.list(Node))]
     if _joined_after(recorded, attempt.since, snapshot):
@@ -22,7 +22,9 @@ def leading_node(attempt: Attempt, snapshot: Snapshot, me: str) -> str:
 
 
 def _joined_after(name: str, moment: float, snapshot: Snapshot) -> bool:
-    """Compare two stored times, so that all nodes with the same objects agree."""
+    """Return whether the named member joined the cluster after `moment`.
+
+    Both times are stored, so all nodes with the same objects agree."""
     member = snapshot.get(Member, "", name)
     if member is None or not member.spec.admitted_by:
         return False

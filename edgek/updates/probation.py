@@ -84,7 +84,8 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
 
 
 def under(rule: PolicyRollback, update: Update) -> Update:
-    """Return the open attempt without its restore, if the policy has withdrawn that since."""
+    """Return the update record adjusted to the present rule. If the rule no longer restores data,
+    the record does not either, and it retains its good template only if the rule says Keep."""
     if not update.data or rule.data == RESTORE:
         return update
     return evolve(update, data=False, good=update.good if rule.data == KEEP else None)
@@ -137,7 +138,8 @@ def why_not(workload: Workload, update: Update, snapshot: Snapshot) -> str:
 
 
 def is_restart(workload: Workload, good: PodTemplateSpec) -> bool:
-    """Return whether only a restart for changed values sets the wanted template apart."""
+    """Return whether the wanted template equals `good`, apart from the annotation that restarts
+    pods after a change of configuration."""
     new = wanted(workload)
     stamp = {STAMP: new.metadata.annotations.get(STAMP, "")}
     meta = evolve(good.metadata, annotations={**good.metadata.annotations, **stamp})
@@ -151,7 +153,7 @@ def to_update(workload: Workload) -> int:
 
 
 def has_claims(workload: Workload) -> bool:
-    """Return whether its pods can write to a claim that outlives them."""
+    """Return whether the workload's pods can write to a claim that outlives them."""
     own = isinstance(workload, StatefulSet) and bool(workload.spec.volume_claim_templates)
     sources = (volume.persistent_volume_claim for volume in wanted(workload).spec.volumes)
     return own or any(source and not source.read_only for source in sources)

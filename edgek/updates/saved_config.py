@@ -78,7 +78,7 @@ def is_saving(workload: Workload, snapshot: Snapshot) -> bool:
 def for_pod(
     pod: Pod, workload: Workload, snapshot: Snapshot
 ) -> dict[ObjectKey, saved_config.Values]:
-    """Return what the pod reads instead of the stored objects."""
+    """Return the saved ConfigMaps and Secrets that the pod reads in place of the current ones."""
     template = _template_of(pod, workload, snapshot)
     copies = in_force(workload, template, snapshot) if template else {}
     return {key: saved_config.original(copy) for key, copy in copies.items()}

@@ -267,7 +267,7 @@ def _find_grants(plan: Plan) -> list[Doc]:
 
 
 def _external(plan: Plan) -> Iterator[str]:
-    """Yield the claims that only the copy of a volume creates."""
+    """Yield the claim name of each external volume. Only copying the volume creates that claim."""
     for key, volume in plan.source.project.doc["volumes"].items():
         if volume.get("external"):
             yield dns_name(volume.get("name") or key)
@@ -305,9 +305,10 @@ def _binds(plan: Plan) -> Iterator[tuple[str, bool]]:
 
 
 def _had_in_docker(words: Sequence[str], kept: Sequence[Container]) -> bool:
-    """Return whether a container already had the access that a grant command gives.
+    """Return whether one of Docker's containers already had what the command `words` grants.
 
-    Root does not give a grant merely because the agent asks for it."""
+    Only the grants host-network, host-pid, privileged and device count. Any other command gives
+    False, since root does not give a grant merely because the agent asks for it."""
     for config in (each.doc["HostConfig"] for each in kept):
         match words:
             case ["sudo", "edgek", "host", "host-network", *_] if config["NetworkMode"] == "host":

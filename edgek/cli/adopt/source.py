@@ -64,7 +64,8 @@ def _logins(folder: str) -> list[pwd.struct_passwd]:
 
 
 def _variables(login: pwd.struct_passwd, folder: str) -> dict[str, str]:
-    """Return the environment that a login would have in the project's folder."""
+    """Return this process's environment, with HOME, USER and LOGNAME set for the login, and PWD set
+    to the project's folder."""
     values = login.pw_dir, login.pw_name, login.pw_name, folder
     return {**os.environ, **dict(zip(_OF_LOGIN, values, strict=True))}
 

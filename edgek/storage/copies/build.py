@@ -38,6 +38,7 @@ class Entries:
         self.count = 0
 
     def add(self, entry: Entry) -> None:
+        """Append the entry to the file, and count it."""
         self.file.write(listing.pack(entry))
         self.count += 1
 

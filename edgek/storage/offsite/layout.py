@@ -115,10 +115,11 @@ def points(saved: Sequence[Saved]) -> list[Point]:
 def expired(
     saved: Sequence[Saved], new: Saved, keep: Mapping[str, int], claims: Collection[str]
 ) -> list[Saved]:
-    """Return what the complete point `new` makes needless among the snapshots of one schedule.
+    """Return the snapshots of one schedule that can be removed under the retention counts in
+    `keep`, now that the point `new` is complete.
 
-    The newest copy of each of the existing `claims` stays. So does a point that is dated after
-    `new`, and it takes no other's place."""
+    The newest copy of each of the existing `claims` stays. A point that is dated after `new` also
+    stays, and does not count towards `keep`."""
     all_points = points(saved)
     counted = [point for point in all_points if point.saved.time <= new.time]
     later = all_points[len(counted) :]

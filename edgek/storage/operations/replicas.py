@@ -35,7 +35,8 @@ async def require_current(cache: Cache, node: str) -> None:
 async def promote(
     context: Context, claim: PersistentVolumeClaim, replica: VolumeReplica, *, force: bool
 ) -> Document:
-    """Go on from the replica that `promotion.choose` has found on this node."""
+    """Switch the claim to this node's replica, wait briefly until the data is in place, and return
+    the outcome. Raises Conflict if the promotion is refused."""
     snapshot = context.cache.snapshot
     node = context.config.node_name
     await require_current(context.cache, node)

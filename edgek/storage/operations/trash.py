@@ -61,7 +61,8 @@ async def listing(context: Context, others: Others) -> Document:
 
 
 def _standing(item: Document, items: Items, snapshot: Snapshot) -> Document:
-    """Say what else is left of an entry's claim. An older node does not tell the claim's uid."""
+    """Return the fields that say whether a trash entry's claim exists, which intact volume it has,
+    and whether the entry is its last copy. An older node's entry lacks the claim's uid."""
     uid = item.get("claimUid", "")
     claim = retention.claim_with(uid, snapshot)
     intact = retention.intact_of(uid, snapshot)

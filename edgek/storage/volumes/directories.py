@@ -346,6 +346,7 @@ def directory_of(volume: PersistentVolume) -> str:
 
 
 def is_writable(volume: PersistentVolume) -> bool:
+    """Return whether the volume's access modes and NFS settings allow writes."""
     read_only = volume.spec.nfs is not None and volume.spec.nfs.read_only
     return not read_only and set(volume.spec.access_modes) != {"ReadOnlyMany"}
 
@@ -355,6 +356,7 @@ def _normalized_path(path: str) -> str:
 
 
 def _raise_if_problem(problem: str) -> None:
+    """Raise Unavailable with the problem as its message, unless the problem is empty."""
     if problem:
         raise Unavailable(problem)
 
