@@ -35,7 +35,8 @@ class LocalPods(Protocol):
     """This node's pods. The answers are complete only once `adopted` is set."""
 
     @property
-    def adopted(self) -> trio.Event: ...
+    def adopted(self) -> trio.Event:
+        """The event that is set once the agent has found the containers that were running."""
 
     def wake(self) -> None:
         """Make every pod ask `Storage.obstacle` again."""
@@ -51,9 +52,15 @@ class LocalPods(Protocol):
 class Leases(Protocol):
     """See `edgek.agent.leases.Leases`."""
 
-    def outlook(self) -> float | None: ...
-    def seize(self, owner: str, identities: Collection[str]) -> float: ...
-    def listen(self, changed: Callable[[], None]) -> None: ...
+    def outlook(self) -> float | None:
+        """Return the seconds that an unrenewed lease can last, or None without a majority."""
+
+    def seize(self, owner: str, identities: Collection[str]) -> float:
+        """Take the leases of another node's pods, which proves that those have stopped. Return 0
+        once all are held, or else the seconds after which to call again."""
+
+    def listen(self, changed: Callable[[], None]) -> None:
+        """Have `changed` called whenever the state of the leases changes."""
 
 
 @frozen(kw_only=True)

@@ -34,8 +34,11 @@ class Programs(Protocol):
 
 
 class Cluster(Protocol):
-    def describe(self) -> Document: ...
-    def authority(self) -> Authority: ...
+    def describe(self) -> Document:
+        """Return the cluster's id and members, as this node sees them."""
+
+    def authority(self) -> Authority:
+        """Return the cluster's certificate authority."""
 
 
 class Context(Protocol):
@@ -50,7 +53,9 @@ class Context(Protocol):
     @property
     def cluster(self) -> Cluster | None: ...
     @property
-    def pod_io(self) -> Programs: ...
+    def pod_io(self) -> Programs:
+        """The part of the agent that starts programs as root of the containers' user namespace."""
+
     @property
     def volumes(self) -> Callable[[], Awaitable[NodeVolumes]] | None: ...
     @property
