@@ -205,21 +205,25 @@ class Storage:
         return os.access(self._context.config.state_dir / name, os.F_OK)
 
     def _build_volumes(self) -> NodeVolumes:
+        """Import and build this node's volume directories, copies and snapshots."""
         from edgek.storage.volumes.volumes import NodeVolumes
 
         return NodeVolumes(self._context)
 
     def _build_updates(self) -> Updates:
+        """Import and build the task that takes and restores the snapshots of single workloads."""
         from edgek.storage.updates.task import Updates
 
         return Updates(self._context, self.volumes.get())
 
     def _build_groups(self) -> Groups:
+        """Import and build the task that takes and restores the snapshots of groups."""
         from edgek.storage.updates.groups import Groups
 
         return Groups(self._context, self.volumes.get)
 
     def _build_replicas(self) -> Replicas:
+        """Import and build the task that copies and promotes replicas."""
         from edgek.storage.replicas.task import Replicas
 
         return Replicas(self._context, self.volumes.get(), at_start=not self._started)

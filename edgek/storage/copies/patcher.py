@@ -77,7 +77,9 @@ class Patcher:
         self._fetch(entry for entry in wanted if entry.path not in held)
 
     def finish(self, *, last: bool) -> None:
-        """Complete the pass while the pods run, and prepare for the next one."""
+        """Fetch the content that was held back and set modification times, while the pods run.
+
+        Unless this is the `last` pass, also checksum the large changing files for the next one."""
         self._paused = False
         self._fetch(iter(self._held))
         for complete in self._later:
