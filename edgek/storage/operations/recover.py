@@ -63,6 +63,7 @@ from edgek.storage.operations.context import (
     is_administrator,
     node_volumes,
 )
+from edgek.storage.operations.replicas import require_current
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Create, Document, Write
 
@@ -326,6 +327,7 @@ def _copy(item: Document) -> KnownCopy:
 
 async def go_on(context: Context, key: ObjectKey, name: str, *, force: bool) -> Document:
     """Give the claim the copy with this short name, or an empty volume. Raises EdgekError."""
+    await require_current(context.cache, context.config.node_name)
     volumes = await node_volumes(context)
     snapshot = context.cache.snapshot
     chosen = await _chosen(context, key, name, volumes)

@@ -21,6 +21,7 @@ from edgek.cli.volumes import recover as cli
 from edgek.controllers.storage import losses, recovery, stops, switch
 from edgek.controllers.storage import volume as volume_controller
 from edgek.errors import Conflict, NotFound, PeerUnavailable, Unavailable
+from edgek.replication.backlog import Behind
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import serve
@@ -417,3 +418,12 @@ async def test_a_forwarded_recovery_names_the_host_that_died(node, autojump_cloc
     first, last = (call.args[0] for call in send.call_args_list)
     assert first == b'{"op":"progress"}\n'
     assert b"node other stopped answering" in last
+
+
+async def test_a_recovery_is_refused_while_the_node_catches_up(node, autojump_clock):
+    async with node() as rig:
+        await deleted(rig, keep_volume=True)
+        await made_again(rig)
+        rig.cache.set_behind(Behind.INTERRUPTED)
+        with pytest.raises(Conflict, match="is catching up"):
+            await go_on(rig, "released")
