@@ -29,7 +29,8 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
     """Call it for a claim whose volume is usable."""
     if _is_used(old, snapshot):
         return
-    found = (*_at_its_mounts(old, snapshot), *_namesakes(old, snapshot))
+    at_its_mounts = list(_at_its_mounts(old, snapshot))
+    found = (*at_its_mounts, *_namesakes(old, snapshot))
     for new in {each.key: each for each in found}.values():
         if _is_same_place(old, new):
             continue
@@ -37,9 +38,15 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
             source, target = ("/".join(each.key[1:]) for each in (old, new))
             done = command("dismiss", old.key)
             copy = f"edgek volume export {source} - | edgek volume import {target} - --replace"
+            if new in at_its_mounts:
+                finding = "has taken its place"
+                condition = "that should have this data"
+            else:
+                finding = "has the same name, so this project may have been renamed"
+                condition = f"{new.key.namespace} is the same project and should have this data"
             yield Caution(
-                f"nothing uses its data, and the new claim {target} has taken its place",
-                f"if that should have this data, replace what it holds: `{copy} && {done}`; "
+                f"nothing uses its data, and the new claim {target} {finding}",
+                f"if {condition}, replace what it holds: `{copy} && {done}`; "
                 f"or leave both as they are: `{done}`",
                 successor=new.key,
             )

@@ -159,6 +159,8 @@ def test_a_renamed_project_is_told_until_it_is_dismissed():
     assert [(c.key[1:], re.search(r"claim (\S+)", c.reason)[1]) for c in found] == [
         (("blog", "db"), "site/db"), (("blog", "files"), "site/files"),
     ]  # fmt: skip
+    assert "may have been renamed" in found[0].reason
+    assert found[0].remedy.startswith("if site is the same project")
     mark = {DISMISSED: times.epoch_to_wire(cluster.now)}
     cluster.edit(
         PersistentVolumeClaim, "db", lambda d: d["metadata"]["annotations"].update(mark), "blog"
