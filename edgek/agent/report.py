@@ -43,7 +43,8 @@ _BEHIND = {
         "carries out no change, not even a promotion, until it has the rest. "
         "Bring another member back, or run "
         "`edgek node remove HOST --force` for each that is gone for good. This host then acts on "
-        "what it has, even an edit that was undone later, so apply your files here first"
+        "what it has, even an edit that was undone later, so the last removal first has you "
+        "stop what writes to data"
     ),
 }
 

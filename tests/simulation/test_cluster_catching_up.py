@@ -4,6 +4,8 @@ The history that it replays has a pod that was bound to its name and deleted, an
 was led under its name and rolled back. It must act out neither.
 """
 
+import json
+import shlex
 from collections.abc import Iterator
 
 import pytest
@@ -12,11 +14,13 @@ from edgek.api.home import HOME
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.updates import group_of, update_of
 from edgek.cache.cache import Cache
+from edgek.errors import Conflict
 from edgek.replication import backlog
 from edgek.replication.backlog import Behind
 from edgek.replication.session import IN_FLIGHT_BYTES
+from edgek.server.partial_history import check_removal
 from edgek.store import history
-from edgek.store.api import Create, Delete
+from edgek.store.api import Create, Delete, Replace
 from edgek.updates import groups
 from edgek.updates.leader_choice import leading_node
 from tests.simulation.cluster_agent import Agent, Machine
@@ -173,6 +177,51 @@ def test_half_of_a_backlog_that_is_too_large_to_stage_is_not_acted_on(monkeypatc
     world.remove(other, away.agent)
     wanted = create_pod(away.agent, "wanted", away.name)
     until(world, lambda: wanted in away.containers)
+
+
+def test_the_last_removal_waits_until_half_a_backlog_can_start_nothing_on_data(monkeypatch):
+    monkeypatch.setattr(backlog, "STAGED_BYTES_MAX", -1)
+    world = ClusterWorld(0, 2)
+    other, away = world.staying
+    world.stop(away, power=False)
+    mounts = [{"name": "data", "mountPath": "/data"}]
+    pod = {
+        "nodeName": away.name,
+        "containers": [{"name": "c", "image": "img:1", "volumeMounts": mounts}],
+        "volumes": [{"name": "data", "hostPath": {"path": "/srv/data"}}],
+    }
+    template = {"metadata": {"labels": {"app": "db"}}, "spec": pod}
+    spec = {"selector": {"matchLabels": {"app": "db"}}, "template": template}
+    create(other.agent, "Deployment", "undone", apiVersion="apps/v1", spec=spec)
+    until(world, lambda: other.agent.store.list("Pod").docs)
+    write_much(other.agent, "between", 90)
+    away.bytes_per_s = BYTES_PER_S
+    world.start(away)
+    agent = away.agent
+    until(world, lambda: agent.store.list("Pod").docs)
+    with pytest.raises(Conflict):
+        check_removal(other.name, away.name, agent.snapshot)
+    world.stop(other, power=True)
+    until(world, lambda: agent.cache.presence.behind is Behind.INTERRUPTED)
+
+    with pytest.raises(Conflict) as refusal:
+        check_removal(other.name, away.name, agent.snapshot)
+    lines = refusal.value.hint.split("`")[1].split(" && ")
+    for kind, line in zip(("Deployment", "ReplicaSet", "Pod"), lines, strict=True):
+        _, verb, target, *options = shlex.split(line)
+        key = ObjectKey(kind, "default", target.removeprefix(f"{kind.lower()}/"))
+        if verb == "delete":
+            agent.commit(Delete(key), who="person")
+        else:
+            doc = agent.store.get(key)
+            stopped = {**doc, "spec": doc["spec"] | json.loads(options[1])["spec"]}
+            agent.commit(Replace(key, stopped), who="person")
+    world.net.run(5.0)
+    check_removal(other.name, away.name, agent.snapshot)
+    world.remove(other, agent)
+    wanted = create_pod(agent, "wanted", away.name)
+    world.net.run(120.0)
+    assert away.ran == {wanted}
 
 
 def test_a_backlog_larger_than_the_window_arrives_on_one_stream_unacknowledged():

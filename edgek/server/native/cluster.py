@@ -71,6 +71,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             for kind in ("Member", "Node"):
                 if (old := context.store.get(ObjectKey(kind, "", name))) is not None:
                     admission(context).admit_delete(old)
+            await _check_history(context, name)
             found = _stranded(context, name)
             return Reply.json({**found, **await cluster.remove_node(name, force=force)})
         case "GET", "keys", ():
@@ -88,6 +89,15 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         if method == "GET"
         else MethodNotAllowed(f"serve request: {method} is not allowed here")
     )
+
+
+async def _check_history(context: Context, node: str) -> None:
+    """Raise Conflict if removing the node would let this one run a partial history on data."""
+    from edgek.server import partial_history
+
+    if context.cache.presence.behind is not None:
+        await context.cache.wait_revision(context.store.revision())
+        partial_history.check_removal(node, context.config.node_name, context.cache.snapshot)
 
 
 def _stranded(context: Context, node: str) -> dict[str, Any]:

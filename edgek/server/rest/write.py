@@ -132,6 +132,7 @@ async def delete(context: Context, route: Route, request: Request) -> Reply:
     kind = kind_of(route)
     doc = fetch_to_change(context, route)
     _refuse_running_host(context, doc)
+    _refuse_member_while_behind(context, doc)
     options = await DeleteOptions.of(request)
     admission(context).admit_delete(doc)
     options.check(doc, kind, route.name)
@@ -183,6 +184,16 @@ def _refuse_running_host(context: Context, doc: Document) -> None:
         )
 
 
+def _refuse_member_while_behind(context: Context, doc: Document) -> None:
+    """Raise Forbidden for a deletion that would avoid the check in `partial_history.py`."""
+    if doc["kind"] == "Member" and context.cache.presence.behind is not None:
+        name = doc["metadata"]["name"]
+        raise Forbidden(
+            f'members "{name}" is forbidden: this host is catching up',
+            hint=f"run: edgek node remove {name}",
+        )
+
+
 def _stranding(context: Context, kind: Kind, docs: Sequence[Document]) -> Headers:
     """Warns of the claims whose volumes are on the hosts that are being deleted."""
     if kind.name not in ("Node", "Member"):
@@ -202,6 +213,7 @@ async def delete_collection(context: Context, route: Route, request: Request) ->
         batch = admission(context)
         for doc in docs:
             _refuse_running_host(context, doc)
+            _refuse_member_while_behind(context, doc)
             batch.admit_delete(doc)
         if not docs or dry_run(request) or options.dry_run:
             break

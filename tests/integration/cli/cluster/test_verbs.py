@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import sys
 from contextlib import asynccontextmanager
 
@@ -11,8 +12,10 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.peers import imports
+from edgek.replication.backlog import Behind
 from edgek.server.http.messages import Peer as ApiPeer
 from edgek.store.api import Bind, Create, PutEvent
+from tests.support.offsitekit import writer
 from tests.support.peerkit import make_host, running
 from tests.support.serverkit import Client, FakePodIO, serving
 
@@ -276,3 +279,35 @@ async def test_an_agent_outside_of_any_cluster_says_so():
         answer = await (await world.client()).ask("GET", f"{BASE}/membership")
         assert answer.status == 503
         assert "clustering is not enabled" in answer.json()["message"]
+
+
+async def test_an_interrupted_host_removes_its_last_peer_after_the_printed_commands(agents):
+    first, second = agents
+    token = (await first("token", "create")).strip()
+    async with trio.open_nursery() as nursery:
+        await follow(second, nursery)
+        await second("join", token)
+        nursery.cancel_scope.cancel()
+    pod = writer("/srv/data", nodeName="n1")
+    template = {"metadata": {"labels": {"app": "db"}}, "spec": pod["spec"]}
+    service = {"selector": {"matchLabels": {"app": "db"}}, "template": template}
+    job = {"template": {"spec": pod["spec"] | {"restartPolicy": "Never"}}}
+    docs = [pod]
+    for version, kind, spec in (
+        ("apps/v1", "Deployment", service),
+        ("apps/v1", "DaemonSet", service),
+        ("batch/v1", "Job", job),
+        ("batch/v1", "CronJob", {"schedule": "@daily", "jobTemplate": {"spec": job}}),
+    ):
+        docs.append({"apiVersion": version, "kind": kind, "metadata": {"name": "db"}, "spec": spec})
+    await first("apply", "-f", "-", stdin="\n---\n".join(map(json.dumps, docs)).encode())
+    first.world.cache.set_behind(Behind.INTERRUPTED)
+
+    assert "edgek node remove n2" in await first("delete", "member", "n2", code=1)
+    refusal = await first("node", "remove", "n2", "--force", code=1)
+    lines = refusal.split("`")[1].split(" && ")
+    assert len(lines) == len(docs)
+    for line in lines:
+        await first(*shlex.split(line)[1:])
+    assert "node n2 removed" in await first("node", "remove", "n2", "--force")
+    assert "db started" in await first("start", "--all", "-n", "default")
