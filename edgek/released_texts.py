@@ -14,9 +14,7 @@ from typing import Any
 # The writers build their messages from these parts.
 ROLLED_BACK = "an update was rolled back with its data"
 UNDONE = "a person undid the update with its data"
-MOVE_HOLD = "its volume is being moved"
 FOLDER_MISSING = "is missing, although pods have used it"
-RECOVERY_HOLD = "it is being recovered, at most until "
 NOT_RESTORED = "its data is another revision's, and "
 NO_FILES = "has no files"
 NO_LOGIN = "a client without a pull Secret"
@@ -40,6 +38,16 @@ def split_hint(message: str) -> tuple[str, str]:
     """Split the text of an error into its message and its hint, which may be empty."""
     text, _, hint = message.partition(" (hint: ")
     return text, hint.removesuffix(")")
+
+
+def message_and_hint(status: Mapping[str, Any]) -> tuple[str, str]:
+    """Return a Status's message and `details.hint`, or else the hint at the end of its message."""
+    message = str(status["message"])
+    details = status.get("details")
+    if isinstance(details, dict) and isinstance(details.get("hint"), str):
+        hint = details["hint"]
+        return message.removesuffix(f" (hint: {hint})"), hint
+    return split_hint(message)
 
 
 def facts_of_status(status: Mapping[str, Any]) -> dict[str, str]:
@@ -92,21 +100,11 @@ def is_undone_by_hand(fault: str) -> bool:
     return fault == UNDONE
 
 
-def is_hold_of_move(hold: str | None) -> bool:
-    """Return whether a volume is on hold because it is being moved."""
-    return hold == MOVE_HOLD
-
-
 def volume_problem_reason(problem: str) -> str:
     """Return the reason of a volume's problem that a node reports without `problemReason`."""
     if FOLDER_MISSING in problem:
         return "FolderMissing"
     return "PathDenied" if problem.endswith("Permission denied") else ""
-
-
-def recovery_deadline(hold: str) -> str:
-    """Return the timestamp at which a recovery's hold on a volume ends, or "" for another hold."""
-    return hold.removeprefix(RECOVERY_HOLD) if hold.startswith(RECOVERY_HOLD) else ""
 
 
 def is_about_empty_path(warning: str) -> bool:

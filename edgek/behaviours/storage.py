@@ -6,9 +6,10 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
+from edgek.api import holds
 from edgek.api.advice import command
 from edgek.api.core import Node
-from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY, HOLD, MOVE_FAILED, PersistentVolume
+from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY, MOVE_FAILED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, PersistentVolumeClaim
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.kinds.volumereplica import VolumeReplica
@@ -92,7 +93,7 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         advice = f"; {known_copies.advice(claim, snapshot)}" if volume.node() else ""
         remedy = f"bring its host or disk back, or {_recover(claim)}" if advice else _REPAIR
         return Settled(UNSETTLED, problem + advice, remedy=remedy, causes=_away(volume, snapshot))
-    if reason := volume.metadata.annotations.get(HOLD):
+    if reason := holds.of(volume).message():
         return Settled(SETTLING, f"on hold: {reason}")
     if problem := problems.why_not_expanded(claim, volume, snapshot):
         remedy = f"ask for its earlier size again: {command('edit', claim.key)}"
@@ -106,9 +107,9 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         more = f"spec.resources.requests.storage: {command('edit', claim.key)}"
         if not volume.is_provisioned():
             more = f"its capacity: {command('edit', volume.key)}"
-        holds = f"its volume holds {binary_size(used)}, more than {size}"
+        reason = f"its volume holds {binary_size(used)}, more than {size}"
         remedy = f"remove files with `edgek volume rm`, or raise {more}"
-        return Settled(UNSETTLED, holds, remedy=remedy)
+        return Settled(UNSETTLED, reason, remedy=remedy)
     where = f" on node {volume.node()}" if volume.node() else ""
     if left := stale(claim, snapshot):
         return Settled(

@@ -90,6 +90,7 @@ def of_error(error: EdgekError, kind: Kind | None = None, name: str = "") -> dic
         message = _invalid_message(error, kind, name)
     if error.hint:
         message += f" (hint: {error.hint})"
+        details["hint"] = error.hint
     if error.facts:
         details["facts"] = error.facts
     if error.retryable and error.status in (429, 503):

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD
+from edgek.api import holds
+from edgek.api.kinds.persistentvolume import FROM_COPY
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
@@ -80,7 +81,7 @@ def why_stopped(pod: Pod, snapshot: Snapshot, node: str) -> str:
     for name, claim in claims.claims_of(pod, snapshot).items():
         volumes = claims.volumes_of(claim, snapshot) if claim is not None else ()
         for volume in volumes:
-            reason = volume.metadata.annotations.get(HOLD)
+            reason = holds.of(volume).message()
             if reason and volume.node() == node:
                 return f"the claim {name} is on hold: {reason}"
         if volumes and all(v.epoch() > 1 and v.node() not in ("", node) for v in volumes):

@@ -3,6 +3,7 @@
 import pytest
 
 from edgek import released_texts as texts
+from edgek.api import holds
 from edgek.api.pod import ContainerStateWaiting
 
 AT = "2026-12-01T10:00:00Z"
@@ -19,14 +20,12 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
         (texts.exceeded_quota, "exceeded quota: small, requested: pods=1", "small"),
         (texts.is_rollback, "an update was rolled back with its data", True),
         (texts.is_undone_by_hand, "a person undid the update with its data", True),
-        (texts.is_hold_of_move, "its volume is being moved", True),
         (texts.volume_problem_reason, "/home/pi/data: Permission denied", "PathDenied"),
         (
             texts.volume_problem_reason,
             "/a is missing, although pods have used it.",
             "FolderMissing",
         ),
-        (texts.recovery_deadline, f"it is being recovered, at most until {AT}", AT),
         (texts.is_about_empty_path, "path /srv/photos has no files", True),
         (texts.needs_login, NO_LOGIN, True),
         (texts.is_rate_limited, "wait for the rate limit to end; ", True),
@@ -107,3 +106,24 @@ def test_the_message_of_a_waiting_container_counts_only_without_facts(message, c
     assert released.fact("cause") == cause
     assert {name: released.fact(name) for name in facts} == facts
     assert ContainerStateWaiting(message=message, facts={"cause": "X"}).fact("cause") == "X"
+
+
+@pytest.mark.parametrize(
+    ("value", "hold"),
+    [
+        ("its volume is being moved", holds.Hold(holds.Cause.MOVE)),
+        ("its data is being replaced", holds.Hold(holds.Cause.REPLACEMENT)),
+        ("a snapshot is being taken before an update", holds.Hold(holds.Cause.SNAPSHOT)),
+        (f"it is being recovered, at most until {AT}", holds.Hold(holds.Cause.RECOVERY, AT)),
+        ("repairs", holds.Hold(holds.Cause.OTHER, "repairs")),
+    ],
+)
+def test_a_hold_is_stored_as_releases_store_it(value, hold):
+    assert holds.decode(value) == hold
+    assert hold.encode() == value
+
+
+def test_the_hint_of_a_status_is_read_from_its_field_first():
+    stated = {"message": "a (hint: b) (hint: c)", "details": {"hint": "c"}}
+    assert texts.message_and_hint(stated) == ("a (hint: b)", "c")
+    assert texts.message_and_hint({"message": "a (hint: b)"}) == ("a", "b")

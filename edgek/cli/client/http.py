@@ -355,10 +355,10 @@ def failure_of(answer: Answer) -> Failure:
         import json
 
         status = json.loads(body)
-        message, reason = str(status["message"]), str(status.get("reason", ""))
+        text, hint = released_texts.message_and_hint(status)
+        reason = str(status.get("reason", ""))
     except (ValueError, KeyError, TypeError):
         return Failure(f"the agent answered {answer.status}: {body[:200]}")
-    text, hint = released_texts.split_hint(message)
     failure = Failure(text, hint, reason=reason)
     failure.facts = released_texts.facts_of_status(status)
     return failure

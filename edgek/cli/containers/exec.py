@@ -197,7 +197,7 @@ def exit_code(status: dict) -> int:  # type: ignore[type-arg]
     for cause in (status.get("details") or {}).get("causes") or ():
         if cause.get("reason") == "ExitCode":
             return int(cause["message"])
-    text, hint = released_texts.split_hint(str(status.get("message", "exec failed")))
+    text, hint = released_texts.message_and_hint({"message": "exec failed", **status})
     raise Failure(text, hint)
 
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from edgek import released_texts
+from edgek.api import holds
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cache import claims
@@ -73,7 +73,7 @@ def members(move: Move, snapshot: Snapshot) -> list[PersistentVolume]:
 
 
 def is_held(volume: PersistentVolume) -> bool:
-    return released_texts.is_hold_of_move(volume.metadata.annotations.get(pv.HOLD))
+    return holds.of(volume).cause is holds.Cause.MOVE
 
 
 def why_over(move: Move, snapshot: Snapshot) -> str:
@@ -100,7 +100,7 @@ def cancel(move: Move, snapshot: Snapshot) -> tuple[Write, ...]:
 
 
 def hold(move: Move, snapshot: Snapshot) -> tuple[Write, ...]:
-    return switch.hold(members(move, snapshot), released_texts.MOVE_HOLD, snapshot)
+    return switch.hold(members(move, snapshot), holds.Hold(holds.Cause.MOVE).encode(), snapshot)
 
 
 def finish(move: Move, snapshot: Snapshot, copied_until: int | None = None) -> tuple[Write, ...]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from edgek.api import holds
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -119,7 +120,7 @@ def _why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
     if pv.FROM_COPY in marks:
         return f"is still arriving on node {volume.node()}"
     if pv.HOLD in marks and not move.is_held(volume):
-        return f"is on hold: {marks[pv.HOLD]}"
+        return f"is on hold: {holds.of(volume).message()}"
     return ""
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from edgek.api import holds
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeSpec
@@ -196,7 +197,7 @@ class VolumePlanner:
             return coded(
                 "VolumeNode", f"{what} has its volume on node {volume.node()}, which is unreachable"
             )
-        if reason := volume.metadata.annotations.get(pv.HOLD):
+        if reason := holds.of(volume).message():
             return f"{what} is on hold: {reason}"
         if "ReadWriteOncePod" in claim.spec.access_modes:
             for _, user in _users(claim, rooms, snapshot):

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 
 from attrs import evolve
 
-from edgek import released_texts
+from edgek.api import holds
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume, PersistentVolumeSpec
@@ -187,9 +187,9 @@ def check(claim: PersistentVolumeClaim, snapshot: Snapshot) -> None:
         if pv.MOVE in marks:
             hint = f"first run `edgek volume move --cancel {name}`"
             raise Conflict(f"the claim {name} is being moved", hint=hint)
-        if pv.HOLD in marks and not released_texts.recovery_deadline(marks[pv.HOLD]):
+        if pv.HOLD in marks and holds.of(volume).cause is not holds.Cause.RECOVERY:
             hint = "try again when that has ended"
-            raise Conflict(f"the claim {name} is on hold: {marks[pv.HOLD]}", hint=hint)
+            raise Conflict(f"the claim {name} is on hold: {holds.of(volume).message()}", hint=hint)
 
 
 def disk_problem(node: str, directory: str, snapshot: Snapshot) -> str:
@@ -268,7 +268,8 @@ def stop_s(claim: PersistentVolumeClaim, snapshot: Snapshot) -> float:
 def hold(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float) -> tuple[Write, ...]:
     check(claim, snapshot)
     until = times.epoch_to_wire(now + stop_s(claim, snapshot) + STOP_S)
-    return switch.hold(_reachable(claim, snapshot), released_texts.RECOVERY_HOLD + until, snapshot)
+    held = holds.Hold(holds.Cause.RECOVERY, until)
+    return switch.hold(_reachable(claim, snapshot), held.encode(), snapshot)
 
 
 def release(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[Write, ...]:
@@ -287,9 +288,11 @@ def limit_hold(result: Result, volume: PersistentVolume, snapshot: Snapshot, now
 
 
 def _held_until(volume: PersistentVolume) -> float | None:
-    reason = volume.metadata.annotations.get(pv.HOLD, "")
+    held = holds.of(volume)
+    if held.cause is not holds.Cause.RECOVERY:
+        return None
     try:
-        return times.to_epoch(times.from_wire(released_texts.recovery_deadline(reason)))
+        return times.to_epoch(times.from_wire(held.detail))
     except ValueError:
         return None
 

@@ -274,10 +274,9 @@ def _refusal(node: str, status: int, body: bytes) -> EdgekError:
     kind = _KINDS.get(status, PeerUnavailable)
     try:
         document = orjson.loads(body)
-        text = str(document["message"])
+        message, hint = released_texts.message_and_hint(document)
     except (ValueError, KeyError, TypeError):
         return PeerUnavailable(f"ask node {node}: it answered {status}")
-    message, hint = released_texts.split_hint(text)
     return kind(message, hint=hint).with_facts(**released_texts.facts_of_status(document))
 
 

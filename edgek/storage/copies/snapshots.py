@@ -17,6 +17,7 @@ from pathlib import Path
 import trio
 from attrs import evolve
 
+from edgek.api import holds
 from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, INTO_FOLDER, MOVE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.volume import HostPathVolumeSource
@@ -35,8 +36,6 @@ from edgek.store.api import Write
 
 log = logging.getLogger(__name__)
 
-HOLD_REASON = "its data is being replaced"
-SNAPSHOT_REASON = "a snapshot is being taken before an update"
 TEMPORARY = "tmp."  # starts the name of the snapshot behind an export or a clone
 LINGER_S = 600.0  # for which an interrupted export or snapshot can be resumed
 UNCLAIMED_S = 24 * 3600.0  # of uptime, for a move or a claim that is absent without a tombstone
@@ -162,7 +161,7 @@ class Snapshots:
 
         with self._using(*keys):
             try:
-                async with self._holding(volumes, SNAPSHOT_REASON) as stop:
+                async with self._holding(volumes, holds.Cause.SNAPSHOT) as stop:
                     await send(0)
                     for key, volume in zip(keys, volumes, strict=True):
                         await self.note(key, volume.claim_uid())
@@ -301,7 +300,7 @@ class Snapshots:
         `finish` returns the commit that switches to the successors."""
         me = self._context.config.node_name
         snapshot = self._context.snapshot
-        async with self._holding(volumes, HOLD_REASON) as stop:
+        async with self._holding(volumes, holds.Cause.REPLACEMENT) as stop:
             successors = [_with_unique_name(switch.successor(v, me, snapshot)) for v in volumes]
             try:
                 for volume, new in zip(volumes, successors, strict=True):
@@ -340,7 +339,7 @@ class Snapshots:
 
     @asynccontextmanager
     async def _holding(
-        self, volumes: Sequence[PersistentVolume], reason: str
+        self, volumes: Sequence[PersistentVolume], cause: holds.Cause
     ) -> AsyncIterator[Callable[[], Awaitable[None]]]:
         """Yield a function that stops the volumes' pods until the end of the block."""
 
@@ -350,7 +349,7 @@ class Snapshots:
             for volume in current:
                 if volume.metadata.annotations.keys() & {HOLD, MOVE}:
                     raise Conflict(f"the volume {volume.metadata.name} is being moved")
-            return switch.hold(current, reason, self._context.snapshot)
+            return switch.hold(current, holds.Hold(cause).encode(), self._context.snapshot)
 
         async def stop() -> None:
             """Put the volumes on hold, and wait until their pods have stopped."""
@@ -497,7 +496,7 @@ class Snapshots:
 
 def _is_held(volume: PersistentVolume) -> bool:
     """Return whether the volume's pods are kept stopped for a replacement or a snapshot."""
-    return volume.metadata.annotations.get(HOLD) in (HOLD_REASON, SNAPSHOT_REASON)
+    return holds.of(volume).cause in (holds.Cause.REPLACEMENT, holds.Cause.SNAPSHOT)
 
 
 def _copy_name(uid: str, name: str) -> str:

@@ -122,7 +122,9 @@ async def test_a_failed_snapshot_leaves_nothing(rig, autojump_clock, disk):
     assert not disk.unfinished
 
 
-@pytest.mark.parametrize(("reason", "stays"), [(snapshots.HOLD_REASON, False), ("a move", True)])
+@pytest.mark.parametrize(
+    ("reason", "stays"), [("its data is being replaced", False), ("a move", True)]
+)
 async def test_only_the_hold_of_a_crashed_restore_is_released(rig, autojump_clock, reason, stays):
     rig.stop()
     rig.store.commit_now(switch.hold(rig.volume(), reason, rig.cache.snapshot))
