@@ -22,7 +22,7 @@ from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.kinds.node import BACKENDS_REACHED, PORT_IN_USE, ROUTE_REFUSED, ROUTES_SERVED
 from edgek.api.kinds.service import HEADLESS, ip_families
 from edgek.api.machinery.times import from_wire
-from edgek.api.meta import LabelSelector, ObjectKey, get_condition
+from edgek.api.meta import Condition, LabelSelector, ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.selectors import selector_text
@@ -76,11 +76,27 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
             if problem.reason == PORT_IN_USE:
                 reason, remedy = released_texts.split_hint(reason)
             if problem.reason == ROUTE_REFUSED:  # The message can name other namespaces' objects.
-                if not released_texts.refuses_route_of(problem.message or "", str(key)):
+                if not _is_refused(problem, key):
                     continue
                 reason = f"HAProxy on host {name} refuses one of its routes or its certificate"
             return Settled(UNSETTLED, reason, remedy=remedy, causes=(node.key,), topic="proxy")
     return Settled(SETTLED)
+
+
+def _is_refused(served: Condition, key: ObjectKey) -> bool:
+    """Return whether a node lists the object among those whose routes HAProxy refuses."""
+    if served.facts:
+        return str(key) in served.facts
+    return released_texts.refuses_route_of(served.message or "", str(key))
+
+
+def _failure_of(reached: Condition, key: ObjectKey) -> dict[str, str]:
+    """Return `fault`, `remedy` and `since` if a node reports that the object's requests fail."""
+    if not reached.facts:
+        return released_texts.backend_failure(reached.message or "", str(key))
+    if f"{key} fault" not in reached.facts:
+        return {}
+    return {name: reached.facts.get(f"{key} {name}", "") for name in ("fault", "remedy", "since")}
 
 
 def failing_verdict(snapshot: Snapshot, key: ObjectKey, now: float) -> Settled | None:
@@ -88,7 +104,7 @@ def failing_verdict(snapshot: Snapshot, key: ObjectKey, now: float) -> Settled |
     for node in snapshot.list(Node):
         name, found = node.metadata.name, get_condition(node.status.conditions, BACKENDS_REACHED)
         if found is not None and name not in snapshot.presence.away:
-            failure = released_texts.backend_failure(found.message or "", str(key))
+            failure = _failure_of(found, key)
             if failure:
                 fault, remedy = failure["fault"], failure["remedy"]
                 since_s = 0.0

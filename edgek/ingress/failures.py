@@ -186,6 +186,7 @@ class Failures:
 
     def _report(self) -> None:
         lines = {}
+        details = {}
         for (name, source), is_login in self._users.items():
             server, streak = self._servers[name], self._streaks.get(name)
             alias = server.alias[0] if server.alias else ""
@@ -194,10 +195,17 @@ class Failures:
                 title = alias or (f"Service {server.service}" if server.service else server.address)
                 title = f"the login server ({title})" if is_login else title
                 lines[source] = f"{source}: {fault.format(title)}; {remedy}"
+                details[source] = {"fault": fault.format(title), "remedy": remedy}
         now = epoch_to_wire(time.time())
         self._since = {line: self._since.get(line, now) for line in sorted(lines.values())}
         said = " | ".join([f"{line} (since {at})" for line, at in self._since.items()][:NAMED_MAX])
-        self._health.report(BACKENDS, ok=not said, reason="Failing", message=said, blocking=False)
+        facts = {}
+        for source in sorted(lines, key=lambda key: lines[key])[:NAMED_MAX]:
+            failure = {**details[source], "since": self._since[lines[source]]}
+            facts.update({f"{source} {name}": value for name, value in failure.items()})
+        self._health.report(
+            BACKENDS, ok=not said, reason="Failing", message=said, blocking=False, facts=facts
+        )
 
 
 async def _fault(server: Backend, asked: Mapping[str, float]) -> Fault | None:

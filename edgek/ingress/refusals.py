@@ -24,6 +24,7 @@ NAMED_MAX = 100  # objects in the message
 class Refusals:
     def __init__(self) -> None:
         self._found: dict[Part, tuple[str, Route | None]] = {}  # the objection, and a substitute
+        self.facts: dict[str, str] = {}  # of the last message: each object that it names
 
     async def serve(self, wanted: Routes, render: Callable[[Routes], Files], proxy: Proxy) -> str:
         """Apply all that HAProxy takes, and return a message about the rest, or "". Raises what
@@ -54,7 +55,9 @@ class Refusals:
         """Name the objects of which a part is refused, and give HAProxy's first objection."""
         hosts = {h for p in self._found if isinstance(p, Certificate) for h in p.hosts or ("",)}
         sources = {r.source for r in wanted.routes if r in self._found or r.host in hosts}
-        named = ", ".join(map(str, sorted(sources)[:NAMED_MAX])) or "the certificates"
+        keys = [str(source) for source in sorted(sources)[:NAMED_MAX]]
+        self.facts = {"cause": "Refused", **dict.fromkeys(keys, "refused")}
+        named = ", ".join(keys) or "the certificates"
         return f"HAProxy refuses a part of {named}: {next(iter(self._found.values()))[0]}"
 
     async def _bisect(self, parts: Sequence[Part], check: Check) -> None:

@@ -173,8 +173,9 @@ class _Reconciler:
         if serving and (taken := self._host_ports.refusal):
             self._health.report(PART, ok=False, reason=PORT_IN_USE, message=taken, blocking=False)
         elif refused:
+            facts = self._refusals.facts if self._refusals else None
             self._health.report(
-                PART, ok=False, reason=ROUTE_REFUSED, message=refused, blocking=False
+                PART, ok=False, reason=ROUTE_REFUSED, message=refused, blocking=False, facts=facts
             )
         else:
             self._health.report(PART, ok=True)

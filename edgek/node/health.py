@@ -32,6 +32,7 @@ class PartHealth:
     message: str = ""
     blocking: bool = True
     version: str = ""
+    facts: dict[str, str] | None = None  # of the Node's condition
 
 
 class HealthRegistry:
@@ -114,9 +115,10 @@ class HealthRegistry:
         message: str = "",
         blocking: bool = True,
         version: str = "",
+        facts: dict[str, str] | None = None,
     ) -> None:
         """Say how a part is; saying the same again is no change."""
-        health = PartHealth(ok, reason, message, blocking, version)
+        health = PartHealth(ok, reason, message, blocking, version, facts)
         if self._parts.get(part) != health:
             self._parts[part] = health
             if self._listener is not None:

@@ -373,7 +373,13 @@ def _with_problem(
     """Set a condition that exists only while it is False."""
     if health.ok:
         return tuple(c for c in have if c.type != type_)
-    refused = Condition(type=type_, status="False", reason=health.reason, message=health.message)
+    refused = Condition(
+        type=type_,
+        status="False",
+        reason=health.reason,
+        message=health.message,
+        facts=health.facts or {},
+    )
     return set_condition(have, refused, times.from_epoch(now))
 
 

@@ -39,6 +39,7 @@ async function checked(answer) {
   throw Object.assign(new Error(status.message || `The node answered ${answer.status}.`), {
     status: answer.status,
     reason: status.reason,
+    facts: status.details?.facts,
     forbidden: answer.status === 403,
   });
 }

@@ -253,7 +253,7 @@ def subprotocol_of(request: Request, supported: tuple[str, ...] = SUBPROTOCOLS) 
     """Chooses the first supported subprotocol that the client offers; "" stands for none. Raises
     BadRequest."""
     if request.header("upgrade").lower() != "websocket" or not request.header("sec-websocket-key"):
-        raise BadRequest("reach pod: Upgrade request required")
+        raise BadRequest("reach pod: Upgrade request required").with_facts(cause="UpgradeRequired")
     if request.header("sec-websocket-version") != "13":
         raise BadRequest("reach pod: only WebSocket version 13 is supported")
     offered = [p.strip() for p in request.header("sec-websocket-protocol").split(",")]

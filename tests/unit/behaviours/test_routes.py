@@ -283,3 +283,14 @@ def test_invalid_source_ranges_draw_a_warning_of_one_line(value, bad):
     doc = yaml.safe_load(service_yaml(extra="  type: LoadBalancer\n"))
     doc["metadata"]["annotations"] = dict.fromkeys(yaml.safe_load(RANGES), value)
     assert [f"has {bad}, which" in text for text in warnings(doc)] == [True] * bool(bad)
+
+
+@pytest.mark.parametrize(("name", "state"), [("web", "Unsettled"), ("web2", "Settled")])
+@pytest.mark.parametrize(("type_", "fact"), [(ROUTES_SERVED, ""), (BACKENDS_REACHED, " fault")])
+def test_the_facts_of_a_proxy_count_whatever_its_message(cluster, type_, fact, name, state):
+    applied(*SITE)(cluster)
+    node, facts = cluster.node("n2"), {f"Ingress default/{name}{fact}": "down"}
+    told = Condition(type=type_, status="False", reason=ROUTE_REFUSED, message="new", facts=facts)
+    conditions = (*node.status.conditions, told)
+    cluster.commit(*put_status(node, evolve(node.status, conditions=conditions)))
+    assert verdict(cluster, Ingress).state == state
