@@ -353,10 +353,15 @@ class Replication:
         while data := await stream.receive_some(RECEIVE_BYTES):
             writes = self._exchange.receive(node_id, bytes(data), trio.current_time())
             self._wake_up()
-            if writes and self._follower is not None and self._exchange.backlog.must_finish:
-                await self._follower.before_commit()
+            if writes:
+                await self._mark_if_partial()
             while writes:
                 writes = await self._commit(node_id, writes)
+
+    async def _mark_if_partial(self) -> None:
+        """Record on disk that the next commit may store only a part of a backlog, if it may."""
+        if self._follower is not None and self._exchange.backlog.must_finish:
+            await self._follower.before_commit()
 
     async def _commit(self, node_id: str, writes: list[ForeignWrite]) -> list[ForeignWrite]:
         """Commit those writes, and return the further writes that they cause."""
@@ -366,6 +371,8 @@ class Replication:
                 written = await self._store.commit(batch)
             except Diverged:
                 if len(batch) > 1:  # retry one by one to find the write that diverged
+                    self._exchange.backlog.diverged()
+                    await self._mark_if_partial()
                     for write in batch:
                         more += await self._commit(node_id, [write])
                 elif not self._exchange.diverged(node_id, batch[0], trio.current_time()):

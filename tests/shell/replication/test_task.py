@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -16,7 +17,7 @@ from attrs import evolve
 from edgek.api.apps import Deployment
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.config import Config
-from edgek.errors import StoreUnavailable
+from edgek.errors import Diverged, StoreUnavailable
 from edgek.membership import Alone, Listener, Peer, View
 from edgek.replication import dialing, stall, task
 from edgek.replication.copies import Copies
@@ -436,3 +437,27 @@ async def test_a_node_with_live_peers_but_no_stream_is_stalled(tmp_path, monkeyp
         await until(lambda: not connected(a, b))
         await trio.sleep(0.5)  # longer than STALL_S
         assert a.stalls == [True, False], "a lone node is not stalled"
+
+
+async def test_a_staged_backlog_is_marked_before_it_is_stored_in_parts(tmp_path, monkeypatch):
+    async with cluster(tmp_path, "a", "b") as (a, b):
+        a.blocked.add("b")
+        b.blocked.add("a")
+        keys = [ObjectKey("Deployment", "default", f"d{number}") for number in range(100)]
+        await a.store.commit([Create(key, {"spec": {}}) for key in keys])
+        follower = b.replication._follower = Mock(before_commit=AsyncMock())
+        commit = LmdbStore.commit
+        marked = []
+
+        async def refuse_batches(store, writes):
+            if store is b.store:
+                if len(writes) > 1:
+                    raise Diverged("a log has forked")
+                marked.append(follower.before_commit.called)
+            return await commit(store, writes)
+
+        monkeypatch.setattr(LmdbStore, "commit", refuse_batches)
+        a.blocked.clear()
+        b.blocked.clear()
+        await until(lambda: all(map(b.store.get, keys)), b)
+        assert set(marked) == {True}
