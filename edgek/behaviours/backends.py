@@ -76,7 +76,7 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
             if problem.reason == PORT_IN_USE:
                 reason, remedy = released_texts.split_hint(reason)
             if problem.reason == ROUTE_REFUSED:  # The message can name other namespaces' objects.
-                if not _is_refused(problem, key):
+                if key is None or not _is_refused(problem, key):
                     continue
                 reason = f"HAProxy on host {name} refuses one of its routes or its certificate"
             return Settled(UNSETTLED, reason, remedy=remedy, causes=(node.key,), topic="proxy")
