@@ -8,6 +8,7 @@ standard library and runs as root. edgek/docs/test-hosts.md says how they differ
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import fcntl
 import functools
 import hashlib
@@ -17,6 +18,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -30,6 +32,8 @@ from tests.support import disks
 ROOT = Path(__file__).resolve().parents[2]
 VENV = ROOT / ".venv"
 HELLO = sample.IMAGE
+CLONE_NEWNS = 0x20000
+MOUNT_OWN_FILES = 'mount --rbind "$0/media" /media && mount --bind "$0/fstab" /etc/fstab'
 
 
 @dataclass(kw_only=True)
@@ -50,6 +54,11 @@ class Host(supervised.Host):
         return self.disk.place / "projects"
 
     @property
+    def own_files(self) -> Path:
+        """If a test makes this folder, its `media` and `fstab` replace the machine's."""
+        return self.state_dir.parent / "own" / self.state_dir.name
+
+    @property
     def cgroup(self) -> Path:
         """The cgroup in which `rootless-env` keeps all processes of this host."""
         checksum = run("cksum", input=str(self.state_dir)).stdout.split()[0]
@@ -60,6 +69,8 @@ class Host(supervised.Host):
     def prefix(self) -> list[str]:
         """argv prefix that runs any program inside this host as its operator."""
         inside = ["ip", "netns", "exec", self.netns] if self.netns else []
+        if self.netns and self.own_files.exists():  # `ip netns exec` makes a mount namespace.
+            inside += ["sh", "-c", f'{MOUNT_OWN_FILES} && exec "$@"', str(self.own_files)]
         path = f"{self.venv / 'bin'}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         return [*inside, "env", f"EDGEK_SOCKET={self.socket}", f"PATH={path}"]
 
@@ -202,6 +213,19 @@ def compile_sources() -> None:
 def launch(host: Host) -> None:
     compile_sources()
     host.state_dir.chmod(0o711)  # As `edgek install` does.
+    if host.own_files.exists():
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(_launch_with_own_files, host).result()
+    else:
+        supervised.launch(host)
+
+
+def _launch_with_own_files(host: Host) -> None:
+    """Move this thread to a new mount namespace for good, and launch the host from there."""
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS):
+        raise OSError(ctypes.get_errno(), "unshare")
+    run("mount", "--make-rprivate", "/")
+    run("sh", "-c", MOUNT_OWN_FILES, host.own_files)
     supervised.launch(host)
 
 
