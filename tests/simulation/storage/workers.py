@@ -16,6 +16,7 @@ import trio
 from edgek.runtime.exec.nsexec import STDERR, STDOUT
 from edgek.storage.copies import differences, in_place, stored, wire
 from edgek.storage.copies.wire import Failed
+from edgek.storage.copies.worker import QUERIES
 from edgek.storage.layout import on_disk
 from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
 
@@ -88,8 +89,8 @@ class _Worker:
                 await (self._send if do == "send" else self._take)(**job)
             elif do == "put":
                 await self._put(**job)
-            elif do in ("find", "compare"):
-                answer = differences.find(**job) if do == "find" else _compare(**job)
+            elif do in QUERIES:
+                answer = _compare(**job) if do == "compare" else QUERIES[do](**job)
                 self._stdout.send_nowait(json.dumps(answer).encode())
             else:
                 getattr(in_place if do == "check" else stored, do)(**job)
