@@ -40,10 +40,13 @@ class Host(Rig):
     def exists(self, path: str) -> bool:
         return self.attempt(f"test -e {path} || test -L {path}").returncode == 0
 
-    def reboot(self) -> None:
+    def shut_down(self) -> None:
         self.attempt("systemctl poweroff")
         eventually(lambda: not self._init(), "the shutdown")
         self.sync()  # In a container, systemd leaves this to the machine.
+
+    def reboot(self) -> None:
+        self.shut_down()
         self.cut_power_and_boot()
 
     def fetch_wheel(self) -> None:

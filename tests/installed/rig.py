@@ -81,8 +81,10 @@ def _plugs() -> list[dict[str, str]]:
 
 
 class Rig:
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, number: int = 0) -> None:
+        """With `number`, its address always ends in that. Otherwise it is the lowest free one."""
         self.name = _checked(name)
+        self.number = number
         self.folder = RUNNING / name
         self.disk = disks.Disk(self.folder / "disk", self.folder / "disk.ext4")
         self.netns = f"edgek-rig.{name}"
@@ -107,10 +109,12 @@ class Rig:
         wheel: Path | None = None,
         docker: bool = False,
         debian: int = 0,
+        with_edgek: bool = True,
     ) -> None:
         """Boot it, with `wheel` (by default one of the working tree) in /opt/wheels.
 
-        With `debian`, 12 or 13, it is a bare system of that version, as bare.py describes."""
+        With `debian`, 12 or 13, it is a bare system of that version, as bare.py describes.
+        Without `with_edgek`, no wheel is built."""
         if reason := lacking():
             raise RigError(reason)
         if self.folder.exists():
@@ -131,7 +135,7 @@ class Rig:
             shutil.copytree(dependencies, wheels)
             if wheel:
                 shutil.copy(wheel, wheels)
-            elif not debian:
+            elif with_edgek and not debian:
                 cache.build_wheel(wheels)
             if debian:
                 (self.disk.place / "upper/etc/systemd/system/haproxy.service").unlink()
@@ -142,6 +146,12 @@ class Rig:
         except BaseException:
             self.down()
             raise
+
+    def up_without_system(self, switch: str) -> None:
+        """Make only its network namespace, in which this machine's programs can run."""
+        RUNNING.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.folder.mkdir()
+        self._plug_in(_checked(switch))
 
     def _write_files(self, system: Path, hostname: str) -> None:
         upper = self.disk.place / "upper"
@@ -164,7 +174,8 @@ class Rig:
         switch = f"edgek-switch.{switch_name}"
         with cache.locked("network"):
             taken = {plug["address"] for plug in _plugs() if plug["switch"] == switch}
-            number = next(n for n in range(11, 255) if f"{SUBNET}.{n}" not in taken)
+            free = (n for n in range(11, 255) if f"{SUBNET}.{n}" not in taken)
+            number = self.number or next(free)
             plug = {"switch": switch, "address": f"{SUBNET}.{number}"}
             (self.folder / "plug.json").write_text(json.dumps(plug))
             if not Path("/run/netns", switch).exists():
@@ -246,7 +257,7 @@ class Rig:
         self.disk.sync()
 
     def cut_power_and_boot(self) -> None:
-        """It keeps what was synced, and gets the lowest free address of its switch."""
+        """It keeps what was synced, and is given an address anew."""
         switch = self.switch
         self.cut_power()
         self.boot_again(switch)

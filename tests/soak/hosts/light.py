@@ -2,34 +2,19 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import shutil
-import sys
 from contextlib import suppress
 from pathlib import Path
 
 from edgek.install import supervised
 from edgek.install.system import USER
 from scripts.lib import hostkit
-from tests.installed import cache
+from tests.soak.hosts import programs
 from tests.soak.hosts.base import DATA, NODES, REGISTRY_PORT, Hosts, run
-from tests.support import disks, release
+from tests.support import disks
 
 SUBNET = "10.90.0"
-
-
-def released_checkout() -> Path:
-    """Return a cached checkout of the release, which borrows this environment's libraries."""
-    environment = hashlib.sha256(sys.prefix.encode()).hexdigest()[:12]
-    folder = cache.CACHE / f"checkout-{release.LEVEL_4}-{environment}"
-    with cache.locked("checkout"):
-        if not (folder / "complete").exists():
-            shutil.rmtree(folder, ignore_errors=True)
-            folder.mkdir()
-            release.check_out(release.LEVEL_4, folder)
-            (folder / "complete").touch()
-    return folder
 
 
 class LightHosts(Hosts):
@@ -81,7 +66,7 @@ class LightHosts(Hosts):
             (own_files / "fstab").write_text(f"LABEL=data {DATA} ext4 nofail 0 2\n")
             self.path(node, DATA).mkdir(parents=True)
             self._attach(node)
-        checkout = released_checkout() if self._on_release else hostkit.ROOT
+        checkout = programs.released_checkout() if self._on_release else hostkit.ROOT
         self._cluster(
             "up",
             "--nodes=2",

@@ -1,0 +1,73 @@
+"""The versions of edgek that the soak test's hosts run. Each is built once and cached."""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+import sys
+import time
+from pathlib import Path
+
+from edgek.install.system import VENV
+from tests.installed import cache
+from tests.installed.host import Host
+from tests.support import release
+
+KEPT_S = 86400
+
+
+def released_checkout() -> Path:
+    """Return a cached checkout of the release, which borrows this environment's libraries."""
+    environment = hashlib.sha256(sys.prefix.encode()).hexdigest()[:12]
+    folder = cache.CACHE / f"checkout-{release.LEVEL_4}-{environment}"
+    with cache.locked("checkout"):
+        if not (folder / "complete").exists():
+            shutil.rmtree(folder, ignore_errors=True)
+            folder.mkdir()
+            release.check_out(release.LEVEL_4, folder)
+            (folder / "complete").touch()
+    return folder
+
+
+def released_environment() -> Path:
+    """Return the release's /opt/edgek/venv, for a rig."""
+
+    def build(into: Path) -> None:
+        into.mkdir()
+        cache.sh("git", "-C", cache.ROOT, "archive", "-o", into / "source.tar", release.LEVEL_4)
+        _build_environment("soak-build-released", into)
+
+    return cache._cached("released", (release.LEVEL_4, cache.system()), build) / VENV.name
+
+
+def current_environment() -> Path:
+    """Return the working tree's /opt/edgek/venv, for a rig."""
+    digest = hashlib.sha256()
+    for name in sorted(cache._tree_files("edgek", "systemd", "pyproject.toml")):
+        if (cache.ROOT / name).is_file():
+            digest.update(name.encode() + (cache.ROOT / name).read_bytes())
+
+    def build(into: Path) -> None:
+        for old in cache.CACHE.glob("current-*"):
+            if time.time() - old.stat().st_mtime > KEPT_S:
+                shutil.rmtree(old)
+        into.mkdir()
+        cache.pack_working_tree(into / "source.tar")
+        _build_environment("soak-build-current", into)
+
+    return cache._cached("current", (digest.hexdigest(), cache.system()), build) / VENV.name
+
+
+def _build_environment(rig_name: str, folder: Path) -> None:
+    """Replace the folder's source.tar by the environment that its installer builds in a rig."""
+    rig = Host(rig_name)
+    rig.down()  # A killed run may have left it.
+    rig.up(with_edgek=False)
+    try:
+        rig.unpack(folder / "source.tar", "/root/source")
+        rig.run("python3 -m venv v && v/bin/pip install --no-compile ./source")
+        rig.run("mkdir /srv/image && v/bin/edgek install --root /srv/image")
+        cache.sh("cp", "-a", rig.path(f"/srv/image{VENV}"), folder)
+    finally:
+        rig.down()
+    (folder / "source.tar").unlink()
