@@ -107,9 +107,10 @@ def volume_problem_reason(problem: str) -> str:
     return "PathDenied" if problem.endswith("Permission denied") else ""
 
 
-def is_about_empty_path(warning: str) -> bool:
-    """Return whether a BackupSchedule's warning says that a listed path is empty."""
-    return warning.endswith(NO_FILES)
+def empty_paths(warnings: Iterable[str]) -> list[str]:
+    """Return the empty paths that the warnings of a BackupSchedule without facts name."""
+    paths = (_capture(f"^path (.+) {NO_FILES}$", warning) for warning in warnings)
+    return list(filter(None, paths))
 
 
 def is_about_volume(warning: str, name: str) -> bool:
@@ -138,8 +139,11 @@ _WAITING = {
     "MissingKey": r"couldn't find key (?P<key>\S+) in (?P<kind>ConfigMap|Secret) \S+/(?P<name>\S+)",
     "CdiSpec": "CDI spec ",
     "MissingItem": "non-existent key",
-    "HostPath": "hostPath |edgek-shares/",
+    "HostPath": "hostPath ",
+    "Share": "edgek-shares/",
     "RuntimeHandler": "needs the handler",
+    "UnknownManifest": "manifest unknown",
+    "RateLimited": r" \(hint: .*rate limit",
 }
 
 
@@ -178,11 +182,6 @@ def unkept_paths(message: str) -> list[str]:
 def needs_login(problem: str) -> bool:
     """Return whether the check of a tag failed because it had no pull Secret."""
     return NO_LOGIN in problem
-
-
-def is_rate_limited(hint: str) -> bool:
-    """Return whether a node's hint about a failed pull blames the registry's rate limit."""
-    return "rate limit" in hint
 
 
 def scheduling_obstacles(message: str) -> list[str]:
@@ -277,15 +276,15 @@ def announced_epochs(message: str) -> dict[str, int]:
     return {address: int(epoch) for address, epoch in claims}
 
 
-def announcement_problems(message: str, addresses: Iterable[str]) -> list[str]:
-    """Return the parts of a node's NetworkUnavailable that are about announcing the addresses."""
-    starts = tuple(f"{address} is not announced" for address in addresses)
-    return [problem for problem in message.split("; ") if problem.startswith(starts)]
-
-
-def is_outside_pools(problem: str) -> bool:
-    """Return whether a node does not announce an address because no pool of its has it."""
-    return "lb_pool" in problem
+def facts_of_network(message: str) -> dict[str, str]:
+    """Return the facts of a node's NetworkUnavailable that has none."""
+    problems = {
+        problem.partition(" ")[0]: problem
+        for problem in message.split("; ")
+        if " is not announced" in problem
+    }
+    outside = (address for address, problem in problems.items() if "lb_pool" in problem)
+    return {**problems, "outsidePools": " ".join(outside)}
 
 
 def refuses_route_of(message: str, key: str) -> bool:

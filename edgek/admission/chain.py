@@ -33,6 +33,7 @@ from edgek.api.machinery import decode
 from edgek.api.machinery.validation import warnings
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.workload import WORKLOADS
+from edgek.classes import frozen
 from edgek.errors import EdgekError, FieldError
 from edgek.store.api import Create, Delete, Write
 from edgek.util.revisions import RESTORE_DATA, RESTORE_IMAGES
@@ -247,7 +248,15 @@ def controller_writes(writes: Sequence[Write], view: View) -> Iterator[Write]:
             yield write
 
 
-def refusal(obj: Object, view: View) -> str | None:
+@frozen
+class Refusal:
+    """Why a controller cannot create an object."""
+
+    message: str
+    quota: str = ""  # the name of the ResourceQuota that it would exceed
+
+
+def refusal(obj: Object, view: View) -> Refusal | None:
     """Why a controller may not create this object, or None. It asks first to report the reason.
 
     Quotas are left to `Room`, because their answer depends on how many objects are created.
@@ -262,7 +271,7 @@ class Room:
     def __init__(self, view: View) -> None:
         self._view, self._tally = view, Tally()
 
-    def take(self, obj: Object, instead_of: Object | None = None) -> str | None:
+    def take(self, obj: Object, instead_of: Object | None = None) -> Refusal | None:
         """Counts the object and returns None, or returns why it does not fit."""
         view, namespace = self._view, obj.key.namespace
         if not view.list(ResourceQuota, namespace) and not view.list(LimitRange, namespace):
@@ -272,9 +281,10 @@ class Room:
         return _refusal(request, (limit_range, resource_quota))
 
 
-def _refusal(request: Request, steps: Iterable[Step]) -> str | None:
+def _refusal(request: Request, steps: Iterable[Step]) -> Refusal | None:
     try:
         run(request, steps)
     except EdgekError as error:
-        return f"create {request.key.kind.lower()}: forbidden: {field_errors(error)[0].message}"
+        message = f"create {request.key.kind.lower()}: forbidden: {field_errors(error)[0].message}"
+        return Refusal(message, error.facts.get("quota", ""))
     return None

@@ -64,7 +64,8 @@ def enforce(request: Request, quotas: Sequence[ResourceQuota], tally: Tally) -> 
         if over := [name for name in exceeded(quota, total) if change.get(name, ZERO) > ZERO]:
             figures = (("requested", change), ("used", before), ("limited", quota.spec.hard))
             text = ", ".join(f"{word}: {listed(values, over)}" for word, values in figures)
-            raise OverLimit(new.key, f"exceeded quota: {quota.metadata.name}, {text}", _HINT)
+            reason = f"exceeded quota: {quota.key.name}, {text}"
+            raise OverLimit(new.key, reason, _HINT).with_facts(quota=quota.key.name)
     tally.used.update(after)
 
 

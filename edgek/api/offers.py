@@ -14,11 +14,13 @@ import orjson
 from edgek import released_texts
 from edgek.api import digests, records
 from edgek.api.workload import Workload
-from edgek.classes import asdict, fields_dict, frozen
+from edgek.classes import asdict, evolve, fields_dict, frozen
+from edgek.errors import EdgekError
 
 PREFIX = f"{records.PREFIX}offers-"  # followed by a hash of the writing node's name
 SPARED = "edgek.dev/update-only-by-name"  # on a workload; the value is what asks for that
 NO_LOGIN = released_texts.NO_LOGIN  # in a problem: whom the registry refuses
+LOGIN_NEEDED = "LoginNeeded"  # the cause of that problem
 TAKEN, UPDATED, UNDONE = "Taken", "Updated", "Undone"
 
 
@@ -33,11 +35,24 @@ class Offer:
     over: str = ""  # the digest that the workload had then
     was: str = ""  # the version of that one, if it is known
     is_new: bool = False  # It has another image for an architecture of this cluster.
-    # These four are kept only for a workload whose policy says Tell or Apply.
+    # These five are kept only for a workload whose policy says Tell or Apply.
     state: str = ""  # TAKEN, and then UPDATED or UNDONE
     since: float = 0.0  # when it got this state
     refusal: str = ""  # why it was not taken unattended
     problem: str = ""  # why the last scheduled check failed
+    cause: str = ""  # of the problem: LOGIN_NEEDED or "Other". An older node leaves it out.
+
+    def with_problem(self, error: EdgekError | None) -> Offer:
+        """Return the offer with the outcome of a check."""
+        if error is None:
+            return evolve(self, problem="", cause="")
+        return evolve(self, problem=str(error), cause=error.facts.get("cause", "Other"))
+
+    def needs_login(self) -> bool:
+        """Return whether the check failed because it had no pull Secret."""
+        if self.cause:
+            return self.cause == LOGIN_NEEDED
+        return released_texts.needs_login(self.problem)
 
 
 def of(workload: Workload, *, failed: bool = False) -> Mapping[str, Offer]:

@@ -38,9 +38,11 @@ async def contents(context: Context, members: Members) -> list[Document]:
         "header": header,
         "images": found_images,
         "volumes": found_volumes,
-        "missing": missing,
+        "missing": list(missing),
+        "missingFacts": missing,
         "warnings": warnings,
-        "volumeWarnings": not_saved,
+        "volumeWarnings": list(not_saved.values()),
+        "warningsByVolume": not_saved,
     }
     ca = cluster_of(context).authority()
     keys = {"authority": {"certificate": ca.certificate.decode(), "key": ca.key.decode()}}

@@ -20,7 +20,7 @@ LISTING_S = 15.0
 
 class Listing(NamedTuple):
     images: list[Document]
-    missing: list[str]
+    missing: dict[str, Document]  # the facts of each problem
     warnings: list[str]
 
 
@@ -50,7 +50,7 @@ async def listing(context: Context, members: Members) -> Listing:
         for item in held[node]
     ]
     chosen = dict[tuple[str, str], Document]()
-    missing = []
+    missing = dict[str, Document]()
     shared = _shared(context)
     for spec in shared:
         holder = next((copy["node"] for copy in copies if copy["id"] == spec["id"]), "")
@@ -58,9 +58,8 @@ async def listing(context: Context, members: Members) -> Listing:
             item = {field: spec[field] for field in ("name", "id", "architecture")}
             chosen[_key(spec)] = item | {"node": holder}
         else:
-            missing.append(
-                f"image {spec['name']}: no node within reach has it for {spec['architecture']}"
-            )
+            problem = f"no node within reach has it for {spec['architecture']}"
+            missing[f"image {spec['name']}: {problem}"] = {"image": spec["name"]}
     published = set(map(_key, shared))
     for copy in copies:
         if copy.pop("imported") and _key(copy) not in published:

@@ -207,7 +207,8 @@ class _Leader:
         done = [each for each in saved if each.id in schedule.status.sent]
         done += (each for each in earlier if each.get("image"))
         ids = {tag: each.id for each in done for tag in each.tags}
-        missing += (*about["missing"], *_absent(schedule, docs[1:]))
+        facts = about["missingFacts"] | _absent(schedule, docs[1:])
+        missing += facts.keys()
         parts: dict[str, list[Document]] = {"volumes": [], "paths": [], "images": []}
         for source in _sources(schedule, about, docs[1:]):
             try:
@@ -216,7 +217,9 @@ class _Leader:
                     ids[name] = await self._send(source, tags, earlier)
                 parts[source.group].append({**source.item, "snapshot": ids[name]})
             except EdgekError as error:
-                missing.append(f"{source.title} on node {source.item['node']}: {error}")
+                problem = f"{source.title} on node {source.item['node']}: {error}"
+                missing.append(problem)
+                facts[problem] = layout.subject(source.group, source.item)
         named = {f"part={item['snapshot']}": None for items in parts.values() for item in items}
         marks = [layout.POINT, *named]
         if missing:
@@ -225,19 +228,16 @@ class _Leader:
         same = (p.saved for p in points if p.saved.id == schedule.status.point)
         if not any(set(marks) == set(each.tags[len(tags) :]) for each in same):  # of a retry
             header = {**about["header"], "format": layout.FORMAT, "withVolumes": True}
-            lines = [{"header": header, **parts, "missing": missing}, *docs]
+            lines = [{"header": header, **parts, "missing": missing, "missingFacts": facts}, *docs]
             point = await hosts.put(schedule, ",".join((*tags, *marks)), lines)
             warnings = [places.lack(schedule, *gap) for gap in gaps[:GAPS_MAX]]
             if more := len(gaps[GAPS_MAX:]):
                 warnings.append(f"{more} more have no consistent copy; see `edgek data -A`")
             warned_of = {place.volume for place, _ in gaps}
-            warnings += (
-                *about["warnings"],
-                *layout.other_notes(about["volumeWarnings"], warned_of),
-            )
+            warnings += (*about["warnings"], *layout.other_notes(about, warned_of))
             if schedule.spec.selector is not None and not _claims(schedule, docs[1:]):
                 warnings.insert(0, "no claim matches spec.selector")
-            await self._report(point=point, warnings=_listed(warnings))
+            await self._report(point=point, warnings=_listed(warnings), facts={"emptyPaths": ""})
         if not missing:
             await self._maintain(set(own))
 
@@ -279,10 +279,12 @@ class _Leader:
         if new is None or not new.complete:
             await self._report(point=None)
             raise Unavailable("the repository lacks snapshots that have just been sent to it")
-        empty = (unquote(part.get("path")) for part in new.parts if layout.EMPTY in part.tags)
-        warnings = dict.fromkeys((*(f"path {p} {NO_FILES}" for p in empty if p), *status.warnings))
+        paths = (unquote(part.get("path")) for part in new.parts if layout.EMPTY in part.tags)
+        empty = [path for path in paths if path]
+        facts = {"emptyPaths": "\n".join(_listed(empty))}
+        warnings = dict.fromkeys((*(f"path {p} {NO_FILES}" for p in empty), *status.warnings))
         time = times.from_epoch(int(new.saved.time))
-        await self._report(last_success_time=time, warnings=_listed([*warnings]))
+        await self._report(last_success_time=time, warnings=_listed([*warnings]), facts=facts)
         claims = (claim.key for claim in self._cache.snapshot.list(PersistentVolumeClaim))
         names = {f"{key.namespace}/{key.name}" for key in claims}
         old = layout.expired(saved, new.saved, asdict(spec.keep), names)
@@ -342,15 +344,18 @@ def _selects(schedule: BackupSchedule, meta: Document) -> bool:
     return places.selects(schedule, meta["namespace"], meta.get("labels", {}))
 
 
-def _absent(schedule: BackupSchedule, docs: Sequence[Document]) -> Iterator[str]:
-    """Yield a problem for each selected namespace or claim's volume that does not exist."""
+def _absent(schedule: BackupSchedule, docs: Sequence[Document]) -> dict[str, Document]:
+    """Return a problem and its facts for each selected namespace or claim's volume that is gone."""
+    problems = dict[str, Document]()
     known = {(doc["kind"], doc["metadata"]["name"]) for doc in docs}
     for name in schedule.spec.namespaces:
         if ("Namespace", name) not in known:
-            yield f"the namespace {name} of spec.namespaces does not exist"
+            problems[f"the namespace {name} of spec.namespaces does not exist"] = {}
     for volume, meta in _claims(schedule, docs).items():
         if volume and ("PersistentVolume", volume) not in known:
-            yield f"claim {meta['namespace']}/{meta['name']}: its volume {volume} is lost"
+            problem = f"claim {meta['namespace']}/{meta['name']}: its volume {volume} is lost"
+            problems[problem] = {"namespace": meta["namespace"]}
+    return problems
 
 
 def _sources(

@@ -38,13 +38,13 @@ FREEZE_S = 60.0  # the longest that a pod is frozen for the last pass of a copy
 _saving = set[str]()  # the names of the copies that are in use
 
 
-def listing(docs: Sequence[Document], snapshot: Snapshot) -> tuple[list[Document], list[str]]:
+def listing(docs: Sequence[Document], snapshot: Snapshot) -> tuple[list[Document], dict[str, str]]:
     """Return the volumes whose data belongs in a backup, and a note on each other one with data.
     A static one has `folder`, its path, and is `unasked` unless its claim asks for its backup."""
     folders = {place.volume: place.claim for place in places.of(snapshot) if place.is_data()}
     claims = {d["metadata"]["uid"]: d for d in docs if d["kind"] == "PersistentVolumeClaim"}
     included = list[Document]()
-    notes = []
+    notes = {}
     for volume in (structure_lenient(d) for d in docs if d["kind"] == PersistentVolume.KIND):
         assert isinstance(volume, PersistentVolume)
         name = volume.metadata.name
@@ -52,7 +52,7 @@ def listing(docs: Sequence[Document], snapshot: Snapshot) -> tuple[list[Document
         _, namespace, claim_name = volume.claim_key() or ("", "", "")
         item = {"name": name, "namespace": namespace, "claim": claim_name, "node": volume.node()}
         if claim is not None and claim["spec"].get("volumeName") != name:
-            notes.append(f"volume {name} is left out, because its claim uses another one")
+            notes[name] = f"volume {name} is left out, because its claim uses another one"
         elif user := folders.get(name):
             is_asked = user.folder() or BACK_UP in user.metadata.annotations
             included.append({**item, "folder": volume.data_path(), "unasked": not is_asked})
@@ -63,7 +63,7 @@ def listing(docs: Sequence[Document], snapshot: Snapshot) -> tuple[list[Document
             if claim and key and places.is_copyable(volume, snapshot.list(Member)):
                 note += f"; to include them: {places.back_up_command(key)}"
             if claim_name:
-                notes.append(note)
+                notes[name] = note
         elif pv.CREATED in volume.metadata.annotations and (
             claim is not None or not volume.is_deleted_with_claim()
         ):

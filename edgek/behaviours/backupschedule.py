@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek import released_texts
 from edgek.api.advice import command
-from edgek.api.kinds.backupschedule import FOLDERS, RUN, RUNNING, BackupSchedule
+from edgek.api.kinds.backupschedule import FOLDERS, NO_FILES, RUN, RUNNING, BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.behaviours.base import Behaviour
@@ -49,11 +48,7 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         reason = "no claim matches spec.selector, so it saves no volume"
         return Settled(UNSETTLED, reason, remedy=remedy)
     remedy = "mount its disk; if it is meant to be empty, create any file in it"
-    cautions = [
-        Caution(text, remedy)
-        for text in status.warnings
-        if released_texts.is_about_empty_path(text)
-    ]
+    cautions = [Caution(f"path {path} {NO_FILES}", remedy) for path in status.empty_paths()]
     cautions += [Caution(f"its next run is {waiting}", _BRING_BACK)] * bool(waiting)
     if FOLDERS not in schedule.metadata.annotations:
         cautions += _without_folders(schedule, snapshot)

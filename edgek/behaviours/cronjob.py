@@ -53,7 +53,7 @@ def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Settled:
     try:
         is_due = cron.times().latest(CronRecord.of(cron).handled_at(now), now) is not None
         if is_due and not cron.spec.suspend and (why := controller.refusal(cron, snapshot)):
-            return refused(cron.key, f"FailedCreate: {why}", since_s)
+            return refused(cron.key, f"FailedCreate: {why.message}", why.quota, since_s)
         return Settled(SETTLED, _next_run(cron, now), since_s)
     except ValueError:
         reason = f"this host does not know the time zone {cron.spec.time_zone}"
@@ -76,7 +76,7 @@ def _why(cron: CronJob, snapshot: Snapshot, now: float) -> Iterator[str]:
     if waiting := home.waiting(cron, snapshot):
         yield waiting
     if why := controller.refusal(cron, snapshot):
-        yield f"the next run has to wait: {why}"
+        yield f"the next run has to wait: {why.message}"
     forbids = "; no other run starts meanwhile" * (cron.spec.concurrency_policy == "Forbid")
     for job in controller.running(cron, snapshot):
         yield f"Job {job.metadata.name} is running{forbids}"

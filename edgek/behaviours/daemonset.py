@@ -42,7 +42,7 @@ def _settled(ds: DaemonSet, snapshot: Snapshot, now: float) -> Settled:
     outdated = status.current_number_scheduled > (status.updated_number_scheduled or 0)
     surges = outdated and len(pods) == len(wanted) and daemonset.limits(ds, len(wanted))[0] > 0
     if why := daemonset.refusal(ds, snapshot, another=surges or len(pods) < len(wanted)):
-        return refused(ds.key, f"FailedCreate: {why}")
+        return refused(ds.key, f"FailedCreate: {why.message}", why.quota)
     bad = worst_pod(pods, snapshot, now)
     if bad is not None and bad[1].state == UNSETTLED:
         return because_of(*bad)

@@ -33,6 +33,7 @@ from edgek.controllers.workloads.deployment import (
     revision_of,
 )
 from edgek.explain.dry_run import PodSet, active_pods, uid_of
+from edgek.explain.remedies import exceeded_quota
 from edgek.explain.settled import SETTLING, UNSETTLED, Settled, named, seconds_since
 from edgek.printers.describe import Reader, created
 from edgek.printers.describe_pods import Page, conditions, labels, owner_of, pod_template
@@ -51,7 +52,7 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
     if (d.status.observed_generation or 0) < (d.metadata.generation or 0):
         meta = ObjectMeta(name=d.metadata.name, namespace=d.metadata.namespace)
         if why := Room(snapshot).take(ReplicaSet(metadata=meta)):
-            return refused(d.key, f"FailedCreate: {why}")
+            return refused(d.key, f"FailedCreate: {why.message}", why.quota)
     if waiting := awaited_images(d, _pods_of(d, snapshot), snapshot):
         return waiting
     for type_, bad in ((progress.REPLICA_FAILURE, "True"), (progress.PROGRESSING, "False")):
@@ -62,7 +63,7 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
             found = worst_pod(_pods_of(d, snapshot), snapshot, now)
             reason += f" ({found[0]}: {found[1].reason})" if found else ""
             if type_ == progress.REPLICA_FAILURE:
-                return refused(d.key, reason, since_s)
+                return refused(d.key, reason, exceeded_quota(condition), since_s)
             remedy = found[1].remedy if found else ""
             remedy = remedy or f"go back to the last template: {command('rollout undo', d.key)}"
             return Settled(UNSETTLED, reason, since_s, remedy=remedy)

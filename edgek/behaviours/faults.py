@@ -127,9 +127,9 @@ def _can_never_start(container: ContainerStatus) -> bool:
     """Return whether the template names something that does not exist."""
     if (waiting := container.state.waiting) is None:
         return False
-    message = waiting.message or ""
+    is_unknown = waiting.fact("cause") == "UnknownManifest"
     wrong = waiting.reason in ("CreateContainerConfigError", "InvalidImageName")
-    return wrong or "manifest unknown" in message or remedies.waits_for_a_person(waiting)
+    return wrong or is_unknown or remedies.waits_for_a_person(waiting)
 
 
 def _is_held_up(container: ContainerStatus) -> bool:

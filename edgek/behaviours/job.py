@@ -65,7 +65,7 @@ def _settled(job: Job, snapshot: Snapshot, now: float) -> Settled:
     if len(pods) >= controller.wanted(job, record):
         return Settled(SETTLED, f"running, {_progress(job)}", since_s)
     if why := controller.refusal(job, snapshot):
-        return refused(job.key, why, since_s)
+        return refused(job.key, why.message, why.quota, since_s)
     reason = home.waiting(job, snapshot) or _retry(record, now) or "waiting to create pods"
     return Settled(SETTLING, reason, since_s)
 
@@ -92,7 +92,11 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
     else:
         lacks_pods = (job.status.active or 0) < controller.wanted(job, record)
         refusal = controller.refusal(job, snapshot) if lacks_pods else None
-        causes = home.waiting(job, snapshot), refusal, _retry(record, now)
+        causes = (
+            home.waiting(job, snapshot),
+            refusal.message if refusal else "",
+            _retry(record, now),
+        )
         yield from filter(None, causes)
     failed = [pod for pod in pods if pod.status.phase == podstate.FAILED]
     if failed:

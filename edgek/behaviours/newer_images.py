@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from edgek import released_texts
 from edgek.access.accounts import pull_secret_names
 from edgek.api import digests, offers
 from edgek.api.advice import LOGIN, command, login_for
@@ -20,6 +19,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import places
 from edgek.controllers.workloads import snapshots
 from edgek.document import Document
+from edgek.errors import EdgekError
 from edgek.explain.settled import SETTLED
 from edgek.printers.ages import human
 from edgek.runtime import image_names
@@ -27,7 +27,7 @@ from edgek.updates import groups, migrations, port_check, probation, start_updat
 from edgek.util.humanize import binary_size
 
 RETURN_S = 120.0  # For this long, a rollback counts as under way until an old pod is ready.
-Problems = Mapping[tuple[ObjectKey, str], str]  # why the check of a workload's image failed
+Problems = Mapping[tuple[ObjectKey, str], EdgekError]  # why the check of a workload's image failed
 
 
 def item(
@@ -46,10 +46,11 @@ def item(
     images, notes = [], list[str]()
     for image in digests.keys_of(workload.template()):
         offer = known.get(image, offers.Offer())
-        problem = offer.problem if problems is None else problems.get((key, image), "")
-        if problem := problem if workload.desired() else "":
+        if problems is not None:
+            offer = offer.with_problem(problems.get((key, image)))
+        if problem := offer.problem if workload.desired() else "":
             notes.append(f"{image} could not be checked: {problem}")
-        if released_texts.needs_login(problem):
+        if problem and offer.needs_login():
             pod = Pod(metadata=workload.metadata, spec=workload.template().spec)
             hint = LOGIN.format(image_names.full(image).partition("/")[0])
             notes.append(login_for(hint, pod.metadata, pull_secret_names(pod, snapshot)))

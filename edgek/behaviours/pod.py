@@ -474,9 +474,9 @@ def if_placed(
     return Settled(UNSETTLED, breach.reason, remedy=remedy)
 
 
-def refused(key: ObjectKey, reason: str, since_s: float = 0.0) -> Settled:
+def refused(key: ObjectKey, reason: str, quota: str, since_s: float = 0.0) -> Settled:
     """Return the verdict of a workload that admission does not let create something."""
-    return Settled(UNSETTLED, reason, since_s, remedy=remedies.of_refusal(reason, key))
+    return Settled(UNSETTLED, reason, since_s, remedy=remedies.of_refusal(quota, key))
 
 
 def all_ready_s(pods: Iterable[Pod], now: float) -> float:

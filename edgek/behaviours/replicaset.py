@@ -18,6 +18,7 @@ from edgek.controllers.policies import is_lost
 from edgek.controllers.workloads import progress, replicaset
 from edgek.controllers.workloads.surplus import ranked_for_deletion
 from edgek.explain.dry_run import PodSet, active_pods, pod_set, uid_of
+from edgek.explain.remedies import exceeded_quota
 from edgek.explain.settled import SETTLING, UNSETTLED, Settled, seconds_since
 from edgek.printers.describe import Reader, controlled_by
 from edgek.printers.describe_pods import Page, conditions, labels, owner_of, pod_template
@@ -32,7 +33,10 @@ def _settled(rs: Workload, snapshot: Snapshot, now: float) -> Settled:
     if failure is not None and failure.status == "True":
         since_s = seconds_since(failure.last_transition_time, now)
         return refused(
-            (workload_of(rs, snapshot) or rs).key, f"{failure.reason}: {failure.message}", since_s
+            (workload_of(rs, snapshot) or rs).key,
+            f"{failure.reason}: {failure.message}",
+            exceeded_quota(failure),
+            since_s,
         )
     pods = [p for p in snapshot.owned(Pod, rs.metadata.uid or "") if not podstate.is_deleting(p)]
     pods = [p for p in pods if not is_lost(p, snapshot, now)]

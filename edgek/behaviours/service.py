@@ -88,9 +88,13 @@ def _unannounced(service: Service, snapshot: Snapshot) -> tuple[str, str] | None
     addresses = tuple(held_addresses(service))
     for node in snapshot.list(Node):
         network = get_condition(node.status.conditions, "NetworkUnavailable")
-        message = (network.message or "") if network else ""
-        for said in released_texts.announcement_problems(message, addresses):
-            if released_texts.is_outside_pools(said) or snapshot.list(IPAddressPool):
+        if network is None or network.reason != "PeersNotReached":
+            continue
+        facts = network.facts or released_texts.facts_of_network(network.message or "")
+        outside = facts.get("outsidePools", "").split()
+        for address in addresses:
+            said = facts.get(address)
+            if said and (address in outside or snapshot.list(IPAddressPool)):
                 remedy = "put the address into a pool on the hosts' LAN, or correct the pool and"
                 return f"on node {node.key.name}, {said}", f"{remedy} {_let_it_move(service)}"
     return None

@@ -42,7 +42,7 @@ def _settled(sts: StatefulSet, snapshot: Snapshot, now: float) -> Settled:
     state = observe(sts, snapshot, now)
     step = plan(state, may_decide=False)
     if step.refusal:
-        return refused(sts.key, f"FailedCreate: {step.refusal}")
+        return refused(sts.key, f"FailedCreate: {step.refusal.message}", step.refusal.quota)
     bad = worst_pod(state.pods.values(), snapshot, now)
     if bad is not None and bad[1].state == UNSETTLED:
         return because_of(*bad)
@@ -80,7 +80,9 @@ def _why(sts: StatefulSet, snapshot: Snapshot, now: float) -> Iterator[str]:
     step = plan(state, may_decide=False)
     yield _progress(state)
     yield home.waiting(sts, snapshot) or f"its home node is {home.home_of(sts, snapshot)}"
-    yield from filter(None, (step.refusal, *step.obstacles[:3]))
+    if step.refusal:
+        yield step.refusal.message
+    yield from filter(None, step.obstacles[:3])
     unhealthy = [n for n in sts.ordinals() if not state.is_healthy(state.pods.get(n))]
     later = [pod_name(sts, n) for n in unhealthy[1:] if n not in state.pods]
     if state.ordered and later:

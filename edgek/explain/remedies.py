@@ -24,7 +24,7 @@ from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.storage.matching import why_unmatched
 from edgek.controllers.storage.problems import why_unusable
 from edgek.controllers.workloads.moves import by_hand
-from edgek.explain import host_limits
+from edgek.explain import start_errors
 from edgek.explain.findings import top_workload
 from edgek.explain.settled import UNSETTLED, Settled
 from edgek.scheduling.demand import room
@@ -35,7 +35,7 @@ from edgek.scheduling.topology import Topology
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.
 LOCAL_IMAGE = "localhost/"  # Podman's prefix for images that are not in a registry
 NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
-_LASTING = ("MissingObject", "MissingItem", "HostPath", "RuntimeHandler", "CdiSpec")
+_LASTING = ("MissingObject", "MissingItem", "HostPath", "Share", "RuntimeHandler", "CdiSpec")
 # What helps, by the code of the scheduler's refusal. The first that applies counts.
 _UNSCHEDULABLE = {
     "Architecture": "name another image with `{edit}`, or see why no host takes this one: {why}",
@@ -86,9 +86,16 @@ def change(pod: Pod, snapshot: Snapshot) -> str:
     return command("edit", top.key)
 
 
-def of_refusal(message: str, key: ObjectKey) -> str:
+def exceeded_quota(failure: Condition) -> str:
+    """Return the name of the quota that causes a ReplicaFailure, or ""."""
+    if "quota" in failure.facts:
+        return failure.facts["quota"]
+    return released_texts.exceeded_quota(failure.message or "")
+
+
+def of_refusal(quota: str, key: ObjectKey) -> str:
     """Return the remedy for a workload whose pods or other parts admission refuses."""
-    if quota := released_texts.exceeded_quota(message):
+    if quota:
         edit = command("edit", ObjectKey("ResourceQuota", key.namespace, quota))
         return f"ask for less, or raise the quota: {edit}"
     return f"change it so that the namespace's rules accept it: {command('edit', key)}"
@@ -135,7 +142,8 @@ def unmountable(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
 
 def waits_for_a_person(state: ContainerStateWaiting) -> bool:
     """Return whether a container waits for something that only a person can provide."""
-    return state.fact("cause") in _LASTING or bool(host_limits.of(state.message or ""))
+    is_limited = bool(start_errors.limit_remedy(start_errors.cause_of(state)))
+    return is_limited or state.fact("cause") in _LASTING
 
 
 def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled:
@@ -156,10 +164,10 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
         if node is not None and not suits(architecture(node), built):
             move = f"{by_hand(pod, snapshot)}, or " * claims.keeps_data_on_node(pod, snapshot)
             remedy = f"it is only for {' and '.join(sorted(built))}, so {move}{remedy}"
-        if not released_texts.is_rate_limited(hint):
+        if state.fact("cause") != "RateLimited":
             remedy += f", or correct its name: {edit}"
         return Settled(UNSETTLED, remedy=remedy, causes=known, topic=f"image {image}")
-    if limit := host_limits.of(message, pod.spec.node_name):
+    if limit := start_errors.limit_remedy(start_errors.cause_of(state), pod.spec.node_name):
         return Settled(UNSETTLED, remedy=limit)
     cause, kind, name = map(state.fact, ("cause", "kind", "name"))
     if cause == "MissingObject":
@@ -184,11 +192,12 @@ def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot, *, last: b
     ended = container.state.terminated or container.last_state.terminated
     if ended is not None and ended.reason == "OOMKilled":
         return f"raise its memory limit: {change(pod, snapshot)}"
-    if ended is not None and "unresolvable CDI devices" in (ended.message or ""):
+    cause = start_errors.cause_of(ended) if ended is not None and ended.started_at is None else ""
+    if cause == start_errors.CDI_REJECTED:
         return f"Podman on node {pod.spec.node_name} rejects the CDI spec: see `edgek help devices`"
-    if ended is not None and ended.started_at is None:
+    if cause:
         own = f"it cannot start, so check its command and its mounts: {change(pod, snapshot)}"
-        return host_limits.of(ended.message or "", pod.spec.node_name) or own
+        return start_errors.limit_remedy(cause, pod.spec.node_name) or own
     arguments = f"-c {container.name}" + " --previous" * (not last)
     return f"read why it exits: {command('logs', pod.key, arguments)}"
 

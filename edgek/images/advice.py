@@ -29,6 +29,14 @@ def is_refusal(reference: str, error: str) -> bool:
     return bool(_DENIED.search(error) or _UNKNOWN.search(error))
 
 
+def facts_of(reference: str, error: str) -> dict[str, str]:
+    """Return the facts for the status of a container whose pull has failed with this error."""
+    error = _without_name(reference, error)
+    if "manifest unknown" in error:
+        return {"cause": "UnknownManifest"}
+    return {"cause": "RateLimited"} if LIMITED.search(error) else {}
+
+
 def advice(reference: str, error: str, stored: Iterable[str]) -> str:
     """Return a hint. `error` is "" if no pull was tried, and `stored` names the local images."""
     name = image_names.full(reference)

@@ -224,10 +224,11 @@ class Images:
             if sharing and offer and not refused and (copied := await sharing.take(offer, event)):
                 event("Warning", "PullFailed", f"{error.message}; using another host's image")
                 return copied
+            facts = advice.facts_of(reference, message)
             closed = before and found is None and not refused
             message += f" (hint: {_PRIVATE if closed else await self._advice(reference, message)})"
             event("Warning", "Failed", f'Failed to pull image "{reference}": {message}')
-            raise ImageUnavailable("ErrImagePull", message) from error
+            raise ImageUnavailable("ErrImagePull", message).with_facts(**facts) from error
         waited_s = trio.current_time() - asked_at
         if not self.imported.importing.locked():  # drop a name left by an interrupted import
             await self.imported.change(remove=[image_names.full(reference)])

@@ -14,7 +14,8 @@ chosen. An IPv6 address is announced only by a node that reports an IPv6 address
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from edgek import released_texts
 from edgek.api.cluster import Member
@@ -29,6 +30,25 @@ EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 CLAIMS_LEVEL = 3  # Agents below this feature level choose by the hash alone.
 
 Claims = Mapping[str, Mapping[str, int]]  # node -> address -> epoch
+
+
+class Unannounced(NamedTuple):
+    """An address that a host cannot announce."""
+
+    address: str
+    why: str
+    is_outside_pools: bool = False
+
+    @property
+    def message(self) -> str:
+        return f"{self.address} is not announced: {self.why}"
+
+
+def unannounced_facts(problems: Sequence[Unannounced]) -> dict[str, str]:
+    """Return the facts of a node's NetworkUnavailable: each address's message, and a list."""
+    messages = {problem.address: problem.message for problem in problems}
+    outside = (problem.address for problem in problems if problem.is_outside_pools)
+    return {**messages, "outsidePools": " ".join(outside)}
 
 
 def announcers(

@@ -34,6 +34,7 @@ from edgek.errors import NetworkUnavailable
 from edgek.membership import Membership, View
 from edgek.network import lan
 from edgek.network.change_tracker import INGRESS_OWNER, KINDS, ChangeTracker
+from edgek.network.external import unannounced_facts
 from edgek.network.foreign import FORWARD, filter_chains, has_legacy_docker
 from edgek.network.host_ports import HostPorts
 from edgek.network.ipv6_support import detect_ipv6
@@ -543,7 +544,10 @@ class _Reconciler:
             )
         elif health.peers:
             message = "; ".join(health.peers[:PROBLEMS_MAX])
-            self._health.report(PART, ok=True, reason="PeersNotReached", message=message)
+            facts = unannounced_facts(self._routes.unannounced[:PROBLEMS_MAX])
+            self._health.report(
+                PART, ok=True, reason="PeersNotReached", message=message, facts=facts
+            )
         elif health.plain:
             message = "; ".join(health.plain[:PROBLEMS_MAX])
             self._health.report(PART, ok=True, reason="NotEncrypted", message=message)

@@ -42,6 +42,7 @@ from edgek.errors import (
     StoreUnavailable,
     Unavailable,
 )
+from edgek.explain import start_errors
 from edgek.explain.findings import top_workload
 from edgek.images.architectures import OWN
 from edgek.images.manager import COPYING, ImageUnavailable
@@ -143,16 +144,17 @@ class ActionRunner:
     def failed(self, target: str, error: EdgekError) -> None:
         """Record why the target is blocked and when to try again."""
         state, now = self._state, trio.current_time()
+        facts = error.facts or {"cause": start_errors.classify(error.message)}
         if isinstance(error, RuntimeUnavailable):
             # The call may or may not have had an effect. The next listing will show which.
             state.needs_listing = True
             state.start_unconfirmed = state.start_unconfirmed or target.startswith("container ")
-            state.blocked[target] = WaitingReason(_reason(target), error.message, None)
+            state.blocked[target] = WaitingReason(_reason(target), error.message, None, facts)
             return
         config = isinstance(error, ConfigError)
         reason = _reason(target, "CreateContainerConfigError" if config else "CreateContainerError")
         if config and not isinstance(error, PathRefused):
-            state.blocked[target] = WaitingReason(reason, error.message, None, error.facts)
+            state.blocked[target] = WaitingReason(reason, error.message, None, facts)
             if target.startswith("container"):
                 self._context.event("Warning", "Failed", f"Error: {error.message}")
             elif target in _EVENTS:
@@ -161,13 +163,13 @@ class ActionRunner:
         failures = state.failures[target] = state.failures.get(target, 0) + 1
         if isinstance(error, ImageUnavailable):
             retry_at, message = now + self._pull_delay_s(failures), self._advised(error.message)
-            state.blocked[target] = WaitingReason(error.waiting_reason, message, retry_at)
+            state.blocked[target] = WaitingReason(error.waiting_reason, message, retry_at, facts)
             self._context.event("Warning", "Failed", f"Error: {error.waiting_reason}")
             if error.waiting_reason == "ErrImagePull":
                 self._context.background(self._turn_into_back_off, target)
             return
         delay = backoff_s(failures, RETRY_S_MIN, RETRY_S_MAX)
-        state.blocked[target] = WaitingReason(reason, error.message, now + delay, error.facts)
+        state.blocked[target] = WaitingReason(reason, error.message, now + delay, facts)
         if isinstance(error, RuntimeFailed):
             state.needs_listing = True  # "name already in use" follows a lost reply
             state.images.clear()  # "image not known": it was removed outside edgek
@@ -216,7 +218,18 @@ class ActionRunner:
             for message in others:
                 self._context.event("Warning", _EVENTS["prepare"], message)
             kind = PathRefused if prepared.retry else ConfigError
-            raise kind(first).with_facts(**prepared.facts)
+            raise kind(first).with_facts(**(prepared.facts or self._share_facts()))
+
+    def _share_facts(self) -> dict[str, str]:
+        """Return the cause "Share" if a volume that cannot be mounted is on a granted share."""
+        from edgek.storage.volumes import shares
+
+        pod, grants = self._state.pod, self._deps.grants.of("share")
+        for volume in pod.spec.volumes:
+            has_problem = isinstance(self._state.claims.get(volume.name), str)
+            if has_problem and shares.is_on_share(pod, volume, grants, self._deps.snapshot):
+                return {"cause": "Share"}
+        return {}
 
     def _require_changes(self) -> None:
         """A pod can reach its node before the change that it was created for."""

@@ -29,6 +29,7 @@ from edgek.api.podspec.devices import ClosedDevices, closed_by_container, closed
 from edgek.api.podspec.state import COMPLETED, LEASED, has_ended
 from edgek.api.quantity import Resources
 from edgek.classes import evolve, field, frozen
+from edgek.explain import start_errors
 from edgek.runtime.image_names import with_digest
 from edgek.runtime.model import (
     ContainerKind,
@@ -216,10 +217,12 @@ def _in_hook(c: ObservedContainer) -> ContainerStateWaiting:
 
 def _waiting(name: str, inputs: StatusInputs) -> ContainerStateWaiting:
     waiting = inputs.waiting.get(name) or WaitingReason("ContainerCreating", "")
+    # A message without facts would be read as an older node's.
+    default = {"cause": "Other"} if waiting.message else {}
     return ContainerStateWaiting(
         reason=waiting.reason,
         message=waiting.message[:MESSAGE_CHARS_MAX] or None,
-        facts=waiting.facts,
+        facts=waiting.facts or default,
     )
 
 
@@ -232,6 +235,7 @@ def _terminated(c: ObservedContainer) -> ContainerStateTerminated:
         started_at=times.from_epoch(c.started_at) if c.started_at else None,
         finished_at=times.from_epoch(c.finished_at) if c.finished_at else None,
         container_id=f"podman://{c.id}" if c.id else None,
+        facts={"cause": start_errors.classify(c.message)} if c.message and not c.started_at else {},
     )
 
 

@@ -80,7 +80,11 @@ class FakeHosts:
             for claim, node in it.volumes.items()
         ]
         about = {"header": {"cluster": it.cluster}, "volumes": volumes, "images": it.images}
-        return [about | {"missing": [], "warnings": [], "volumeWarnings": []}, {}, *it.docs]
+        return [
+            about | {"missing": [], "missingFacts": {}, "warnings": [], "volumeWarnings": []},
+            {},
+            *it.docs,
+        ]
 
     async def _call(self, what):
         self.repository.calls.append(what)

@@ -4,7 +4,8 @@ import pytest
 from attrs import evolve
 
 from edgek import released_texts
-from edgek.api import codec, groups
+from edgek.api import codec, groups, offers
+from edgek.api.kinds.backupschedule import BackupScheduleStatus
 from edgek.api.kinds.node import NodeVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import Condition, ObjectMeta
@@ -13,8 +14,12 @@ from edgek.api.podspec.devices import ClosedDevices, closed_facts, closed_in
 from edgek.api.presentation import present
 from edgek.controllers.networking.backends import Sockets, sockets_of
 from edgek.controllers.storage import losses
-from edgek.errors import UnknownRoute
+from edgek.errors import EdgekError, UnknownRoute
+from edgek.explain import remedies
+from edgek.images import advice
+from edgek.network.external import Unannounced, unannounced_facts
 from edgek.server import statuses
+from edgek.storage.offsite import layout
 
 either_form = pytest.mark.parametrize("change", [{"message": "reworded"}, {"facts": {}}])
 
@@ -67,3 +72,40 @@ def test_a_reason_overrules_the_text():
     volume = NodeVolume(name="a", problem=f"/a {released_texts.FOLDER_MISSING}")
     assert volume.reason() == "FolderMissing"
     assert evolve(volume, problem_reason="Other").reason() == "Other"
+
+
+@either_form
+def test_an_exceeded_quota_is_read(change):
+    text = "exceeded quota: q, requested: pods=1"
+    failure = Condition(type="ReplicaFailure", status="True", message=text, facts={"quota": "q"})
+    assert remedies.exceeded_quota(evolve(failure, **change)) == "q"
+
+
+def test_unannounced_addresses_are_told_to_newer_and_older_members():
+    problems = [Unannounced("::9", "no lb_pool", is_outside_pools=True), Unannounced("::8", "down")]
+    message = "; ".join(problem.message for problem in problems)
+    assert unannounced_facts(problems) == released_texts.facts_of_network(message)
+
+
+def test_a_failed_pull_is_classified_without_the_name_of_its_image():
+    assert advice.facts_of("r.test/a", "manifest unknown") == {"cause": "UnknownManifest"}
+    assert advice.facts_of("r.test/a", "toomanyrequests") == {"cause": "RateLimited"}
+    assert not advice.facts_of("r.test/toomanyrequests", "r.test/toomanyrequests: timeout")
+
+
+def test_the_cause_of_a_failed_check_overrules_its_text():
+    released = offers.Offer(problem=released_texts.NO_LOGIN)
+    assert released.needs_login()
+    assert not released.with_problem(EdgekError(released.problem)).needs_login()
+    refused = released.with_problem(EdgekError("reworded").with_facts(cause=offers.LOGIN_NEEDED))
+    assert refused.needs_login()
+    assert refused.with_problem(None) == offers.Offer()
+
+
+def test_the_warnings_of_a_backup_count_only_without_fields():
+    status = BackupScheduleStatus(warnings=("path n1:/a has no files",))
+    assert status.empty_paths() == ["n1:/a"]
+    assert evolve(status, facts={"emptyPaths": ""}).empty_paths() == []
+    about = {"volumeWarnings": ["volume a is left out", "volume b is left out"]}
+    assert layout.other_notes(about, {"a"}) == ["volume b is left out"]
+    assert layout.other_notes(about | {"warningsByVolume": {"a": "x", "b": "y"}}, {"a"}) == ["y"]

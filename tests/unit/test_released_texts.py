@@ -26,9 +26,7 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
             "/a is missing, although pods have used it.",
             "FolderMissing",
         ),
-        (texts.is_about_empty_path, "path /srv/photos has no files", True),
         (texts.needs_login, NO_LOGIN, True),
-        (texts.is_rate_limited, "wait for the rate limit to end; ", True),
         (texts.scheduling_obstacles, NO_PORT, ["Port"]),
         (texts.scheduling_obstacles, "1 node(s) were unschedulable", ["Cordon"]),
         (texts.is_overloaded, "maxReplicas is 3, and the load stays well over its target", True),
@@ -41,7 +39,6 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
         (texts.lacks_endpoint, NO_ENDPOINT, True),
         (texts.is_served_by_edgek, "edgek serves 1 of 2 listeners", True),
         (texts.announced_epochs, "10.0.0.9 (epoch 2), ::9 (epoch 1)", {"10.0.0.9": 2, "::9": 1}),
-        (texts.is_outside_pools, OUTSIDE, True),
     ],
 )
 def test_a_fact_is_read_only_from_its_text(read, text, fact):
@@ -56,8 +53,9 @@ def test_a_text_counts_only_for_the_object_that_it_names():
     refused = "HAProxy refuses a part of Ingress a/web2, Ingress a/api: Ingress a/web, bad"
     assert texts.refuses_route_of(refused, "Ingress a/api")
     assert not texts.refuses_route_of(refused, "Ingress a/web")
-    assert texts.announcement_problems(f"other; {OUTSIDE}", ["10.0.0.9"]) == [OUTSIDE]
-    assert not texts.announcement_problems(OUTSIDE, [])
+    facts = texts.facts_of_network(f"other; {OUTSIDE}")
+    assert facts == {"10.0.0.9": OUTSIDE, "outsidePools": "10.0.0.9"}
+    assert texts.empty_paths(["other", "path n1:/my photos has no files"]) == ["n1:/my photos"]
 
 
 def test_texts_are_split_into_their_parts():
@@ -98,6 +96,9 @@ def test_the_message_of_a_status_counts_only_without_facts(message, facts):
         ('secret "db" not found', "MissingObject", {"kind": "secret", "name": "db"}),
         ("couldn't find key url in Secret shop/db", "MissingKey", {"key": "url", "name": "db"}),
         (NO_CDI, "CdiSpec", {}),
+        ("the share at /mnt/edgek-shares/nas is not mounted", "Share", {}),
+        ("reading manifest 2 in r.example/a: manifest unknown", "UnknownManifest", {}),
+        ("toomanyrequests (hint: wait for the rate limit to end; or log in)", "RateLimited", {}),
         ("Pulling image", "", {}),
     ],
 )

@@ -14,7 +14,7 @@ from edgek.api.kinds.cronjob import validate_schedule
 from edgek.api.kinds.gitsource import SECRETS_NAMESPACE
 from edgek.api.machinery import rules, times
 from edgek.api.machinery.kind import Kind, fill
-from edgek.api.meta import LabelSelector, Object, ObjectKey
+from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.api.quantity import Quantity
 from edgek.classes import evolve, field, frozen
@@ -89,6 +89,13 @@ class BackupScheduleStatus:
     repository: str | None = None  # It has existed, and is therefore never created again.
     request: str | None = None  # The value of the annotation edgek.dev/run when the run began.
     observed_generation: int | None = None  # The generation of the spec that the run has.
+    facts: StrMap = field(factory=dict)  # What the warnings say, for members. Answers omit it.
+
+    def empty_paths(self) -> list[str]:
+        """Return the listed paths that had no files. An older node names them only in warnings."""
+        if "emptyPaths" in self.facts:
+            return self.facts["emptyPaths"].splitlines()
+        return released_texts.empty_paths(self.warnings)
 
 
 @frozen(kw_only=True)

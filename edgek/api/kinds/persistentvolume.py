@@ -10,7 +10,7 @@ from edgek.api.affinity import NodeSelector
 from edgek.api.kinds.storageclass import StorageClass, directory, reclaim_policy
 from edgek.api.machinery.kind import Kind, fill
 from edgek.api.machinery.rules import Findings, subdomain_problem
-from edgek.api.meta import Object, ObjectKey, ObjectReference
+from edgek.api.meta import Object, ObjectKey, ObjectReference, StrMap
 from edgek.api.podspec import validation_volumes as rules
 from edgek.api.podspec.validation_affinity import node_selector
 from edgek.api.quantity import Resources
@@ -96,6 +96,7 @@ class PersistentVolumeStatus:
     reason: str | None = None
     message: str | None = None
     last_phase_transition_time: datetime | None = None
+    facts: StrMap = field(factory=dict)  # What the message says, for members. Answers omit it.
 
 
 @frozen(kw_only=True)

@@ -76,6 +76,7 @@ class ContainerStateTerminated:
     started_at: datetime | None = None
     finished_at: datetime | None = None
     container_id: str | None = wire("containerID")
+    facts: StrMap = field(factory=dict)  # What the message says, for members. Answers omit it.
 
 
 @frozen(kw_only=True)

@@ -19,7 +19,7 @@ import json
 import re
 import tarfile
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 from typing import IO, Any
 
@@ -50,6 +50,8 @@ class Backup:
     images: list[Doc]  # path, name, id, sizeBytes
     volumes: list[Doc]  # path, name, namespace, claim, node, sizeBytes, perhaps replica
     missing: list[str]
+    # The `image` or `namespace` of each of `missing`. Older versions do not record it.
+    missing_facts: dict[str, Doc] = field(default_factory=dict)
 
 
 class Writer:
@@ -167,6 +169,7 @@ def _verified(found: Streams) -> Backup:
         contents["images"],
         contents["volumes"],
         contents["missing"],
+        contents.get("missingFacts", {}),
     )
 
 

@@ -88,7 +88,7 @@ def backup(
     if verb not in ([], ["verify"]) or words == ("verify",):
         raise click.UsageError("expected FILE, verify FILE or list")
     passphrase = common.passphrase(passphrase_file)
-    notes = list[str]()
+    about: Doc = {"warnings": [], "volumeWarnings": []}  # `_create` adds the agent's listing.
     if verb:
         with common.opened(path) as file:
             found = common.verified(file, passphrase, path)
@@ -104,7 +104,7 @@ def backup(
                 may_restart=left > 0,
             )
             try:
-                found = _create(path, passphrase, notes, write)
+                found = _create(path, passphrase, about, write)
                 break
             except _VolumeChanged as change:
                 sys.stderr.write(printable(f"Starting again, because {change}.\n"))
@@ -115,7 +115,9 @@ def backup(
         output.write(printable(_listing(found) if verb else ""))
         but = f"; {counted(len(left_out), 'place')} with data left out" * bool(left_out)
         output.write(f"{path} {'is intact' if verb else 'written'}: {_totals(found)}{but}\n")
-    notes = layout.other_notes(notes, {place["volume"] for place in left_out})
+    notes = list(about["warnings"])
+    if volumes:
+        notes += layout.other_notes(about, {place["volume"] for place in left_out})
     for gap in (*notes, *(place["message"] for place in left_out), *common.gaps(found).values()):
         sys.stderr.write(printable(f"Warning: {gap}\n"))
     for problem in found.missing:
@@ -125,12 +127,12 @@ def backup(
 
 
 def _create(
-    path: str, passphrase: bytes, notes: list[str], write: Callable[[archive.Writer], list[str]]
+    path: str, passphrase: bytes, about: Doc, write: Callable[[archive.Writer], Doc]
 ) -> Backup:
     _check_target(path)
     with draft(Path(path), shared=True) as file:
         with age.encrypting(file, passphrase, path) as plain:
-            notes += write(archive.Writer(plain))
+            about.update(write(archive.Writer(plain)))
         os.fsync(file.fileno())
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # Verify what the disk has.
         found = common.verified(file, passphrase, path)
@@ -167,15 +169,16 @@ def _write(
     partial: bool,
     bytes_per_s: int,
     may_restart: bool = False,
-) -> list[str]:
-    """Return the agent's warnings. With `may_restart`, raises _VolumeChanged."""
+) -> Doc:
+    """Return the agent's listing. With `may_restart`, raises _VolumeChanged."""
     with closing(Client()) as client:
         lines = client.stream(f"{common.PATH}/cluster").lines()
-        about = json.loads(next(lines))
+        about: Doc = json.loads(next(lines))
         header = {"format": archive.FORMAT, **about["header"], "withVolumes": volumes}
         writer.add_json(archive.HEADER, header)
         writer.add_stream(archive.CLUSTER, (line + b"\n" for line in lines))
     contents: dict[str, list[Any]] = {"images": [], "volumes": [], "missing": []}
+    facts = dict(about.get("missingFacts", {}))
 
     def lack(problem: str) -> None:
         if not partial:
@@ -191,7 +194,9 @@ def _write(
             if may_restart and group == "volumes" and _wait_if_replaced(item["name"]):
                 raise _VolumeChanged(f"{what} was moved, restored or deleted meanwhile") from None
             cut = f"the transfer broke off; `journalctl -u edgek` on node {item['node']} says why"
-            lack(f"{what}: {cut if failure.reason == 'Disconnected' else failure.message}")
+            problem = f"{what}: {cut if failure.reason == 'Disconnected' else failure.message}"
+            lack(problem)
+            facts[problem] = layout.subject(group, item)
         else:
             contents[group].append({**item, **more, "path": path, "sizeBytes": size})
 
@@ -204,8 +209,8 @@ def _write(
     for number, item in enumerate(about["images"]):
         query = {"id": item["id"], "node": item["node"]}
         add("images", f"images/{number}", f"image {item['name']}", item, **query)
-    writer.finish(contents)
-    return [*about["warnings"], *(about["volumeWarnings"] if volumes else ())]
+    writer.finish({**contents, "missingFacts": facts})
+    return about
 
 
 def _wait_if_replaced(name: str) -> bool:

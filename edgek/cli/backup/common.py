@@ -88,10 +88,16 @@ def lacks(found: archive.Backup, namespace: str | None) -> list[str]:
     if namespace:
         inside = [doc for doc in found.objects if doc["metadata"].get("namespace") == namespace]
         images = {name for image in _images(inside) for name in image_names.meanings(image)}
-        missing = [
-            problem for problem in missing if released_texts.is_gap_of(problem, namespace, images)
-        ]
+        missing = [problem for problem in missing if _concerns(found, problem, namespace, images)]
     return [f"the backup lacks {problem}" for problem in missing]
+
+
+def _concerns(found: archive.Backup, problem: str, namespace: str, images: set[str]) -> bool:
+    """Return whether what a backup lacks is a volume of the namespace or one of the images."""
+    facts = found.missing_facts.get(problem)
+    if facts is None:
+        return released_texts.is_gap_of(problem, namespace, images)
+    return facts.get("namespace") == namespace or facts.get("image") in images
 
 
 def left_out(found: archive.Backup, namespace: str | None = None) -> list[Doc]:

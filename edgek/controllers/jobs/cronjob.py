@@ -65,7 +65,7 @@ def running(cron: CronJob, snapshot: Snapshot) -> list[Job]:
     return [job for job in scheduled if JobRecord.of(job).finished_at is None]
 
 
-def refusal(cron: CronJob, snapshot: Snapshot) -> str | None:
+def refusal(cron: CronJob, snapshot: Snapshot) -> chain.Refusal | None:
     """Return why a quota has no room for another Job, or None."""
     meta = ObjectMeta(name=cron.metadata.name, namespace=cron.metadata.namespace)
     return chain.Room(snapshot).take(Job(metadata=meta))
@@ -136,7 +136,7 @@ class _Pass:
             self._notice("JobAlreadyActive", message)
             return False
         elif why := refusal(self.cron, self.snapshot):
-            self._notice("FailedCreate", why, "Warning")
+            self._notice("FailedCreate", why.message, "Warning")
             return False
         else:
             while self.active and self.spec.concurrency_policy == "Replace":

@@ -130,7 +130,7 @@ def retry_in_s(record: JobRecord, now: float) -> float:
     return _backoff_left_s(record.backoff.failures, record.backoff.at, now)
 
 
-def refusal(job: Job, snapshot: Snapshot) -> str | None:
+def refusal(job: Job, snapshot: Snapshot) -> chain.Refusal | None:
     """Return why admission would reject another pod of the Job, or None."""
     pod = _sample_pod(job)
     return chain.refusal(pod, snapshot) or chain.Room(snapshot).take(pod)
@@ -349,12 +349,12 @@ class _Pass:
             return
         sample, room = _sample_pod(self.job), chain.Room(self.snapshot)
         if why := chain.refusal(sample, self.snapshot):
-            self._notice("FailedCreate", why, "Warning")
+            self._notice("FailedCreate", why.message, "Warning")
             return
         free = indexset.members(_open_slots(self.job, self.record) & ~_as_mask(holders))
         for slot in islice(filter(self._may_retry, free), missing):
             if why := room.take(sample):
-                self._notice("FailedCreate", why, "Warning")
+                self._notice("FailedCreate", why.message, "Warning")
                 self.waits.append(chain.ROOM_RETRY_S)
                 break
             self._create(slot)

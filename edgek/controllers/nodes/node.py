@@ -361,6 +361,7 @@ def conditions(
             status=str(healthy is good),
             reason=health.reason or (reason if healthy else "NotReady"),
             message=health.message or (message if healthy else None),
+            facts=health.facts or {},
         )
         have = set_condition(have, condition, at)
     ready = _ready(have, required, parts)

@@ -110,7 +110,7 @@ def reconcile_set(ds: DaemonSet, snapshot: Snapshot, now: float, me: str) -> Res
             *put_status(ds, step.status()),
         ),
         notices=(
-            *([Notice(ds, "Warning", "FailedCreate", refused)] if refused else ()),
+            *([Notice(ds, "Warning", "FailedCreate", refused.message)] if refused else ()),
             *pod_notices(ds, "SuccessfulDelete", "Deleted pod", [p.metadata.name for p in gone]),
             *pod_notices(ds, "SuccessfulCreate", "Created pod", [p.metadata.name for p in made]),
         ),
@@ -132,7 +132,7 @@ def limits(ds: DaemonSet, desired: int) -> tuple[int, int]:
     return nodes(strategy.rolling_update.max_surge), nodes(strategy.rolling_update.max_unavailable)
 
 
-def refusal(ds: DaemonSet, snapshot: Snapshot, *, another: bool = False) -> str | None:
+def refusal(ds: DaemonSet, snapshot: Snapshot, *, another: bool = False) -> chain.Refusal | None:
     """Return why admission would reject its pods, or None. Quotas count if it needs `another`."""
     meta = ObjectMeta(name=ds.metadata.name, namespace=ds.metadata.namespace)
     pod = Pod(metadata=meta, spec=ds.spec.template.spec)

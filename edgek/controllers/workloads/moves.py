@@ -116,7 +116,7 @@ def obstacle(owner: Workload, pod: Pod, snapshot: Snapshot, now: float) -> Obsta
     meta = ObjectMeta(name=owner.metadata.name, namespace=owner.metadata.namespace)
     new = Pod(metadata=meta, spec=owner.template().spec)
     if refusal := chain.refusal(new, snapshot) or chain.Room(snapshot).take(new):
-        reason = f"a move needs one more pod for a moment ({refusal})"
+        reason = f"a move needs one more pod for a moment ({refusal.message})"
         return Obstacle(reason, f"allow that pod, or {by_hand(pod, snapshot)}")
     return None
 

@@ -153,13 +153,13 @@ def reconcile_set(rs: Workload, snapshot: Snapshot, now: float, node_name: str) 
 
 @attrs.define
 class ReplicaChanges:
-    """The changes that reach the replica count. `failure` is (reason, message) if it cannot."""
+    """The changes that reach the replica count. `failure` says why it cannot be reached."""
 
     writes: list[Write] = attrs.field(factory=list)
     made: list[Pod] = attrs.field(factory=list)
     notices: list[Notice] = attrs.field(factory=list)
     retry_s: float | None = None
-    failure: tuple[str, str] | None = None
+    failure: chain.Refusal | None = None
 
 
 def _manage(
@@ -170,7 +170,7 @@ def _manage(
     snapshot: Snapshot,
     now: float,
     node_name: str,
-    refusal: str | None,
+    refusal: chain.Refusal | None,
 ) -> ReplicaChanges:
     out = ReplicaChanges()
     want = rs.desired()
@@ -181,10 +181,10 @@ def _manage(
     missing = want - len(replica_pods)
     room = REPLICAS_MAX - len(replica_pods)  # an earlier version may have stored any count
     if missing > 0 and room <= 0:
-        refusal = f"cannot create more than {REPLICAS_MAX} pods; lower spec.replicas"
+        refusal = chain.Refusal(f"cannot create more than {REPLICAS_MAX} pods; lower spec.replicas")
     if missing > 0 and refusal is not None:
-        out.failure = ("FailedCreate", refusal)
-        out.notices.append(Notice(rs, "Warning", "FailedCreate", refusal))
+        out.failure = refusal
+        out.notices.append(Notice(rs, "Warning", "FailedCreate", refusal.message))
     elif missing > 0:
         _create(rs, mine, active, lost, min(missing, room), snapshot, now, node_name, out)
     elif (
@@ -237,8 +237,8 @@ def _create(
                 annotations[REPLACES] = unreplaced.pop(0).metadata.uid or ""
             pod = _new_pod(rs, annotations, node_name, snapshot)
             if refusal := room.take(pod):
-                out.failure = ("FailedCreate", refusal)
-                out.notices.append(Notice(rs, "Warning", "FailedCreate", refusal))
+                out.failure = refusal
+                out.notices.append(Notice(rs, "Warning", "FailedCreate", refusal.message))
                 out.retry_s = min(chain.ROOM_RETRY_S, out.retry_s or math.inf)
                 break
             out.made.append(pod)
@@ -430,7 +430,7 @@ def _status(
     rs: Workload,
     replica_pods: Sequence[Pod],
     reachable: Sequence[Pod],
-    failure: tuple[str, str] | None,
+    failure: chain.Refusal | None,
     now: float,
 ) -> ReplicaSetStatus:
     """Build the status. Only the pods in `reached`, which are on reachable nodes, can be ready."""
@@ -448,14 +448,19 @@ def _status(
     )
 
 
-def _conditions(rs: Workload, failure: tuple[str, str] | None, now: float) -> tuple[Condition, ...]:
+def _conditions(rs: Workload, failure: chain.Refusal | None, now: float) -> tuple[Condition, ...]:
     have: tuple[Condition, ...] = rs.status.conditions
     if failure is None:
         if get_condition(have, "ReplicaFailure") is None:
             return have
         return tuple(c for c in have if c.type != "ReplicaFailure")
-    reason, message = failure
-    condition = Condition(type="ReplicaFailure", status="True", reason=reason, message=message)
+    condition = Condition(
+        type="ReplicaFailure",
+        status="True",
+        reason="FailedCreate",
+        message=failure.message,
+        facts={"quota": failure.quota},
+    )
     return set_condition(have, condition, times.from_epoch(now))
 
 
@@ -464,7 +469,7 @@ def _next_available_s(rs: Workload, active: Sequence[Pod], now: float) -> float 
     return min((wait for wait in waits if wait), default=None)
 
 
-def _refusal(rs: Workload, snapshot: Snapshot) -> str | None:
+def _refusal(rs: Workload, snapshot: Snapshot) -> chain.Refusal | None:
     """Return why admission would reject the workload's pods, or None."""
     meta = ObjectMeta(name=rs.metadata.name, namespace=rs.metadata.namespace)
     return chain.refusal(Pod(metadata=meta, spec=rs.template().spec), snapshot)

@@ -178,7 +178,7 @@ class Plan:
     writes: list[Write] = field(factory=list)
     notices: list[Notice] = field(factory=list)
     obstacles: list[str] = field(factory=list)
-    refusal: str = ""  # an obstacle that only the user can remove
+    refusal: chain.Refusal | None = None  # an obstacle that only the user can remove
     delays_s: list[float] = field(factory=list)
 
 
@@ -247,7 +247,7 @@ def _create_missing(state: State, step: Plan, may_decide: bool) -> bool:
             # Even a pod with a node loses its claim to a node that has not yet heard of the pod.
             _create_claims(state, step, pod)
         if step.refusal:
-            step.notices.append(Notice(state.sts, "Warning", "FailedCreate", step.refusal))
+            step.notices.append(Notice(state.sts, "Warning", "FailedCreate", step.refusal.message))
             break
     return not unhealthy
 
@@ -260,7 +260,9 @@ def _create(state: State, step: Plan, pod: Pod, failed: Pod | None, may_decide: 
     if holder is not None and is_leaving(holder, snapshot):
         step.obstacles.append(f"waiting until an earlier pod named {name} is gone")
     elif holder is not None:
-        step.refusal = f"a pod named {name} exists, but it is not this set's; delete it"
+        step.refusal = chain.Refusal(
+            f"a pod named {name} exists, but it is not this set's; delete it"
+        )
     elif leaving := leaving_claim(state.sts, pod, snapshot):
         step.obstacles.append(f"pod {name} waits until its earlier claim {leaving} is deleted")
     elif refusal := chain.refusal(pod, snapshot):
@@ -284,7 +286,7 @@ def _create(state: State, step: Plan, pod: Pod, failed: Pod | None, may_decide: 
         step.notices.append(Notice(state.sts, "Normal", "SuccessfulCreate", f"Created pod: {name}"))
 
 
-def _take_room(state: State, step: Plan, pod: Pod, failed: Pod | None) -> str | None:
+def _take_room(state: State, step: Plan, pod: Pod, failed: Pod | None) -> chain.Refusal | None:
     """Count the pod and its new claims for the quotas, or return why they do not fit."""
     claims = map(step.room.take, missing_claims(state.sts, pod, state.snapshot))
     return step.room.take(pod, failed) or next(filter(None, claims), None)

@@ -63,11 +63,13 @@ class Checker:
         self.cache, self.node, self.wall = cache, node, wall
         self._store, self._registries = store, registries
 
-    async def check(self, workloads: Iterable[Workload]) -> dict[tuple[ObjectKey, str], str]:
+    async def check(self, workloads: Iterable[Workload]) -> dict[tuple[ObjectKey, str], EdgekError]:
         """Record the offers, and return the problems by workload and image. Raises EdgekError."""
         uses = await self.ask(workloads, scheduled=False)
-        found = ((it, it.error if it.old else "no pod has pulled it yet") for it in uses)
-        return {(it.workload.key, it.image): str(problem) for it, problem in found if problem}
+        found = (
+            (it, it.error if it.old else EdgekError("no pod has pulled it yet")) for it in uses
+        )
+        return {(it.workload.key, it.image): problem for it, problem in found if problem}
 
     async def ask(self, workloads: Iterable[Workload], *, scheduled: bool) -> list[Use]:
         """Only a scheduled check records a problem, because only that is sure to be repeated."""
@@ -161,7 +163,7 @@ def _logins(use: Use, snapshot: Snapshot) -> tuple[Credentials, ...]:
 def _entry(use: Use, workload: Workload, scheduled: bool) -> Offer:
     entry = offers.known(workload).get(use.image, Offer())
     if use.error is None:
-        return evolve(use.news or entry, problem="")
+        return (use.news or entry).with_problem(None)
     # The details in parentheses may vary during one outage, and each change would be a write.
     lasts = entry.problem.partition(" (")[0] == use.error.message.partition(" (")[0]
-    return evolve(entry, problem=use.error.message) if scheduled and not lasts else entry
+    return entry.with_problem(use.error) if scheduled and not lasts else entry

@@ -23,7 +23,7 @@ import orjson
 import trio
 from attrs import evolve
 
-from edgek.api.offers import NO_LOGIN, Offer
+from edgek.api.offers import LOGIN_NEEDED, NO_LOGIN, Offer
 from edgek.errors import EdgekError
 from edgek.images.tags.mirrors import Place, places
 from edgek.runtime import image_names
@@ -259,7 +259,8 @@ class Tag:
             raise Passing(outage)
         if status in (401, 403):
             who = "the pull Secret" if self._login else NO_LOGIN
-            raise EdgekError(f"{host} refuses {who}, or has no such image (HTTP {status})")
+            error = EdgekError(f"{host} refuses {who}, or has no such image (HTTP {status})")
+            raise error if self._login else error.with_facts(cause=LOGIN_NEEDED)
         if status != 200:
             what = "has no such tag" if status == 404 else "gives an unexpected answer"
             raise EdgekError(f"{host} {what} (HTTP {status})")

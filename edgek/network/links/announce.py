@@ -20,6 +20,7 @@ from ipaddress import ip_address, ip_interface
 
 from edgek.errors import NetworkUnavailable
 from edgek.network.blocks import Spans, clip
+from edgek.network.external import Unannounced
 from edgek.network.links.host import IFF_UP, Links
 from edgek.network.links.route_plan import Interface
 from edgek.network.nftables.headers import surrogate
@@ -50,8 +51,8 @@ class Announcer:
         *,
         again: bool,
         lifetime_s: int = 0,
-    ) -> tuple[str, ...]:
-        """Announce exactly these addresses, and return messages about those that failed. Addresses
+    ) -> tuple[Unannounced, ...]:
+        """Announce exactly these addresses, and return the problems of those that failed. Addresses
         outside this host's `pool` are refused, so that a Service cannot take the router's address.
         `again` repeats the notifications. The addresses expire after `lifetime_s`, unless it is 0.
         """
@@ -66,8 +67,10 @@ class Announcer:
             if name not in wanted:
                 self._links.do("delete", name, "link", "del", index=link["index"])
         problems = [
-            f"{a} is not announced: it is not in this host's lb_pool or in an IPAddressPool"
-            for a in addresses - allowed
+            Unannounced(
+                a, "it is not in this host's lb_pool or in an IPAddressPool", is_outside_pools=True
+            )
+            for a in sorted(addresses - allowed)
         ]
         # A reconnected host gets its IPv6 network only some time after its link. The notification
         # stays due until it could be sent.
@@ -75,15 +78,13 @@ class Announcer:
         for name, address in sorted(wanted.items()):
             on = uplink(address, uplinks)
             if on is None:
-                problems.append(
-                    f"{address} is not announced: it is not in any of this host's networks"
-                )
+                problems.append(Unannounced(address, "it is not in any of this host's networks"))
                 continue
             try:
                 self._carry(name, address, on, standing.get(name), name in due, lifetime_s)
                 due.discard(name)
             except NetworkUnavailable as e:
-                problems.append(f"{address} is not announced: {e}")
+                problems.append(Unannounced(address, str(e)))
         cut = {name for name, link in standing.items() if not link["flags"] & IFF_LOWER_UP}
         self._due = due | cut
         return tuple(problems)

@@ -22,6 +22,7 @@ from edgek.membership import View
 from edgek.network.blocks import address_spans
 from edgek.network.external import (
     Claims,
+    Unannounced,
     announced,
     announcers,
     claim,
@@ -83,6 +84,7 @@ class RouteReconciler:
         self.dirty = True  # something that leads to peers or bars the way may have changed
         self.missing = ""  # the message while no device has this host's address
         self.lifetime_s = 0  # of the addresses that it carries, unless renewed; 0: none ends
+        self.unannounced: tuple[Unannounced, ...] = ()
         self.seeks_ipv6 = False  # an address is ours to announce, and no device is on its network
 
     @property
@@ -124,8 +126,8 @@ class RouteReconciler:
         if not self.dirty:
             return
         problems = self._keep_peers(block, view)
-        problems += self._keep_announcements(view, first)
-        self._plane.health.peers = problems
+        self.unannounced = self._keep_announcements(view, first)
+        self._plane.health.peers = (*problems, *(each.message for each in self.unannounced))
         self.dirty = False
 
     # --- below ---------------------------------------------------------------------------------
@@ -187,7 +189,7 @@ class RouteReconciler:
         pods = config.pod_cidr
         return tuple(neighbours(config.node_name, members, nodes, view, pods, offered))
 
-    def _keep_announcements(self, view: View | None, first: bool) -> tuple[str, ...]:
+    def _keep_announcements(self, view: View | None, first: bool) -> tuple[Unannounced, ...]:
         """A host without LoadBalancers, which never had one, asks the kernel nothing."""
         me, nodes = self._config.node_name, self._cache.snapshot.list(Node)
         claims = {n.metadata.name: read_claims(n) for n in nodes if self._externals or first}
@@ -199,7 +201,7 @@ class RouteReconciler:
         every = dict.fromkeys(a for found, _ in self._externals.values() for a in found)
         mine = frozenset(self.claims) if self.behind else self._choose(able, view, claims)
         problems = [
-            f"{a} is not announced: no eligible host has an {family(a)} address"
+            Unannounced(a, f"no eligible host has an {family(a)} address")
             for a in every
             if not able[family(a)] and not (view is not None and view.removed_by)
         ]

@@ -66,8 +66,9 @@ async def ensure(
         try:
             return await deps.images.ensure(name, "IfNotPresent", event, known)
         except ImageUnavailable as error:
-            errors.append(error.message)
-    raise ImageUnavailable("ErrImagePull", f'"{reference}" is kept at {found[0]}: {errors[0]}')
+            errors.append(error)
+    message = f'"{reference}" is kept at {found[0]}: {errors[0].message}'
+    raise ImageUnavailable("ErrImagePull", message).with_facts(**errors[0].facts)
 
 
 async def run(

@@ -23,6 +23,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from edgek import released_texts
+from edgek.document import Document
 
 NO_REPOSITORY_CODE = 10  # The worker ends with it if there is no repository at the address.
 FORMAT = 1
@@ -91,13 +92,22 @@ def gap_tags(gaps: Sequence[tuple[str, bool]]) -> list[str]:
     return [f"gaps={len(gaps)}", *dict.fromkeys(named)] if gaps else []
 
 
-def other_notes(notes: Sequence[str], volumes: Collection[str]) -> list[str]:
-    """Return those of a backup's `volumeWarnings` that are not about one of these volumes."""
+def other_notes(about: Document, volumes: Collection[str]) -> list[str]:
+    """Return an agent's warnings about the volumes of a backup, except about these volumes."""
+    if "warningsByVolume" in about:
+        return [note for name, note in about["warningsByVolume"].items() if name not in volumes]
     return [
         note
-        for note in notes
+        for note in about["volumeWarnings"]
         if not any(released_texts.is_about_volume(note, name) for name in volumes)
     ]
+
+
+def subject(group: str, item: Document) -> dict[str, str]:
+    """Return the entry in `missingFacts` for an image, a volume or a path that a backup lacks."""
+    if group == "images":
+        return {"image": item["name"]}
+    return {"namespace": item.get("namespace", "")}
 
 
 def points(saved: Sequence[Saved]) -> list[Point]:

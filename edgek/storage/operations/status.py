@@ -109,7 +109,14 @@ def _item(
         "problem": problem,
         "formerClaim": f"{former.namespace}/{former.name}" if former else "",
         "replicas": _replicas(claim, snapshot) if claim else [],
+        "moveProgress": _move_progress(volume) if volume else None,
     }
+
+
+def _move_progress(volume: PersistentVolume) -> dict[str, int] | None:
+    """Return `doneBytes` and `totalBytes` of a move, if the volume's node reports them."""
+    facts = volume.status.facts
+    return {name: int(value) for name, value in facts.items() if value.isdecimal()} or None
 
 
 def _replicas(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[dict[str, Any]]:

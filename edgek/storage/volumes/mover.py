@@ -49,6 +49,8 @@ _PHASES = {"Copying": "copying", "Finishing": "copying the rest", "Verifying": "
 class _Attempt:
     scope: trio.CancelScope
     text: str = "starting"
+    done_bytes: int = 0
+    total_bytes: int = 0  # 0 while there is no progress to show
 
 
 class Mover:
@@ -191,6 +193,7 @@ class Mover:
             """Put the volumes on hold, and enter once their pods have stopped."""
             nonlocal copied_until
             attempt.text = "stopping its pods"
+            attempt.done_bytes = attempt.total_bytes = 0
             await self._commit(partial(checked, steps.hold))
             for volume in volumes:
                 await self._volumes.wait_stopped(volume)
@@ -202,8 +205,10 @@ class Mover:
             """Copy one volume to the target. With `pause`, the copy is final and verified."""
 
             def progress(now: Progress) -> None:
-                """Keep the copy's progress as the text of the next report."""
+                """Keep the copy's progress for the next report."""
                 attempt.text = _progress_text(now, volume if len(volumes) > 1 else None)
+                attempt.done_bytes = now.done_bytes
+                attempt.total_bytes = now.total_bytes
 
             await self._volumes.copies.send(
                 volume,
@@ -279,7 +284,8 @@ class Mover:
     async def _report_progress(self, move: Move, attempt: _Attempt) -> None:
         """Put the attempt's progress into the volumes' statuses every second."""
         while True:
-            await self._report(move.volumes, steps.PROGRESS, attempt.text)
+            facts = {"doneBytes": str(attempt.done_bytes), "totalBytes": str(attempt.total_bytes)}
+            await self._report(move.volumes, steps.PROGRESS, attempt.text, **facts)
             await trio.sleep(REPORT_S)
 
     def _disposal(self, name: str) -> Sequence[Write]:
@@ -394,14 +400,17 @@ class Mover:
                 finally:
                     await cache.wait_revision(store.revision())
 
-    async def _report(self, names: Sequence[str], reason: str | None, text: str | None) -> None:
-        """Set the reason and message in the statuses of the named volumes, ignoring failures."""
+    async def _report(
+        self, names: Sequence[str], reason: str | None, text: str | None, **facts: str
+    ) -> None:
+        """Set the reason, message and facts in the named volumes' statuses, ignoring failures."""
 
         def writes() -> list[Write]:
             """Return the writes that change the statuses."""
             changes = list[Write]()
             for volume in self._named(names):
-                changes += put_status(volume, evolve(volume.status, reason=reason, message=text))
+                status = evolve(volume.status, reason=reason, message=text, facts=facts)
+                changes += put_status(volume, status)
             return changes
 
         with suppress(EdgekError):

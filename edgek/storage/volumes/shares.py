@@ -10,8 +10,11 @@ from pathlib import Path
 
 from edgek.api import share
 from edgek.api.grant import Grant
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.api.volume import Volume
+from edgek.cache import claims
+from edgek.cache.snapshot import Snapshot
 from edgek.errors import Unavailable
 from edgek.mounts.prepare import Source
 from edgek.storage.layout import checks, mounts
@@ -36,6 +39,17 @@ async def sources(
         except Unavailable as error:
             by_name[entry.name] = error.message
     return by_name
+
+
+def is_on_share(pod: Pod, entry: Volume, grants: Sequence[Grant], snapshot: Snapshot) -> bool:
+    """Return whether a pod's volume, or that of its claim, is on one of the host's shares."""
+    claim = snapshot.get(PersistentVolumeClaim, pod.key.namespace, pod.claim_name(entry) or "")
+    volume = claims.volume_of(claim, snapshot) if claim is not None else None
+    if volume is None:
+        return bool(share.path_of(entry, grants))
+    nfs = volume.spec.nfs
+    path = share.nfs_path(grants, nfs.server, nfs.path) if nfs else volume.path()
+    return bool(share.name_at(path))
 
 
 async def _source(entry: Volume, grants: Sequence[Grant], helper: disks.Disks) -> Source:

@@ -7,13 +7,13 @@ from types import SimpleNamespace
 import pytest
 from attrs import evolve
 
-from edgek import released_texts
 from edgek.access.accounts import pull_secret_names
 from edgek.api import digests, offers
 from edgek.api.apps import Deployment
 from edgek.api.pod import Pod
 from edgek.api.updates import PASSED, PREFIX, Update
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.errors import EdgekError
 from tests.integration.cli.test_sources import folder as folder
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.serverkit import serving
@@ -27,7 +27,9 @@ WATCHTOWER = "com.centurylinklabs.watchtower"
 async def edgek(tmp_path):
     async def check(workloads):
         return {
-            (each.key, "reg.lan/private"): f"refuses {released_texts.NO_LOGIN}"
+            (each.key, "reg.lan/private"): EdgekError("refuses").with_facts(
+                cause=offers.LOGIN_NEEDED
+            )
             for each in workloads
         }
 

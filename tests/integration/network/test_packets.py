@@ -118,7 +118,7 @@ class Board:
         self.lines: dict[str, tuple[bool, str, str]] = {}
         self.history: list[str] = []
 
-    def report(self, part, *, ok, reason="", message="", blocking=True):
+    def report(self, part, *, ok, reason="", message="", blocking=True, facts=None):
         self.lines[part] = (ok, reason, message)
         self.history.append(reason)
 

@@ -596,6 +596,29 @@ async def test_a_container_that_cannot_start_backs_off(tmp_path, autojump_clock)
         assert rig.status("good").container_statuses[0].state.waiting is not None
 
 
+@pytest.mark.parametrize(
+    ("call", "error", "cause"),
+    [
+        ("pull", "manifest unknown", "UnknownManifest"),
+        ("pull", "toomanyrequests", "RateLimited"),
+        ("create_pod", "exceeded num_locks (2048)", "LockLimit"),
+        ("start", "pipe2: too many open files", "FileLimit"),
+    ],
+)
+async def test_a_runtime_error_gets_its_cause(tmp_path, autojump_clock, call, error, cause):
+    async with running_rig(tmp_path) as rig:
+        rig.runtime.remote["example.org/web:1"] = rig.runtime.local["localhost/busybox:1"]
+        rig.runtime.refuse[call] = error
+        rig.create(pod_document("web", container={"image": "example.org/web:1"}))
+
+        def has_cause() -> bool:
+            statuses = rig.status("web").container_statuses
+            states = (c.last_state.terminated or c.state.waiting for c in statuses)
+            return any(state and state.facts == {"cause": cause} for state in states)
+
+        await rig.until(has_cause)
+
+
 async def test_network_failure_keeps_the_app_waiting(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.network.refuse = NetworkUnavailable("create veth: no room")

@@ -12,6 +12,7 @@ from click.testing import CliRunner
 
 from edgek.cli.backup import age, archive, backup, common
 from edgek.cli.failure import Failure
+from edgek.storage.offsite import layout
 from edgek.util.atomic import draft
 
 needs_age = pytest.mark.skipif(not shutil.which("age"), reason="needs the program age")
@@ -213,3 +214,11 @@ def test_the_restore_of_a_namespace_warns_only_of_what_that_namespace_lacks():
     said = [f"the backup lacks {problem}" for problem in missing]
     assert common.lacks(found, None) == said
     assert common.lacks(found, "shop") == said[:2]
+    facts = {
+        "a": layout.subject("volumes", {"name": "pvc-2", "namespace": "shop"}),
+        "b": layout.subject("images", {"name": "localhost/shop:1"}),
+        "c": layout.subject("images", {"name": "localhost/shop:12"}),
+        missing[0]: layout.subject("paths", {"path": "/srv"}),
+    }
+    found = archive.Backup({}, {}, pods, [], [], list(facts), facts)
+    assert common.lacks(found, "shop") == ["the backup lacks a", "the backup lacks b"]

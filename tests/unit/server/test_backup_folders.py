@@ -42,7 +42,8 @@ def listing(docs):
     index = Index()
     for doc in docs:
         index.put(structure_lenient(doc))
-    return volumes.listing(docs, index)
+    items, notes = volumes.listing(docs, index)
+    return items, list(notes.values())
 
 
 def test_a_backup_lists_folders_and_names_the_library_that_it_leaves_out():

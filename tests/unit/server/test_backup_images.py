@@ -29,7 +29,7 @@ def host(**ids):
 
 async def test_each_architecture_is_saved_and_restored():
     found, missing, _ = await images.listing(host(amd64="a", arm64="b"), None)
-    assert ([item["id"] for item in found], missing) == (["a", "b"], [])
+    assert ([item["id"] for item in found], missing) == (["a", "b"], {})
     saved = [{**item, "path": item["id"]} for item in found]
     plan = Plan(writes=[SimpleNamespace(doc={"image": "app:1"})])
     assert await images.wanted(host(amd64="a"), saved, plan, "shop") == (["b"], [])

@@ -18,15 +18,16 @@ function TickingAge({ time }) {
   return html`<time datetime=${time} title=${time}>${age(time)}</time>`;
 }
 
-/** A move that is under way. Its status message may end in "(12Mi of 80Mi)". */
-function Move({ volume }) {
+/** A move that is under way. `progress` is null if the volume's node is older and gives only a message. */
+function Move({ volume, progress }) {
   const annotations = volume?.metadata.annotations ?? {};
   if (annotations["edgek.dev/from-copy"]) return html`<p class="notice warn">Its new host is putting the data in place.</p>`;
   const target = /"node": ?"([^"]*)"/.exec(annotations["edgek.dev/move"] ?? "")?.[1];
   if (!target) return null;
   const { reason, message } = volume.status ?? {};
   const text = reason === "Moving" || reason === "MoveStalled" ? message : "starting";
-  const [done, total] = sizesOfMove(text).map((size) => quantity(size));
+  const [done, total] = reason === "Moving" && progress === null
+    ? sizesOfMove(text).map((size) => quantity(size)) : [progress?.doneBytes, progress?.totalBytes];
   return html`<div class="notice move ${reason === "MoveStalled" ? "bad" : "warn"}">
     Moving to ${target}: ${text}
     ${total > 0 && html`<progress value=${done} max=${total} aria-label="Progress of the move" />`}
@@ -64,7 +65,7 @@ function Volume({ item, volume, mayBrowse }) {
         <${Replica} key=${replica.name} replica=${replica} namespace=${namespace} />`)}</dd>`}
     </dl>
     ${item.problem && html`<p class="notice bad">${item.problem}</p>`}
-    <${Move} volume=${volume} />
+    <${Move} volume=${volume} progress=${item.moveProgress} />
     ${!item.volume ? html`<p class="muted">It has no volume yet. A claim usually gets one with its first pod.</p>`
       : claim && mayBrowse && html`<a href=${filesHref(namespace, claim)} aria-label="Browse files of ${claim}">Browse files</a>`}
   </article>`;

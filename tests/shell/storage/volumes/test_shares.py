@@ -4,6 +4,7 @@ import pytest
 
 from edgek.api import share
 from edgek.api.grant import Grant
+from edgek.node.grants import Grants
 from edgek.storage.context import Context
 from tests.support.podman_rig import pod_document
 
@@ -18,6 +19,7 @@ def nas(tmp_path, monkeypatch):
     grant = Grant(type="share", name="nas", options={"source": "nas:/export"})
     monkeypatch.setattr(share, "DIRECTORY", str(tmp_path / "shares"))
     monkeypatch.setattr(Context, "shares", lambda _: (grant,))
+    monkeypatch.setattr(Grants, "of", lambda _, type_: (grant,) if type_ == share.TYPE else ())
     (tmp_path / "shares" / "nas" / "films").mkdir(parents=True)
     return tmp_path / "shares" / "nas"
 
@@ -33,6 +35,7 @@ async def test_a_pod_waits_for_its_share_and_never_gets_the_bare_mount_point(
     async with node() as rig:
         user(rig, FILMS)
         await rig.until_waiting(f"the share at {nas} is not mounted")
+        assert rig.status("web").container_statuses[0].state.waiting.facts == {"cause": "Share"}
         rig.mount(nas, "systemd-1", "autofs")
         rig.root.dead = str(nas)
         await rig.until_waiting("nas:/export cannot be mounted")

@@ -30,6 +30,7 @@ def network_says(message):
     def step(cluster):
         ready = cluster.doc(Node, "n2", "")["status"]["conditions"]
         said = {"type": "NetworkUnavailable", "status": "False", "message": message}
+        said["reason"] = "PeersNotReached" if message else "NetworkReady"
         report(cluster, "n2", conditions=[*(c for c in ready if c["type"] != said["type"]), said])
 
     return step

@@ -110,7 +110,7 @@ def test_a_stricter_namespace_does_not_refuse_a_failover(cluster):
     cluster.apply(
         f"{{apiVersion: v1, kind: Namespace, metadata: {{name: default, labels: {labels}}}}}"
     )
-    assert "PodSecurity" in chain.refusal(cluster.db, cluster.snapshot)
+    assert "PodSecurity" in chain.refusal(cluster.db, cluster.snapshot).message
     cluster.away("n2")
     cluster.advance(OVER_S + 0.1)
     assert cluster.db.spec.node_name in ("n1", "n3")

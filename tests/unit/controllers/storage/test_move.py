@@ -15,6 +15,7 @@ from edgek.controllers.storage import move, move_checks, switch
 from edgek.errors import Unavailable
 from edgek.storage.copies.interface import Progress
 from edgek.storage.obstacles import find
+from edgek.storage.operations.status import report as volume_status
 from edgek.storage.volumes.mover import FAILURES_MAX, Mover
 from tests.support.storagekit import (
     GI,
@@ -325,3 +326,15 @@ async def test_a_folder_records_the_second_in_which_its_pods_stopped(monkeypatch
     left = bench.snapshot.get(pv.PersistentVolume, "", "disk")
     assert pv.DISCARD not in left.metadata.annotations
     assert left.time(pv.WRITTEN_AT) == int(final_passes[0]) - 1
+
+
+async def test_the_status_gives_the_progress_in_bytes(autojump_clock):
+    async def stall(*_, progress, **__):
+        progress(Progress(phase="Copying", done_bytes=GI, total_bytes=2 * GI))
+        await trio.sleep_forever()
+
+    world = World()
+    world.send = stall
+    await world.run(seconds=3)
+    item = volume_status(world.bench.snapshot)["items"][0]
+    assert item["moveProgress"] == {"doneBytes": GI, "totalBytes": 2 * GI}

@@ -10,7 +10,7 @@ from edgek.api.pod import (
     ContainerStateWaiting,
     ContainerStatus,
 )
-from edgek.explain import remedies
+from edgek.explain import remedies, start_errors
 from tests.support.apikit import pod as document
 from tests.support.controllerkit import Bench
 
@@ -30,20 +30,24 @@ from tests.support.controllerkit import Bench
         ("crun: executable file `inotifywait` not found in $PATH", ""),
     ],
 )
-def test_the_remedy_names_the_limit(message, words):
+@pytest.mark.parametrize("is_released", [True, False])
+def test_the_remedy_names_the_limit(message, words, is_released):
+    said = {"message": "too many open files", "facts": {"cause": start_errors.classify(message)}}
+    if is_released:
+        said = {"message": message}
     bench = Bench()
     bench.apply(json.dumps(document()))
     bench.settle()
     (pod,) = bench.pods()
-    ended = ContainerStateTerminated(exit_code=128, reason="StartError", message=message)
+    ended = ContainerStateTerminated(exit_code=128, reason="StartError", **said)
     status = ContainerStatus(name="c", last_state=ContainerState(terminated=ended))
     remedy = remedies.of_exit(pod, status, bench.snapshot)
-    assert remedies.waits_for_a_person(ContainerStateWaiting(message=message)) == bool(words)
+    assert remedies.waits_for_a_person(ContainerStateWaiting(**said)) == bool(words)
     if not words:
         assert "check its command" in remedy
         return
     assert remedy.startswith(f"node {pod.spec.node_name} has reached its limit on ")
     assert words in remedy
-    waits = ContainerStateWaiting(reason="ContainerCreating", message=message)
+    waits = ContainerStateWaiting(reason="ContainerCreating", **said)
     status = ContainerStatus(name="c", state=ContainerState(waiting=waits))
     assert remedies.waiting(pod, status, bench.snapshot).remedy == remedy

@@ -1,0 +1,61 @@
+"""Classifies the runtime's error about a start, and says how to raise a limit of the host."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from edgek.api.pod import ContainerStateTerminated, ContainerStateWaiting
+
+
+class _Limit(NamedTuple):
+    pattern: str  # the words of Podman, conmon or the OCI runtime
+    title: str
+    remedy: str
+
+
+CDI_REJECTED = "CdiRejected"
+_SYSCTL = "run `sudo sysctl -w {}` there, and keep that in /etc/sysctl.d"
+# By the cause in a container's facts. The first match counts.
+_LIMITS = {
+    "KeyLimit": _Limit(
+        "(keyring|session key).*quota exceeded",
+        "kernel keys",
+        _SYSCTL.format("kernel.keys.maxkeys=20000 kernel.keys.maxbytes=2000000"),
+    ),
+    "LockLimit": _Limit(
+        "exceeded num_locks", "Podman's locks", "raise num_locks; see podman-system-renumber(1)"
+    ),
+    "InotifyLimit": _Limit(
+        "create inotify|inotify_init",
+        "inotify instances",
+        _SYSCTL.format("fs.inotify.max_user_instances=8192"),
+    ),
+    "FileLimit": _Limit(
+        "too many open files", "open files", "raise fs.file-max, or LimitNOFILE of user@.service"
+    ),
+    "ProcessLimit": _Limit(
+        "(fork|clone|pthread_create).*resource temporarily unavailable",
+        "processes",
+        "stop other pods, or raise TasksMax of user edgek's slice and LimitNPROC of user@.service",
+    ),
+}
+
+
+def classify(error: str) -> str:
+    """Return the cause that the text of the runtime's or the kernel's error names, or "Other"."""
+    for cause, limit in _LIMITS.items():
+        if re.search(limit.pattern, error, re.IGNORECASE):
+            return cause
+    return CDI_REJECTED if "unresolvable CDI devices" in error else "Other"
+
+
+def cause_of(state: ContainerStateWaiting | ContainerStateTerminated) -> str:
+    """Return why a container did not start. An older node passes the error on unclassified."""
+    return state.facts.get("cause") or classify(state.message or "")
+
+
+def limit_remedy(cause: str, node: str | None = None) -> str:
+    """Return the remedy, or "" unless the cause is a limit of the host."""
+    limit = _LIMITS.get(cause)
+    return f"node {node} has reached its limit on {limit.title}: {limit.remedy}" if limit else ""
