@@ -28,7 +28,7 @@ GROUPS = {
         cli configuration fields compose-keys verdicts sensors metrics limits compatibility
         performance
     """,
-    "Development": "architecture adding-a-kind test-hosts",
+    "Development": "architecture adding-a-kind test-hosts soak",
 }
 # Topics that are sections of another page.
 ALIASES = {

@@ -1,0 +1,63 @@
+"""Seeds of the soak test on light hosts, and sabotage that each of its rules must notice."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.soak import checking, waiting
+from tests.soak.owner import APP, RuleBrokenError
+from tests.soak.runner import Plan, Result, lacking, new_owner, play
+from tests.soak.steps import lifecycle
+
+pytestmark = [pytest.mark.timeout(1500), pytest.mark.skipif(bool(lacking()), reason=lacking())]
+
+
+def test_a_short_seed(tmp_path: Path) -> None:
+    result = play(Plan(seed=0, steps=3, shape=frozenset({"policy"})), tmp_path / "log")
+    assert not result.failure, str(result)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_a_seed(seed: int, tmp_path: Path) -> None:
+    result = play(Plan(seed), tmp_path / "log")
+    assert not result.failure, str(result)
+
+
+@pytest.mark.long
+def test_each_rule_notices_sabotage(tmp_path: Path) -> None:
+    with new_owner(Result(Plan(strict=True), frozenset(), tmp_path), print) as owner:
+
+        def sabotage(command: str) -> None:
+            owner.must(f"exec {APP} -- {command}")
+
+        def breaks(rule: str) -> None:
+            with pytest.raises(RuleBrokenError, match=rule) as caught:
+                checking.check(owner, later=False)
+            owner.written_off |= caught.value.violation.rows
+
+        sql = "sqlite3 -cmd '.timeout 20000' /data/ledger.db"
+        assert waiting.until(lambda: len(owner.client.writes) > 8)
+        sabotage(f"{sql} 'delete from entries where number = {owner.client.writes[0].number}'")
+        breaks("rule 1, lost")
+
+        sabotage(f"{sql} 'pragma user_version = 9'")
+        lifecycle.restart(owner)
+        breaks("rule 2, newer-data")
+
+        sabotage("busybox rm /data/.env")
+        breaks("rule 3, no-upload")
+        checking.check(owner, later=False)
+
+        sabotage("busybox rm /www/cgi-bin/write")
+        breaks("rule 4, settled-but-down")
+
+        lifecycle.stop(owner)
+        owner.must("start -n ledger --all")
+        assert waiting.until(lambda: owner.client.answer_since(0))
+        breaks("rule 5, not-stopped")
+
+        first = owner.hosts.usage(owner.home)
+        sabotage("busybox fallocate -l 100M /data/leak")
+        with pytest.raises(RuleBrokenError, match="rule 6, disk_bytes"):
+            checking.check_usage(owner, first, steps=1)

@@ -1,0 +1,29 @@
+"""The replay of each known fault of the soak test shows it, until it is marked as mended."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.soak import actions
+from tests.soak.known_faults import KNOWN
+from tests.soak.owner import RuleBrokenError
+from tests.soak.runner import Plan, lacking, play
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(bool(lacking()), reason=lacking()),
+]
+EXPECTED = pytest.mark.xfail(raises=RuleBrokenError, strict=True, reason="a known fault")
+FAULTS = [pytest.param(name, marks=() if KNOWN[name].is_mended else EXPECTED) for name in KNOWN]
+
+
+@pytest.mark.parametrize("name", FAULTS)
+def test_the_fault_is_gone(name: str, tmp_path: Path) -> None:
+    replay = [actions.parse(text) for text in KNOWN[name].replay.split()]
+    shape = frozenset(KNOWN[name].shape.split())
+    result = play(Plan(replay=replay, shape=shape, strict=True), tmp_path / "log")
+    if result.known == [name]:
+        raise RuleBrokenError(result.violation)
+    assert not result.failure, str(result)
+    assert result.taken == replay

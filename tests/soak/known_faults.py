@@ -1,0 +1,107 @@
+"""Faults of edgek that are known. A seed names those that it meets, and goes on.
+
+Each has a narrow signature, and a replay that `tests/e2e/test_soak.py` expects to fail. When one is
+mended, set its `is_mended`: it is then excused only on the release, and its replay must pass.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from tests.soak.ledger.images import DEAD
+from tests.soak.observations import upload_of
+from tests.soak.rules import Violation
+
+if TYPE_CHECKING:
+    from tests.soak.owner import Owner
+
+Signature = Callable[[Violation, "Owner"], bool]
+
+
+@dataclass(frozen=True)
+class KnownFault:
+    kinds: list[str]  # of the violations that it causes
+    matches: Signature
+    replay: str
+    shape: str
+    is_mended: bool
+
+
+KNOWN: dict[str, KnownFault] = {}
+
+
+def name_of(violation: Violation, owner: "Owner") -> str:
+    """Return the name of the known fault that explains the violation, or ""."""
+    for name, fault in KNOWN.items():
+        is_present = not fault.is_mended or owner.on_release or "upgrade" in owner.events
+        if is_present and violation.kind in fault.kinds and fault.matches(violation, owner):
+            return name
+    return ""
+
+
+def known(
+    kinds: str, replay: str, shape: str = "", *, is_mended: bool = False
+) -> Callable[[Signature], Signature]:
+    def add(matches: Signature) -> Signature:
+        name = matches.__name__.replace("_", "-")
+        KNOWN[name] = KnownFault(kinds.split(), matches, replay, shape, is_mended)
+        return matches
+
+    return add
+
+
+@known("no-upload", "move-away move-home", is_mended=True)
+def folder_loses_dot_files(violation: Violation, owner: "Owner") -> bool:
+    only_at_top = all(upload_of(row).path.startswith(".") for row in violation.rows)
+    return only_at_top and "folder written by the release" in owner.events
+
+
+@known("no-snapshot", "edit-version:crashing")
+def edited_tag_gets_no_snapshot(_: Violation, owner: "Owner") -> bool:
+    return owner.update.is_edit and "policy" not in owner.shape
+
+
+@known("settled-but-down", "update:dead", "policy")
+def dead_under_supervisor_passes(_: Violation, owner: "Owner") -> bool:
+    is_unnoticed = owner.live_kind() == DEAD and owner.live_version() != owner.leaving
+    return is_unnoticed and "health" not in owner.shape
+
+
+@known("undo-refused", "update:good restart undo")
+def restart_forfeits_undo(_: Violation, owner: "Owner") -> bool:
+    return "restarted" in owner.update.since and "policy" not in owner.shape
+
+
+@known("not-undone", "update:good restart undo", "policy")
+def undo_takes_back_only_a_restart(_: Violation, owner: "Owner") -> bool:
+    return "restarted" in owner.update.since and "policy" in owner.shape
+
+
+@known("undo-refused", "update:good down-up undo", "policy")
+def down_forfeits_undo(_: Violation, owner: "Owner") -> bool:
+    return "recreated" in owner.update.since
+
+
+@known("returned newer-data", "update:good undo-by-hand", "policy")
+def undone_image_runs_on_restored_data(_: Violation, owner: "Owner") -> bool:
+    return "undone by hand" in owner.events
+
+
+@known("returned", "update:damaging down-up", "policy")
+def undone_image_returns_after_down(_: Violation, owner: "Owner") -> bool:
+    return "recreated" in owner.events
+
+
+@known("returned", "edit-version:crashing/later restart", "policy")
+def restart_retries_failed_tag(_: Violation, owner: "Owner") -> bool:
+    return "restarted" in owner.events and owner.tag != owner.tag_of[owner.seen.version]
+
+
+@known("no-upload", "back-up restore-backup", "two-folders")
+def copies_are_from_different_moments(_: Violation, owner: "Owner") -> bool:
+    return "recovered" in owner.events and "two-folders" in owner.shape
+
+
+@known("removal-refused", "replace-host:node1")
+def only_voter_cannot_be_removed(violation: Violation, _: "Owner") -> bool:
+    return "it is a fencing voter" in violation.detail

@@ -1,0 +1,36 @@
+"""The list of steps, and the decorator that adds one."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from tests.soak.owner import Owner
+
+Run = Callable[..., None]
+
+
+@dataclass(frozen=True)
+class Step:
+    run: Run
+    weight: float
+    when: Callable[[Owner], object]
+    choices: Sequence[str]  # for its argument; one that is repeated is likelier
+    can_be_struck: bool
+
+
+STEPS: dict[str, Step] = {}
+
+
+def step(
+    weight: float,
+    when: Callable[[Owner], object] = lambda _: True,
+    choices: Sequence[str] = (),
+    *,
+    can_be_struck: bool = True,
+) -> Callable[[Run], Run]:
+    """Add a function as a step, which is drawn by its weight among those whose `when` holds."""
+
+    def add(run: Run) -> Run:
+        STEPS[run.__name__.replace("_", "-")] = Step(run, weight, when, choices, can_be_struck)
+        return run
+
+    return add

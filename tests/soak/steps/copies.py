@@ -1,0 +1,112 @@
+"""Steps that copy the data, restore it or move it."""
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from tests.soak import sources
+from tests.soak.observations import Span
+from tests.soak.owner import Copy, Owner
+from tests.soak.rules import Violation
+from tests.soak.steps import lifecycle
+from tests.soak.steps.catalog import step
+from tests.soak.terminal import seconds
+
+SCHEDULE = "backupschedule/offsite"
+
+
+def _fits(owner: Owner, copy: Copy | None) -> bool:
+    """Return whether the version that runs can use this copy."""
+    return copy is not None and owner.is_undamaged() and copy.version <= owner.live_version()
+
+
+@step(5, Owner.is_undamaged)
+def snapshot(owner: Owner) -> None:
+    name = f"mine-{len(owner.terminal.commands)}"
+    # The database comes first, so that the uploads' snapshot has all that its rows name.
+    if all(owner.edgek(f"volume snapshot {claim} {name}").ok for claim in owner.claims()):
+        owner.snapshot = Copy(name, Span(owner.began, time.time()), owner.live_version())
+
+
+@step(10, lambda owner: _fits(owner, owner.snapshot))
+def restore(owner: Owner) -> None:
+    _put_back(owner, owner.snapshot, [f"restore {c} {owner.snapshot.name}" for c in owner.claims()])
+
+
+@step(2, Owner.is_undamaged)
+def back_up(owner: Owner) -> None:
+    if owner.has_schedule:
+        owner.must(f"annotate {SCHEDULE} edgek.dev/run={int(owner.began)} --overwrite")
+    else:
+        password = "--from-file=RESTIC_PASSWORD=/dev/stdin"
+        owner.edgek(f"create secret generic offsite -n kube-system {password}", "sesame")
+        spec = {
+            "repository": owner.hosts.repository,
+            "secretRef": {"name": "offsite"},
+            "schedule": "0 3 29 2 *",
+        }
+        sources.apply_object(owner, "BackupSchedule", "offsite", spec)
+        owner.has_schedule = True
+    owner.backup = None
+    if owner.edgek(f"wait --settled {SCHEDULE} --timeout 3m").ok:
+        owner.backup = Copy("offsite", Span(owner.began, time.time()), owner.live_version())
+
+
+@step(10, lambda owner: _fits(owner, owner.backup))
+def restore_backup(owner: Owner) -> None:
+    commands = []
+    for claim in owner.claims():
+        copy = newest_copy(owner, claim, "backup")
+        if copy is None or seconds(copy["time"]) < int(owner.backup.taken.since):
+            owner.judge([Violation(5, "no-backup", f"the last backup of {claim} is not listed")])
+            return
+        commands.append(f"recover {claim} --from {copy['id']} --node {owner.data_node()}")
+    _put_back(owner, owner.backup, commands)
+    owner.note("recovered")
+
+
+@step(7, lambda owner: owner.is_undamaged() and owner.data_node() == owner.home)
+def move_away(owner: Owner) -> None:
+    move(owner, owner.spare_node())
+
+
+@step(20, lambda owner: owner.is_undamaged() and owner.data_node() != owner.home)
+def move_home(owner: Owner) -> None:
+    if owner.on_release:
+        owner.note("folder written by the release")
+    move(owner, owner.home)
+
+
+def move(owner: Owner, node: str) -> None:
+    if owner.edgek(f"volume move {' '.join(owner.claims())} {node} --timeout 4m").ok:
+        owner.promise.nodes = {node}
+        owner.note("data replaced")
+
+
+def newest_copy(owner: Owner, claim: str, kind: str) -> dict[str, str] | None:
+    listed = owner.must(f"volume recover {claim} -o json").items()
+    usable = (c for c in listed if c["kind"] == kind and c["reachable"] and not c["problem"])
+    return max(usable, key=lambda copy: copy["time"], default=None)
+
+
+def _put_back(owner: Owner, copy: Copy, commands: list[str]) -> None:
+    """Run a command of `edgek volume` for each claim, unless the first is refused."""
+    if owner.on_release and owner.data_node() == owner.home:
+        owner.note("folder written by the release")
+    with _as_one(owner):
+        if owner.edgek(f"volume {commands[0]}").ok:
+            for command in commands[1:]:
+                owner.must(f"volume {command}")
+            owner.goes_back_to(copy.taken)
+            owner.note("data replaced")
+
+
+@contextmanager
+def _as_one(owner: Owner) -> Iterator[None]:
+    """Keep the application from running between the changes of two claims."""
+    stops = owner.runs() and len(owner.claims()) > 1
+    if stops:
+        lifecycle.stop(owner)
+    yield
+    if stops:
+        lifecycle.start(owner)

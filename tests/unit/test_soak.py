@@ -1,0 +1,157 @@
+"""Each of the soak test's rules fails when it should, and its steps can be replayed and reduced."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from tests.soak import actions, known_faults, remedies, rules
+from tests.soak.hosts.usage import Usage
+from tests.soak.observations import Answer, Data, File, Promise, Span, Start, Write, upload_of
+from tests.soak.shortening import shorten
+
+ANSWER = Answer("node1", version=2, setting=0)
+WRITES = [Write(number, number * 10, number * 10 + 0.1, ANSWER) for number in range(1, 5)]
+
+
+def kinds(violations):
+    return [violation.kind for violation in violations]
+
+
+@pytest.fixture
+def data():
+    whole = Data(rows={write.number for write in WRITES})
+    for number in whole.rows:
+        upload = upload_of(number)
+        for path in filter(None, (upload.path, upload.link)):
+            whole.files[path] = File(upload.owner, number, {str(number)})
+    return whole
+
+
+@pytest.mark.parametrize(
+    ("reported", "lost"),
+    [
+        ([Span(15, 35)], []),
+        ([], [{2, 3}]),
+        ([Span(25, 35)], [{2}]),
+        ([Span(15, 25)], [{3}]),
+        ([Span(5, 35)], [{2, 3}]),  # It begins before the copy.
+    ],
+)
+def test_only_a_true_report_excuses_a_lost_write(data, reported, lost):
+    data.rows -= {2, 3}
+    found = rules.writes_are_kept(WRITES, data, reported, copy_taken=15.5)
+    assert [violation.rows for violation in found] == lost
+
+
+def test_no_report_excuses_a_damaged_write(data):
+    data.damaged = {2}
+    assert kinds(rules.writes_are_kept(WRITES, data, [Span(15, 35)], 15)) == ["damaged"]
+
+
+@pytest.mark.parametrize(
+    ("start", "broken"),
+    [
+        (Start(at=5, version=2, found=1), []),
+        (Start(at=15, version=1, found=1), []),
+        (Start(at=15, version=1, found=2), ["newer-data"]),
+        (Start(at=15, version=2, found=1), ["returned"]),
+    ],
+)
+def test_versions_keep_their_order(start, broken):
+    assert kinds(rules.versions_keep_order([start], undone={2: 10})) == broken
+
+
+@pytest.mark.parametrize(
+    ("path", "change", "kind"),
+    [
+        (".git/objects/1", None, "no-upload"),
+        (".env", {"lines": {"7"}}, "no-upload"),
+        ("files/4", {"owner": 0}, "altered-upload"),
+        ("links/4", {"inode": 99}, "altered-upload"),
+        ("links/4", None, "altered-upload"),
+    ],
+)
+def test_a_row_needs_its_whole_upload(data, path, change, kind):
+    assert not kinds(rules.rows_have_uploads(data.rows, data))
+    file = data.files.pop(path)
+    if change:
+        data.files[path] = replace(file, **change)
+    assert kinds(rules.rows_have_uploads(data.rows, data)) == [kind]
+
+
+@pytest.mark.parametrize(
+    ("state", "works", "remedied", "broken"),
+    [
+        ("Settled", True, True, []),
+        ("Settled", False, False, ["settled-but-down"]),
+        ("Unsettled", False, False, []),
+        ("Unsettled", True, True, ["no-remedy"]),
+        ("Settling", False, True, ["no-remedy"]),
+    ],
+)
+def test_the_status_must_be_true(state, works, remedied, broken):
+    assert kinds(rules.status_is_true(state, works=works, remedied=remedied)) == broken
+
+
+@pytest.mark.parametrize(
+    ("change", "broken"),
+    [
+        ({"rewound": {3}}, []),
+        ({"rewound": {2, 3}}, ["not-rewound"]),
+        ({"runs": False}, ["not-stopped"]),
+        ({"nodes": {"node2"}}, ["wrong-node"]),
+        ({"versions": {1}}, ["wrong-version"]),
+        ({"settings": {1}}, ["wrong-setting"]),
+    ],
+)
+def test_commands_keep_their_promises(change, broken):
+    promise = replace(Promise({"node1"}, {2}, {0}), **change)
+    assert kinds(rules.commands_keep_promises(promise, ANSWER, rows={1, 2})) == broken
+
+
+@pytest.mark.parametrize("name", ["disk_bytes", "memory_bytes", "descriptors", "podman_locks"])
+def test_usage_is_bounded(name):
+    first = Usage(disk_bytes=30 << 20, memory_bytes=90 << 20, descriptors=70, podman_locks=3)
+    grown = first._replace(**{name: getattr(first, name) * 5})
+    assert not kinds(rules.usage_is_bounded("node1", first, first, steps=3))
+    assert kinds(rules.usage_is_bounded("node1", first, grown, steps=3)) == [name]
+
+
+@pytest.mark.parametrize(
+    ("rows", "on_release", "name"),
+    [({1, 3}, True, "folder-loses-dot-files"), ({1, 4}, True, ""), ({1, 3}, False, "")],
+)
+def test_a_known_fault_excuses_nothing_else(rows, on_release, name):
+    owner = SimpleNamespace(on_release=on_release, events={"folder written by the release"})
+    assert known_faults.name_of(rules.Violation(3, "no-upload", "", rows), owner) == name
+
+
+def test_only_complete_remedies_are_followed():
+    cause = {
+        "reason": "it is full; use `edgek volume purge ENTRY`, or `edgek dismiss pvc/a -n b`",
+        "remedy": "see `edgek why deploy/a`, or try again: edgek rollout retry deployment/a -n b",
+    }
+    assert remedies.commands_in(cause) == ["rollout retry deployment/a -n b", "dismiss pvc/a -n b"]
+
+
+def test_steps_are_read_as_they_are_written():
+    replays = " ".join(fault.replay for fault in known_faults.KNOWN.values())
+    for text in ["update:dead+cut-power:node2@1.5/later", *replays.split()]:
+        assert str(actions.parse(text)) == text
+
+
+@pytest.mark.parametrize("text", ["fly", "update", "stop:now", "stop+flood:node1@1", "stop/soon"])
+def test_a_wrong_step_is_refused(text):
+    with pytest.raises(ValueError, match=r"expected| are"):
+        actions.parse(text)
+
+
+def test_shortening_keeps_only_what_the_failure_needs():
+    steps = "stop start update:good+reboot:node1@1.0 snapshot restart+ctrl-c:node1@1.0 down-up undo"
+
+    def still_fails(tried):
+        return {"update", "ctrl-c"} <= {word for a in tried for word in (a.step, a.accident)}
+
+    found = shorten([actions.parse(text) for text in steps.split()], still_fails)
+    assert " ".join(map(str, found)) == "update:good restart+ctrl-c:node1@1.0 undo"
