@@ -1,0 +1,103 @@
+"""The site of real applications runs under each engine, and its visitor notices what goes wrong."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import pytest
+
+from tests.installed.conftest import RUNNING
+from tests.site.applications import BY_PROJECT
+from tests.site.images import FIXTURES
+from tests.site.site import Site, lacking
+
+pytestmark = pytest.mark.long
+
+
+@dataclass(frozen=True)
+class Engine:
+    """An engine's commands, which run in a project's folder."""
+
+    name: str
+    apply: str
+    in_database: str
+
+
+DOCKER = Engine("docker", "docker compose up -d", "docker compose exec -T db")
+EDGEK = Engine("edgek", "edgek apply -f . --wait", "edgek exec -i -n ${PWD##*/} deploy/db --")
+
+
+@pytest.fixture
+def site(wheel) -> Iterator[Site]:
+    if reason := lacking():
+        pytest.skip(reason)
+    site = Site(f"test{os.getpid()}-site")
+    RUNNING.append(site.one)
+    yield site
+    RUNNING.remove(site.one)
+    site.down()
+
+
+def missing(site: Site, project: str) -> set[str]:
+    return {write.name for write in site.missing(project)}
+
+
+def acknowledged(site: Site, project: str) -> list[str]:
+    return [write.name for write in site.log(project).acknowledged()]
+
+
+@pytest.mark.parametrize("engine", [DOCKER, EDGEK], ids=lambda engine: engine.name)
+def test_the_visitor_sees_outages_and_losses(site, engine, wheel):
+    site.up(docker=engine is DOCKER, wheel=wheel)
+    if engine is EDGEK:
+        claims = [claim["metadata"] for claim in site.one.get("pvc -A")["items"]]
+        on_folders = {c["namespace"] for c in claims if c["name"].startswith("folder-data")}
+        assert on_folders == {"feeds", "blog", "torrents", "proxy"}
+    check_a_reboot(site)
+    check_deleted_data(site, engine)
+    check_other_versions(site, engine)
+    names = site.gateway.names_asked()
+    assert "registry.test" in names
+    assert not {name for name in names if "." in name and not name.endswith((".test", ".arpa"))}
+
+
+def check_a_reboot(site: Site) -> None:
+    before = time.time()
+    site.one.reboot()
+    site.await_writes()
+    for project in BY_PROJECT:
+        outages = site.log(project).outages(since=before)
+        assert outages, project
+        assert outages[0].end is not None
+        assert not missing(site, project)
+
+
+def check_deleted_data(site: Site, engine: Engine) -> None:
+    category = acknowledged(site, "feeds")[0]
+    delete = f"DELETE FROM categories WHERE title = '{category}'"
+    site.run("feeds", f"{engine.in_database} psql -U miniflux", delete)
+    assert missing(site, "feeds") == {category}
+
+    row, file = acknowledged(site, "blog")[:2]
+    client = "sh -c 'MYSQL_PWD=$MARIADB_PASSWORD mariadb -u wordpress wordpress'"
+    delete = f"DELETE FROM wp_posts WHERE post_title = '{row}.txt'"
+    site.run("blog", f"{engine.in_database} {client}", delete)
+    site.run("blog", f"rm data/html/wp-content/uploads/*/*/{file}.txt")
+    assert missing(site, "blog") == {row, file}
+
+
+def check_other_versions(site: Site, engine: Engine) -> None:
+    categories = set(acknowledged(site, "feeds"))
+    site.publish("miniflux:3", (FIXTURES / "versions/miniflux-damaging.sh").read_text())
+    site.run("feeds", f"sed -i s/miniflux:2/miniflux:3/ compose.yaml; {engine.apply}")
+    site.await_writes("feeds")
+    assert missing(site, "feeds") >= categories
+
+    torrent = acknowledged(site, "torrents")[0]
+    site.publish("transmission:5", f"rm -f $(grep -l :{torrent}12: /config/torrents/*)")
+    site.run("torrents", f"sed -i s/transmission:4/transmission:5/ compose.yaml; {engine.apply}")
+    site.await_writes("torrents")
+    assert missing(site, "torrents") == {torrent}

@@ -1,0 +1,79 @@
+"""The site's gateway, which runs the registry, the name server and the visitor outside the hosts."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.installed import cache, rig
+from tests.installed.host import eventually
+from tests.support import isolation
+
+ADDRESS = f"{rig.SUBNET}.1"
+REGISTRY_NAME, REGISTRY_PORT = "registry.test", 5000
+
+
+class Gateway(rig.Rig):
+    """Its programs run in the switch's network namespace, which has no way out.
+
+    It is a rig that is plugged in but never booted. So the switch stays while all hosts are off,
+    and `down` ends the programs."""
+
+    @property
+    def hosts(self) -> Path:
+        """The file with the addresses at which clients look for the proxy."""
+        return self.folder / "hosts"
+
+    def start(self) -> None:
+        rig.RUNNING.mkdir(mode=0o700, exist_ok=True)
+        self.folder.mkdir()
+        self._plug_in(self.name)
+        self.cgroup.mkdir()
+        settings = {
+            "version": "0.1",
+            "http": {"addr": f"{ADDRESS}:{REGISTRY_PORT}"},
+            "storage": {"filesystem": {"rootdirectory": str(self.folder / "registry")}},
+        }
+        (self.folder / "registry.yaml").write_text(json.dumps(settings))
+        self.spawn("registry", "docker-registry", "serve", str(self.folder / "registry.yaml"))
+        options = (
+            "--no-daemon --conf-file=/dev/null --no-resolv --no-hosts --local=/#/ --log-queries "
+            f"--log-facility=- --host-record={REGISTRY_NAME},{ADDRESS}"
+        )
+        self.spawn("dns", "dnsmasq", *options.split())
+        eventually(lambda: self._listens(REGISTRY_PORT), "the registry")
+        eventually(lambda: self._listens(53), "the name server")
+
+    def _listens(self, port: int) -> bool:
+        return bool(cache.sh("ss", "--net", self.switch, "-Hltn", f"sport = {port}"))
+
+    def spawn(self, name: str, *argv: str) -> None:
+        """Start a program that outlives this process and writes to NAME.log."""
+        detached = ["setsid", "--fork", "nsenter", f"--net=/run/netns/{self.switch}"]
+        with (self.folder / f"{name}.log").open("a") as log:
+            subprocess.run(
+                [*rig._joining(self.cgroup), *detached, *argv],
+                cwd=cache.ROOT,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                check=True,
+            )
+
+    @contextmanager
+    def network(self) -> Iterator[None]:
+        """Let this thread connect from the gateway."""
+        with open(isolation.NETWORK, "rb") as own, open(f"/run/netns/{self.switch}", "rb") as lan:
+            isolation.set_network(lan.fileno())
+            try:
+                yield
+            finally:
+                isolation.set_network(own.fileno())
+
+    def names_asked(self) -> set[str]:
+        """Return the names that hosts and containers have asked the name server for."""
+        return set(re.findall(r"query\[\w+\] (\S+)", (self.folder / "dns.log").read_text()))

@@ -1,0 +1,180 @@
+"""A site of real applications on rigs, under Docker or edgek, with a visitor who keeps writing.
+
+All its state is in files, so any process finds a running site by its name.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from tests.installed import rig
+from tests.installed.cache import RigError, sh
+from tests.installed.host import TIMEOUT_S, Host, eventually
+from tests.site import images
+from tests.site.applications import BY_PROJECT, FAILURES, WordPress
+from tests.site.gateway import ADDRESS, REGISTRY_NAME, REGISTRY_PORT, Gateway
+from tests.site.registry import Registry
+from tests.site.visitor import Log, Write
+
+APPS = "/home/owner/apps"
+PROJECTS = (*BY_PROJECT, "proxy")
+REGISTRY = f"{REGISTRY_NAME}:{REGISTRY_PORT}"
+
+
+def lacking() -> str:
+    """Say why this machine cannot run a site, or nothing if it can."""
+    for program in ("docker-registry", "dnsmasq"):
+        if not shutil.which(program):
+            return f"a site needs {program}"
+    return rig.lacking()
+
+
+class Site:
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.gateway = Gateway(f"{name}-lan")
+        self.one = Host(f"{name}-one")
+        self.two = Host(f"{name}-two")
+
+    def exists(self) -> bool:
+        return self.gateway.folder.exists()
+
+    def up(
+        self, docker: bool = False, second_host: bool = False, wheel: Path | None = None
+    ) -> None:
+        """Start the projects on `one`, and return when the visitor has written to each."""
+        self.prepare(docker, second_host, wheel)
+        if docker:
+            self.run_under_docker()
+        else:
+            self.install_edgek()
+            self.run_under_edgek()
+        self.install_wordpress()
+        self.start_visitor()
+
+    def down(self) -> None:
+        for part in (self.one, self.two, self.gateway):
+            part.down()
+
+    def prepare(
+        self, docker: bool = False, second_host: bool = False, wheel: Path | None = None
+    ) -> None:
+        """Fill the registry, boot the hosts, and put the projects' files on `one`."""
+        if reason := lacking():
+            raise RigError(reason)
+        if self.exists():
+            raise RigError(f"{self.name} exists: run scripts/site down --name {self.name}")
+        images.fill_cache()
+        self.gateway.start()
+        for name, recipe in images.RECIPES.items():
+            self.publish(f"{name}:{recipe.tag}")
+        self.boot(self.one, docker, wheel)
+        if second_host:
+            self.boot(self.two, wheel=wheel)
+        archive = self.gateway.folder / "projects.tar"
+        sh("tar", "-C", images.FIXTURES / "projects", "-cf", archive, ".")
+        self.one.run("useradd --create-home --uid 1000 owner")
+        self.one.unpack(archive, APPS)
+        self.one.run(f"chown -R owner: {APPS}")
+
+    def boot(self, host: Host, docker: bool = False, wheel: Path | None = None) -> None:
+        """Boot an empty host on the site's network, with settings for the site's registry."""
+        hostname = host.name.removeprefix(f"{self.name}-")
+        host.up(self.gateway.name, hostname, wheel, docker)
+        with self.gateway.hosts.open("a") as hosts:
+            hosts.write(f"{host.address}\n")
+        settings = f'registries_insecure = ["{REGISTRY}"]\n'
+        host.run("mkdir -p /etc/edgek; cat > /etc/edgek/agent.toml", settings)
+        if docker:
+            settings = json.dumps({"insecure-registries": [REGISTRY]})
+            host.run("cat > /etc/docker/daemon.json; systemctl restart docker", settings)
+
+    def install_edgek(self) -> None:
+        self.one.fetch_wheel()
+        self.one.run("v/bin/edgek install")
+        if self.two.folder.exists():
+            self.two.fetch_wheel()
+            self.two.run("v/bin/edgek install --join -", self.one.run("edgek token create"))
+
+    def run_under_docker(self) -> None:
+        self.one.run("docker network create proxy")
+        for project in PROJECTS:
+            self.run(project, "docker compose up -d")
+
+    def run_under_edgek(self) -> None:
+        for project in PROJECTS:
+            self.one.run(f"edgek host folder {APPS}/{project} --keep-owners --trust-edgek")
+        for project in PROJECTS:
+            self.run(project, "edgek apply -f .")
+        self.one.settle()
+
+    def run(self, project: str, script: str, stdin: str = "") -> str:
+        """Run a script as root in a project's folder on `one`."""
+        return self.one.run(f"cd {APPS}/{project}; {script}", stdin)
+
+    def install_wordpress(self) -> None:
+        self._retry(WordPress(self.gateway.hosts).install, "WordPress's set-up")
+
+    def start_visitor(self) -> None:
+        for project, client in BY_PROJECT.items():
+            self._retry(client(self.gateway.hosts).read, project)
+        self.one.sync()  # A power cut must not undo the set-up.
+        for project in BY_PROJECT:
+            log = self._log_file(project)
+            log.touch(exist_ok=False)
+            visitor = [sys.executable, "-m", "tests.site.visitor", project, str(log)]
+            self.gateway.spawn("visitor", *visitor, str(self.gateway.hosts))
+        self.await_writes()
+
+    def _retry(self, call: Callable[[], object], what: str) -> None:
+        deadline = time.monotonic() + TIMEOUT_S
+        with self.gateway.network():
+            while True:
+                try:
+                    call()
+                    return
+                except FAILURES as failure:
+                    if time.monotonic() > deadline:
+                        raise RigError(f"waited in vain for {what}: {failure}") from failure
+                time.sleep(1)
+
+    def publish(self, reference: str, before_start: str = "") -> str:
+        """Push a new version such as `miniflux:3`, or move a tag to one, and return its digest.
+
+        Its containers run the shell script `before_start` at each start."""
+        name, _, tag = reference.partition(":")
+        if name not in images.RECIPES or not re.fullmatch(r"\w[\w.-]*", tag, re.ASCII):
+            raise RigError(f"{reference} is not IMAGE:TAG with one of {', '.join(images.RECIPES)}")
+        image = images.build(name, before_start)
+        with self.gateway.network():
+            return Registry(f"{ADDRESS}:{REGISTRY_PORT}").push(name, tag, image)
+
+    def _log_file(self, project: str) -> Path:
+        return self.gateway.folder / f"{project}.jsonl"
+
+    def log(self, project: str) -> Log:
+        if not self._log_file(project).exists():
+            raise RigError(f"the visitor of {self.name} has not started")
+        return Log.read(self._log_file(project))
+
+    def await_writes(self, *projects: str) -> None:
+        """Wait until these applications, or all, have acknowledged a write that was sent later."""
+        now = time.time()
+        for project in projects or BY_PROJECT:
+            eventually(lambda p=project: self.log(p).acknowledged(now), f"a write to {project}")
+
+    def missing(self, project: str) -> list[Write]:
+        """Return the acknowledged writes that the application lacks. It must be serving."""
+        acknowledged = self.log(project).acknowledged()  # First, since the visitor goes on.
+        with self.gateway.network():
+            try:
+                stored = BY_PROJECT[project](self.gateway.hosts).read()
+            except FAILURES as failure:
+                raise RigError(f"{project} cannot be read: {failure}") from failure
+        return [write for write in acknowledged if write.name not in stored]
