@@ -414,7 +414,9 @@ def fill() -> None:
         return  # The tests that need them are skipped.
     parts = [system, dependencies, redis, images, postgres]
     if os.environ.get("EDGEK_LONG"):
-        parts += [go_client, haproxy, dnsmasq, system_with_docker, mariadb]
+        from tests.site.images import fill_cache as site  # It imports this module.
+
+        parts += [go_client, haproxy, dnsmasq, system_with_docker, mariadb, site]
     with ThreadPoolExecutor(2) as pool:
         for built in [pool.submit(part) for part in parts]:
             if error := built.exception():

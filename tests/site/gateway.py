@@ -1,4 +1,4 @@
-"""The site's gateway, which runs the registry, the name server and the visitor outside the hosts."""
+"""The site's gateway runs the registry, the name server and the visitor outside the hosts."""
 
 from __future__ import annotations
 
@@ -29,9 +29,7 @@ class Gateway(rig.Rig):
         return self.folder / "hosts"
 
     def start(self) -> None:
-        rig.RUNNING.mkdir(mode=0o700, exist_ok=True)
-        self.folder.mkdir()
-        self._plug_in(self.name)
+        self.up_without_system(self.name)
         self.cgroup.mkdir()
         settings = {
             "version": "0.1",

@@ -1,4 +1,4 @@
-"""Image layers from Debian 13's packages or from a few files. Each is cached, and not compressed."""
+"""Cached, uncompressed image layers from Debian 13's packages or from a few files."""
 
 from __future__ import annotations
 

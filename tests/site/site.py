@@ -39,8 +39,8 @@ class Site:
     def __init__(self, name: str) -> None:
         self.name = name
         self.gateway = Gateway(f"{name}-lan")
-        self.one = Host(f"{name}-one")
-        self.two = Host(f"{name}-two")
+        self.one = Host(f"{name}-one", number=12)
+        self.two = Host(f"{name}-two", number=13)
 
     def exists(self) -> bool:
         return self.gateway.folder.exists()
