@@ -179,6 +179,11 @@ def unkept_paths(message: str) -> list[str]:
     return [path for paths in lists for path in paths.split(", ")]
 
 
+def names_stale_object(message: str, kind: str, name: str) -> bool:
+    """Return whether a pod's ConfigCurrent without facts names this ConfigMap or Secret."""
+    return f" {kind} {name} " in message
+
+
 def needs_login(problem: str) -> bool:
     """Return whether the check of a tag failed because it had no pull Secret."""
     return NO_LOGIN in problem

@@ -13,6 +13,7 @@ from typing import Any
 
 import orjson
 
+from edgek import released_texts
 from edgek.api.container import Container
 from edgek.api.kinds.pod import CONFIG_CURRENT
 from edgek.api.meta import Condition, ObjectKey
@@ -43,18 +44,32 @@ def note(folder: Path, container: str, taken: dict[str, str]) -> None:
 
 def condition(pod: Pod, running: Iterable[Container], folder: Path, find: Find) -> Condition | None:
     found = []
+    objects = set[str]()
     for container in running:
         with suppress(OSError, ValueError):  # Nothing was noted.
             taken = orjson.loads((folder / container.name).read_bytes())
             stored = digests(pod, container, find)
-            if names := " and ".join(name for name in stored if taken.get(name) != stored[name]):
+            changed = [name for name in stored if taken.get(name) != stored[name]]
+            objects.update(changed)
+            if names := " and ".join(changed):
                 found.append(
                     f"container {container.name} runs on older values of {names} than are stored"
                 )
     older = Condition(
-        type=CONFIG_CURRENT, status="False", reason="Changed", message="; ".join(found)
+        type=CONFIG_CURRENT,
+        status="False",
+        reason="Changed",
+        message="; ".join(found),
+        facts={"objects": ",".join(sorted(objects))},
     )
     return older if found else None
+
+
+def is_stale(older: Condition, key: ObjectKey) -> bool:
+    """Return whether ConfigCurrent says that a container runs on older values of this object."""
+    if "objects" in older.facts:
+        return f"{key.kind} {key.name}" in older.facts["objects"].split(",")
+    return released_texts.names_stale_object(older.message or "", key.kind, key.name)
 
 
 def _read_once(

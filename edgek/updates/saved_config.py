@@ -30,6 +30,7 @@ from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit, with_annotations
+from edgek.mounts import staleness
 from edgek.projects.project import compose_name
 from edgek.store.api import Write
 from edgek.updates import probation
@@ -135,13 +136,13 @@ def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float
         return [], 0.0
     pods = _ready(workload, snapshot)
     conditions = (get_condition(pod.status.conditions, CONFIG_CURRENT) for pod in pods)
-    older = " ".join(condition.message or "" for condition in conditions if condition)
+    older = list(filter(None, conditions))
     needed = {(r.kind, r.name) for r in references.of_pod(template.spec) if not r.source.optional}
 
     def runs_on(key: ObjectKey) -> bool:
         """Return whether the ready pods run on the object as it is stored now."""
         is_there = snapshot.find(key) is not None or (key.kind, key.name) not in needed
-        return is_there and f" {key.kind} {key.name} " not in older
+        return is_there and not any(staleness.is_stale(condition, key) for condition in older)
 
     new = list(filter(runs_on, unsaved(workload, template, snapshot)))
     if new:

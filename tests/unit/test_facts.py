@@ -8,7 +8,7 @@ from edgek.api import codec, groups, offers
 from edgek.api.kinds.backupschedule import BackupScheduleStatus
 from edgek.api.kinds.node import NodeVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.meta import Condition, ObjectMeta
+from edgek.api.meta import Condition, ObjectKey, ObjectMeta
 from edgek.api.pod import DEVICES_ACCESSIBLE, Pod, PodStatus
 from edgek.api.podspec.devices import ClosedDevices, closed_facts, closed_in
 from edgek.api.presentation import present
@@ -17,9 +17,11 @@ from edgek.controllers.storage import losses
 from edgek.errors import EdgekError, UnknownRoute
 from edgek.explain import remedies
 from edgek.images import advice
+from edgek.mounts import staleness
 from edgek.network.external import Unannounced, unannounced_facts
 from edgek.server import statuses
 from edgek.storage.offsite import layout
+from tests.support import apikit
 
 either_form = pytest.mark.parametrize("change", [{"message": "reworded"}, {"facts": {}}])
 
@@ -109,3 +111,14 @@ def test_the_warnings_of_a_backup_count_only_without_fields():
     about = {"volumeWarnings": ["volume a is left out", "volume b is left out"]}
     assert layout.other_notes(about, {"a"}) == ["volume b is left out"]
     assert layout.other_notes(about | {"warningsByVolume": {"a": "x", "b": "y"}}, {"a"}) == ["y"]
+
+
+@either_form
+def test_stale_objects_are_read(change, tmp_path):
+    container = {"name": "a", "envFrom": [{"secretRef": {"name": "db2"}}]}
+    pod = codec.structure_lenient(apikit.pod() | {"spec": {"containers": [container]}})
+    staleness.note(tmp_path, "a", {"Secret db2": "another digest"})
+    written = staleness.condition(pod, pod.spec.containers, tmp_path, lambda _: None)
+    older = evolve(written, **change)
+    assert staleness.is_stale(older, ObjectKey("Secret", "default", "db2"))
+    assert not staleness.is_stale(older, ObjectKey("Secret", "default", "db"))
