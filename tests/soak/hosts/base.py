@@ -278,7 +278,10 @@ class Hosts(ABC):
 
     @abstractmethod
     def prepare_project(self, node: str) -> None:
-        """Make the project's folder and let edgek use it, so that ./data becomes a claim."""
+        """Make the project's folder and let edgek use it, so that ./data becomes a claim.
+
+        A light host has no grants, so its services must also declare `x-edgek: {data: ...}`.
+        """
 
     @abstractmethod
     def report(self, node: str) -> str:

@@ -9,6 +9,7 @@ import stat
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from edgek.install.environment import CONTENTS
 from edgek.install.system import MANIFESTS, PREFIX, STATE, USER, VENV
 from tests.installed.host import Host
 from tests.installed.rig import SUBNET, Rig
@@ -156,6 +157,8 @@ class InstalledHosts(Hosts):
 
     def _upgrade(self, node: str) -> None:
         run("cp", "-aT", programs.current_environment(), self.path(node, "/root/new"))
+        # With this list of the one file, the installer copies the environment and compiles nothing.
+        self._run(node, f"dpkg-query --show > /root/new/{CONTENTS}")
         self._run(node, "/root/new/bin/python /root/new/bin/edgek install")
 
     def _replace(self, node: str) -> None:

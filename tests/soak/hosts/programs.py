@@ -8,18 +8,20 @@ import sys
 import time
 from pathlib import Path
 
+from edgek.install import environment
 from edgek.install.system import VENV
 from tests.installed import cache
 from tests.installed.host import Host
 from tests.support import release
 
 KEPT_S = 86400
+SITE = Path(f"lib/python{cache.PYTHON}/site-packages")
 
 
 def released_checkout() -> Path:
     """Return a cached checkout of the release, which borrows this environment's libraries."""
-    environment = hashlib.sha256(sys.prefix.encode()).hexdigest()[:12]
-    folder = cache.CACHE / f"checkout-{release.LEVEL_4}-{environment}"
+    borrowed = hashlib.sha256(sys.prefix.encode()).hexdigest()[:12]
+    folder = cache.CACHE / f"checkout-{release.LEVEL_4}-{borrowed}"
     with cache.locked("checkout"):
         if not (folder / "complete").exists():
             shutil.rmtree(folder, ignore_errors=True)
@@ -52,10 +54,32 @@ def current_environment() -> Path:
             if time.time() - old.stat().st_mtime > KEPT_S:
                 shutil.rmtree(old)
         into.mkdir()
-        cache.pack_working_tree(into / "source.tar")
-        _build_environment("soak-build-current", into)
+        cache.sh("cp", "-a", _environment_with_libraries(), into)
+        _renew_program(into / VENV.name)
+        (into / VENV.name / environment.STAMP).write_text(digest.hexdigest())
 
     return cache._cached("current", (digest.hexdigest(), cache.system()), build) / VENV.name
+
+
+def _environment_with_libraries() -> Path:
+    """Return the environment of any tree that has the same dependencies as this one."""
+
+    def build(into: Path) -> None:
+        into.mkdir()
+        cache.pack_working_tree(into / "source.tar")
+        _build_environment("soak-build-libraries", into)
+
+    return cache._cached("libraries", (cache.dependencies(), cache.system()), build) / VENV.name
+
+
+def _renew_program(venv: Path) -> None:
+    """Put the working tree's edgek into an environment, compiled by the rig's Python."""
+    for old in (venv / "share", *(venv / SITE).glob("edgek*")):
+        shutil.rmtree(old)
+    environment.add_program(venv, SITE)
+    compile_all = f"python3 -IB -m compileall -q -s /mnt -p {VENV} /mnt/{SITE}/edgek"
+    script = f'mount --bind "$1" "$0/mnt" && chroot "$0" {compile_all}'
+    cache.sh("unshare", "--mount", "sh", "-c", script, cache.system(), venv)
 
 
 def _build_environment(rig_name: str, folder: Path) -> None:
