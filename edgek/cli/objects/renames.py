@@ -23,6 +23,7 @@ def lines(client: Client, claims: Sequence[Doc]) -> list[str]:
 def _is_successor(claim: Doc, cause: Doc) -> bool:
     """Return whether the cause warns that this claim has taken the place of another."""
     namespace, name = claim["namespace"], claim["name"]
-    if successor := cause.get("successor"):
-        return (successor["namespace"], successor["name"]) == (namespace, name)
-    return released_texts.names_successor(cause["reason"], namespace, name)
+    if "successor" not in cause:  # The agent is older.
+        return released_texts.names_successor(cause["reason"], namespace, name)
+    new = cause["successor"]
+    return new is not None and (new["namespace"], new["name"]) == (namespace, name)

@@ -190,7 +190,7 @@ def _entry(key: ObjectKey, verdict: Settled, now: float) -> dict[str, Any]:
 
 
 def _cause(cause: Cause) -> dict[str, Any]:
-    entry = {
+    return {
         "id": cause.id,
         **cause.key._asdict(),
         "source": cause.source._asdict(),
@@ -200,10 +200,9 @@ def _cause(cause: Cause) -> dict[str, Any]:
         "sinceSeconds": int(cause.since_s),
         "affects": [key._asdict() for key in cause.affects],
         "recurring": cause.recurring,
+        # Clients recognise an older agent's answer by the absence of this key.
+        "successor": cause.successor._asdict() if cause.successor else None,
     }
-    if cause.successor is not None:
-        entry["successor"] = cause.successor._asdict()
-    return entry
 
 
 def _finding(finding: Finding, now: float) -> dict[str, Any]:

@@ -47,6 +47,16 @@ def test_apply_finds_the_warning_by_its_successor_whatever_it_says():
     assert not renames.lines(Client(), [{"namespace": "site", "name": "db2"}])
 
 
+def test_apply_ignores_the_text_of_a_cause_whose_successor_is_null():
+    class Client:
+        def get(self, path):
+            cause = {"state": "Warning", "kind": "Pod", "namespace": "site", "name": "db"}
+            reason = "it cannot read the new claim site/db yet"
+            return {"causes": [cause | {"reason": reason, "successor": None}]}
+
+    assert not renames.lines(Client(), [{"namespace": "site", "name": "db"}])
+
+
 def test_apply_repeats_only_the_warning_about_its_new_claims():
     class Client:
         def get(self, path):
