@@ -87,6 +87,25 @@ def exceeded_quota(message: str) -> str:
     return _capture(r"exceeded quota: ([^,]+)", message)
 
 
+# --- ids of causes -----------------------------------------------------------------------------
+# All members must compute the same id. A Notifier stores the ids that it has sent, and would
+# report a cause whose id changes as resolved, and then as new.
+
+_ID_WORDS = 3
+
+
+def reason_in_id(reason: str) -> str:
+    """Return the first words of a reason, without numbers, generated names and plurals."""
+    words = re.split(r"[:;,(]", reason, maxsplit=1)[0].split()
+    plain = (w for w in words if w.isalpha() and w not in ("is", "are", "has", "have"))
+    return " ".join([word.removesuffix("s") for word in plain][:_ID_WORDS])
+
+
+def remedy_in_id(remedy: str) -> str:
+    """Return a warning's remedy without its numbers."""
+    return re.sub(r"(?<!\S)\d\S*", "", remedy)
+
+
 # --- volumes and backups -----------------------------------------------------------------------
 
 

@@ -40,10 +40,11 @@ def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Settled:
     if last is not None and last.failure:
         reason = f"its last Job {last.job} failed: {last.failure}"
         name, namespace = cron.key.name, cron.key.namespace
-        why_job = command("why", ObjectKey("Job", namespace, last.job))
+        failed = ObjectKey("Job", namespace, last.job)
+        why_job = command("why", failed)
         again = command(f"create job {name}-{last.at:.0f} --from", cron.key)
         remedy = f"see the cause with `{why_job}`; once it is fixed, run it again: {again}"
-        return Settled(UNSETTLED, reason, max(0.0, now - last.at), remedy=remedy)
+        return Settled(UNSETTLED, reason, max(0.0, now - last.at), remedy=remedy, quotes=(failed,))
     for job in controller.running(cron, snapshot):
         if (verdict := judge(job, snapshot, now, JOB.settled)).state == UNSETTLED:
             return because_of(job.key, verdict)

@@ -56,7 +56,8 @@ def _settled(ds: DaemonSet, snapshot: Snapshot, now: float) -> Settled:
     if old:
         reason += f", {counted(old, 'old pod')} left" + ("" if rolls else " to delete (OnDelete)")
     if bad is not None:
-        return Settled(SETTLING, f"{reason}; {bad[0]}: {bad[1].reason}", bad[1].since_s)
+        pod, its = bad
+        return Settled(SETTLING, f"{reason}; {pod}: {its.reason}", its.since_s, quotes=(pod,))
     if available < len(wanted) or len(pods) != len(wanted) or (old and rolls):
         return Settled(SETTLING, reason)
     if leaving := [node.name for node in nodes if node.evicts and node.pods and not node.offline]:

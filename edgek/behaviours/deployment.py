@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from edgek.admission.chain import Room
 from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
-from edgek.api.meta import ObjectMeta, get_condition
+from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.behaviours.base import Behaviour
@@ -22,6 +22,7 @@ from edgek.behaviours.pod import (
 )
 from edgek.behaviours.replicaset import plan_pods
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve
 from edgek.controllers.policies import is_lost
 from edgek.controllers.workloads import progress, rollout
 from edgek.controllers.workloads.deployment import (
@@ -61,25 +62,37 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
             reason = f"{condition.reason}: {condition.message}"
             since_s = seconds_since(condition.last_transition_time, now)
             found = worst_pod(_pods_of(d, snapshot), snapshot, now)
-            reason += f" ({found[0]}: {found[1].reason})" if found else ""
+            quotes = _sets_at_fault(d, type_, snapshot)
+            if found:
+                pod, its = found
+                reason += f" ({pod}: {its.reason})"
+                quotes += (pod,)
             if type_ == progress.REPLICA_FAILURE:
-                return refused(d.key, reason, exceeded_quota(condition), since_s)
+                refusal = refused(d.key, reason, exceeded_quota(condition), since_s)
+                return evolve(refusal, quotes=quotes)
             remedy = found[1].remedy if found else ""
             remedy = remedy or f"go back to the last template: {command('rollout undo', d.key)}"
-            return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+            return Settled(UNSETTLED, reason, since_s, remedy=remedy, quotes=quotes)
     pods = [p for p in _pods_of(d, snapshot) if not is_lost(p, snapshot, now)]
     bad_pod = worst_pod(pods, snapshot, now)
     if bad_pod is not None and bad_pod[1].state == UNSETTLED:
         return because_of(*bad_pod)
     if not progress.is_complete(d, d.status):
         waited_s = bad_pod[1].since_s if bad_pod is not None else 0.0
-        detail = f"; {bad_pod[0]}: {bad_pod[1].reason}" if bad_pod is not None else ""
-        return _rolling(d, detail, _rolling_s(d, snapshot, waited_s, now))
+        return _rolling(d, bad_pod, _rolling_s(d, snapshot, waited_s, now))
     many = counted(d.status.replicas, "pod")
     reason = f"{many} of the current template available" if d.desired() else f"stopped, {many}"
     if pods and all(map(podstate.is_completed, pods)):
         reason = f"{many} completed"
     return if_placed(d, reason, all_ready_s(pods, now), snapshot, now)
+
+
+def _sets_at_fault(d: Deployment, type_: str, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
+    """Return the ReplicaSets that the Deployment's failed condition of this type is about."""
+    sets = snapshot.owned(ReplicaSet, d.metadata.uid or "")
+    if type_ == progress.REPLICA_FAILURE:
+        return tuple(rs.key for rs in sets if get_condition(rs.status.conditions, type_))
+    return (max(sets, key=revision_of).key,) if sets else ()
 
 
 def _rolling_s(d: Deployment, snapshot: Snapshot, waited_s: float, now: float) -> float:
@@ -97,8 +110,8 @@ def _rolling_s(d: Deployment, snapshot: Snapshot, waited_s: float, now: float) -
     return max(newest, default=waited_s)
 
 
-def _rolling(d: Deployment, detail: str, since_s: float) -> Settled:
-    """Describe a rollout in progress. `detail` names a pod that delays it, or is empty."""
+def _rolling(d: Deployment, bad_pod: tuple[ObjectKey, Settled] | None, since_s: float) -> Settled:
+    """Describe a rollout in progress. `bad_pod` is a pod that delays it, with its verdict."""
     want = d.desired()
     status = d.status
     if (status.observed_generation or 0) < (d.metadata.generation or 0):
@@ -113,7 +126,10 @@ def _rolling(d: Deployment, detail: str, since_s: float) -> Settled:
     for left, noun in ((status.replicas - updated, "old pod"), (updated - want, "surplus pod")):
         if left > 0:
             reason += f", {counted(left, noun)} left"
-    return Settled(SETTLING, reason + detail, since_s)
+    if bad_pod is None:
+        return Settled(SETTLING, reason, since_s)
+    pod, its = bad_pod
+    return Settled(SETTLING, f"{reason}; {pod}: {its.reason}", since_s, quotes=(pod,))
 
 
 def _pods_of(d: Deployment, snapshot: Snapshot) -> list[Pod]:

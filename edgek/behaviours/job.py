@@ -61,7 +61,7 @@ def _settled(job: Job, snapshot: Snapshot, now: float) -> Settled:
     if job.replaces_lost_pods():
         pods = [pod for pod in pods if not is_lost(pod, snapshot, now)]
     if (bad := worst_pod(pods, snapshot, now)) is not None:
-        return evolve(bad[1], reason=f"{bad[0]}: {bad[1].reason}", topic="")
+        return evolve(bad[1], reason=f"{bad[0]}: {bad[1].reason}", topic="", quotes=(bad[0],))
     if len(pods) >= controller.wanted(job, record):
         return Settled(SETTLED, f"running, {_progress(job)}", since_s)
     if why := controller.refusal(job, snapshot):

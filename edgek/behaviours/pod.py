@@ -428,8 +428,14 @@ def worst_pod(
 
 def because_of(key: ObjectKey, verdict: Settled) -> Settled:
     """Return the verdict of an owner that passes on that of what it owns."""
-    reason, remedy = f"{key}: {verdict.reason}", verdict.remedy
-    return Settled(verdict.state, reason, verdict.since_s, remedy=remedy, causes=verdict.causes)
+    return Settled(
+        verdict.state,
+        f"{key}: {verdict.reason}",
+        verdict.since_s,
+        remedy=verdict.remedy,
+        causes=verdict.causes,
+        quotes=(key, *verdict.quotes),
+    )
 
 
 def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) -> Settled | None:
@@ -445,11 +451,12 @@ def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) 
     error, pod = max(waits, key=lambda wait: wait[0])
     reason = f"{pod.key} keeps running until node {pod.spec.node_name} has the new images"
     if not error:
-        return Settled(SETTLING, reason)
+        return Settled(SETTLING, reason, quotes=(pod.key,))
     error, hint = released_texts.split_hint(error)
     remedy = hint or "check the registry and imagePullSecrets"
     remedy += f", or correct its name: {command('edit', workload.key)}"
-    return Settled(UNSETTLED, f"{reason}: {error[:MESSAGE_CHARS_MAX]}", remedy=remedy)
+    reason += f": {error[:MESSAGE_CHARS_MAX]}"
+    return Settled(UNSETTLED, reason, remedy=remedy, quotes=(pod.key,))
 
 
 def if_placed(

@@ -47,8 +47,10 @@ def _settled(rs: Workload, snapshot: Snapshot, now: float) -> Settled:
     seen = (rs.status.observed_generation or 0) >= (rs.metadata.generation or 0)
     if not seen or rs.status.replicas != want or available != want:
         reason = f"{available} of {counted(want, 'pod')} available"
-        since_s = bad[1].since_s if bad is not None else 0.0
-        return Settled(SETTLING, f"{reason}; {bad[1].reason}" if bad else reason, since_s)
+        if bad is None:
+            return Settled(SETTLING, reason)
+        pod, its = bad
+        return Settled(SETTLING, f"{reason}; {its.reason}", its.since_s, quotes=(pod,))
     reason = f"{want} of {counted(want, 'pod')} available"
     return if_placed(rs, reason, all_ready_s(pods, now), snapshot, now)
 

@@ -57,7 +57,10 @@ def _settled(sts: StatefulSet, snapshot: Snapshot, now: float) -> Settled:
         bad and f"{bad[0]}: {bad[1].reason}",
     )
     reason = "; ".join(filter(None, (_progress(state), *causes)))
-    return Settled(SETTLING, reason, bad[1].since_s if bad is not None else 0.0)
+    if bad is None:
+        return Settled(SETTLING, reason)
+    pod, its = bad
+    return Settled(SETTLING, reason, its.since_s, quotes=(pod,))
 
 
 def _is_complete(state: State) -> bool:

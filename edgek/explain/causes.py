@@ -1,17 +1,17 @@
 """Reduces the verdicts to their root causes, each under the object that a person wrote.
 
 The verdicts form a graph. One leads to the objects in its `causes`, and an owner's leads to the
-owned objects that its reason quotes, if those are at least as bad. A verdict that leads nowhere is
+owned objects in its `quotes`, if those are at least as bad. A verdict that leads nowhere is
 a root, and all that lead to it are what it affects. The functions are pure.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from attrs import evolve
 
+from edgek import released_texts
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
@@ -21,7 +21,6 @@ from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, WARNING, Settled
 from edgek.explain.settled import Cause as Cause
 
 OWNERS_MAX = 4  # Owners can form a ring.
-TOPIC_WORDS = 3
 _ORDER = (UNSETTLED, WARNING, SETTLING)
 
 
@@ -50,12 +49,19 @@ class _Graph:
             for cause in verdict.causes:
                 self._link(key, cause)
             for owner in owners:
-                if owner in verdicts and _repeats(verdicts[owner], key, verdict):
+                if owner in verdicts and self._passes_on(verdicts[owner], verdict):
                     self._link(owner, key)
             if verdict.findings and isinstance(obj := snapshot.find(key), AUTOSCALERS):
                 target = verdicts.get(obj.target_key())  # It shares the autoscaler's history.
                 if target is not None and target.findings == verdict.findings:
                     self._link(obj.target_key(), key)
+
+    def _passes_on(self, owner: Settled, owned: Settled) -> bool:
+        """Return whether the owner only passes on the owned object's problem, or an equal one."""
+        if {f.type for f in owner.findings} - {f.type for f in owned.findings}:
+            return False
+        quoted = [self._verdicts[key] for key in owner.quotes if key in self._verdicts]
+        return any(owned.reason == verdict.reason for verdict in (owner, *quoted))
 
     def _link(self, effect: ObjectKey, cause: ObjectKey) -> None:
         both = effect in self._edges and cause in self._edges
@@ -101,8 +107,9 @@ class _Graph:
             return str(key)
         if verdict.findings:
             return f"{key} {verdict.findings[0].type}"
-        quotes_pod = f"{Pod.KIND} {key.namespace}/" in verdict.reason
-        return str(key) if quotes_pod else f"{key} {_opening(verdict.reason)}"
+        if any(quoted.kind == Pod.KIND for quoted in verdict.quotes):
+            return str(key)  # The id stays when that pod becomes the root.
+        return f"{key} {released_texts.reason_in_id(verdict.reason)}"
 
     def _cause(self, topic: str, roots: list[ObjectKey], reached: set[ObjectKey]) -> Cause:
         key = min(self._written[root] for root in roots)
@@ -135,8 +142,8 @@ class _Graph:
                 source = it.cause or warned
                 key = self._written.get(source, source)
                 # The remedy tells two of a kind apart, such as the certificates of one Ingress.
-                about = re.sub(r"(?<!\S)\d\S*", "", it.remedy) if source == key else ""
-                topic = f"{WARNING} {key} {_opening(it.text)} {about}"
+                about = released_texts.remedy_in_id(it.remedy) if source == key else ""
+                topic = f"{WARNING} {key} {released_texts.reason_in_id(it.text)} {about}"
                 cause = Cause(
                     key, source, WARNING, it.text, it.remedy, topic=topic, successor=it.successor
                 )
@@ -155,16 +162,3 @@ def _owners(key: ObjectKey, snapshot: Snapshot) -> list[ObjectKey]:
             break
         found.append(obj.key)
     return found
-
-
-def _repeats(owner: Settled, key: ObjectKey, owned: Settled) -> bool:
-    """Return whether the owner's verdict only passes on that of an object that it owns."""
-    has_own_findings = {f.type for f in owner.findings} - {f.type for f in owned.findings}
-    return not has_own_findings and (key.name in owner.reason or owned.reason in owner.reason)
-
-
-def _opening(reason: str) -> str:
-    """Return the first words of a reason, without numbers, generated names and plurals."""
-    words = re.split(r"[:;,(]", reason, maxsplit=1)[0].split()
-    plain = (w for w in words if w.isalpha() and w not in ("is", "are", "has", "have"))
-    return " ".join([word.removesuffix("s") for word in plain][:TOPIC_WORDS])

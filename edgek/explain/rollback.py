@@ -29,10 +29,12 @@ def verdict(
     if workload.metadata.deletion_timestamp is not None:
         return running
     since_s = max(0.0, now - update.since)
-    waiting = None if running.state == SETTLED else _not_restored(workload, snapshot)
-    if problem := snapshots.problem(workload, snapshot) or waiting:
+    if problem := snapshots.problem(workload, snapshot):
         reason, remedy = problem
         return Settled(UNSETTLED, reason, since_s, remedy=remedy, warnings=running.warnings)
+    waiting = None if running.state == SETTLED else _not_restored(workload, snapshot)
+    if waiting is not None:
+        return evolve(waiting, since_s=since_s, warnings=running.warnings)
     if update.state == ROLLED_BACK:
         if not probation.is_current(update, workload):
             waits = Settled(SETTLING, "the controller has not processed the change yet")
@@ -54,13 +56,13 @@ def verdict(
     return running
 
 
-def _not_restored(workload: Workload, snapshot: Snapshot) -> tuple[str, str] | None:
-    """Return why a pod waits for data that edgek cannot restore, and the remedy."""
+def _not_restored(workload: Workload, snapshot: Snapshot) -> Settled | None:
+    """Return the verdict if a pod waits for data that edgek cannot restore."""
     for pod in filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot)[0]):
         for waiting in filter(None, (c.state.waiting for c in podstate.container_statuses(pod))):
             if waiting.fact("cause") == "NotRestored":
                 why = f"pod {pod.key.name} cannot start: {waiting.fact('why')}"
-                return why, waiting.fact("remedy")
+                return Settled(UNSETTLED, why, remedy=waiting.fact("remedy"), quotes=(pod.key,))
     return None
 
 

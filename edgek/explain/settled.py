@@ -53,8 +53,10 @@ class Settled:
     findings: tuple[Finding, ...] = ()  # the oscillations of this object itself
     changes_in_s: float | None = None  # when time alone changes the state or a warning, if known
     remedy: str = field(default="", kw_only=True)  # what a person can do, with the command
-    # The objects whose own verdicts explain this one. An owner need not name what it owns.
+    # The objects whose own verdicts explain this one. An owner names its parts in `quotes`.
     causes: tuple[ObjectKey, ...] = field(default=(), kw_only=True)
+    # The objects whose problems the reason passes on. Unlike `causes`, they change no state.
+    quotes: tuple[ObjectKey, ...] = field(default=(), kw_only=True)
     warnings: tuple[Caution, ...] = field(default=(), kw_only=True)
     # Roots in one namespace that have the same topic, such as "image web:2", are one cause.
     topic: str = field(default="", kw_only=True)
@@ -112,7 +114,8 @@ def judge(obj: Object, snapshot: Snapshot, now: float, of_kind: Judge | None) ->
     remembered = evolve(remembered, warnings=verdict.warnings)
     if verdict.state == UNSETTLED and not verdict.findings:
         remedy = "; ".join(filter(None, (remembered.remedy, verdict.remedy)))
-        return evolve(remembered, reason=f"{remembered.reason}; {verdict.reason}", remedy=remedy)
+        reason = f"{remembered.reason}; {verdict.reason}"
+        return evolve(remembered, reason=reason, remedy=remedy, quotes=verdict.quotes)
     return remembered
 
 

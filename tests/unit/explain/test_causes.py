@@ -155,6 +155,17 @@ def test_a_consequence_of_what_is_settling_is_settling(bench, monkeypatch, of_no
     assert [state for state, _ in told(bench)] == [UNSETTLED]
 
 
+def test_an_owner_passes_on_the_pod_that_it_quotes_whatever_it_says(bench):
+    pod = bench.pods()[0].key
+
+    def sources(of_owner):
+        answers = [(WEB, of_owner), (pod, Settled(UNSETTLED, "it fails"))]
+        return [cause.source for cause in summary_of(answers, bench.snapshot).causes]
+
+    assert sources(Settled(UNSETTLED, "other words", quotes=(pod,))) == [pod]
+    assert sources(Settled(UNSETTLED, f"unlike {pod}, it fails by itself")) == [WEB, pod]
+
+
 def test_verdicts_that_explain_each_other_are_one_cause():
     ring = [(a, Settled(UNSETTLED, "x", causes=(b,))) for a, b in ((WEB, CLAIM), (CLAIM, WEB))]
     (cause,) = causes(*ring)
