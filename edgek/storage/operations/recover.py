@@ -261,9 +261,13 @@ async def _examined(copy: KnownCopy, volume: PersistentVolume, volumes: NodeVolu
     if FROM_COPY in volume.metadata.annotations:
         return evolve(copy, problem="its data has not been put in place yet")
     is_used = volume.is_folder() and volume.metadata.uid in volumes.state.static
-    if not is_used and (CREATED not in volume.metadata.annotations or not volume.is_provisioned()):
-        return copy  # `ensure` might create its directory.
+    is_created = CREATED in volume.metadata.annotations and volume.is_provisioned()
     try:
+        if copy.kind != BOUND and await volumes.is_blank_folder(volume):
+            problem = f"{volume.data_path()} has no files, and this host has never used it"
+            return evolve(copy, problem=problem)
+        if not is_used and not is_created:
+            return copy  # `ensure` might create its directory.
         await volumes.ensure(volume)
         path = await volumes.data_of(volume)
     except Unavailable as error:

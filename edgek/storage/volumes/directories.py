@@ -229,6 +229,13 @@ class Directories:
         path = self.locate(volume)
         return await self.as_pods_see(volume.data_path()) if volume.is_folder() else path
 
+    async def is_blank_folder(self, volume: PersistentVolume) -> bool:
+        """Return whether the volume is a folder that has no files and that this host has never
+        used, as on a new host with a former one's name. Raises Unavailable."""
+        if not volume.is_folder() or volume.metadata.uid in self.state.static:
+            return False
+        return not await self.disks.change("has_files", await self.data_of(volume))
+
     def directory_for(self, volume: PersistentVolume) -> str:
         """Return the class directory that gets a local volume's copies and successors."""
         of_class = self.classes().get(claims.volume_class(volume, self._context.snapshot))

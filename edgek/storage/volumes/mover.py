@@ -319,6 +319,8 @@ class Mover:
                 await self._volumes.wait_stopped(volume)
         try:
             at = await self._volumes.disks.written_at(await self._volumes.data_of(volume))
+            if not was_in_use and await self._volumes.is_blank_folder(volume):
+                at = 0.0  # Its directories have the time at which a person made them.
         except Unavailable:
             if not was_in_use:
                 raise

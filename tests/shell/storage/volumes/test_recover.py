@@ -31,6 +31,7 @@ from edgek.storage.volumes import mover  # noqa: F401
 from edgek.store.api import Create, Delete, PutStatus
 from tests.shell.storage.volumes.test_promotion import in_use, runs
 from tests.shell.storage.volumes.test_replicas import CLAIM, KEY, copies, holding  # noqa: F401
+from tests.shell.storage.volumes.test_superseded import supersede
 from tests.support.memberkit import member
 from tests.support.podman_rig import NODE, pod_document
 from tests.support.storagekit import storage
@@ -427,3 +428,17 @@ async def test_a_recovery_is_refused_while_the_node_catches_up(node, autojump_cl
         rig.cache.set_behind(Behind.INTERRUPTED)
         with pytest.raises(Conflict, match="is catching up"):
             await go_on(rig, "released")
+
+
+async def test_a_new_empty_folder_is_no_copy_to_go_on_from(node, autojump_clock, tmp_path):
+    folder = tmp_path / "folder"
+    folder.mkdir()
+    async with node() as rig:
+        rig.claim(policy="Retain", hostPath={"path": str(folder)})
+        await supersede(rig, {pv.CREATED: "true", pv.ACCOUNTED_UNTIL: "1000"})
+        (found,) = await recover.here(context(rig), CLAIM)
+        assert f"{folder} has no files" in found.copy.problem
+
+        (folder / "rows").write_text("from the old disk")
+        (found,) = await recover.here(context(rig), CLAIM)
+        assert found.copy.is_usable()

@@ -39,6 +39,32 @@ async def test_writes_that_a_promotion_did_not_know_are_reported(node, autojump_
         assert [(loss.since, loss.until, loss.copy) for loss in found] == expected
 
 
+@pytest.mark.parametrize(
+    ("was_used", "files", "reported"),
+    [
+        pytest.param(False, [], [], id="made-on-a-new-host"),
+        pytest.param(False, [".gitkeep"], [], id="cloned-on-a-new-host"),
+        pytest.param(False, ["deep/rows"], ["pvc-data"], id="old-disk-in-a-new-host"),
+        pytest.param(True, [], ["pvc-data"], id="emptied-by-its-pods"),
+    ],
+)
+async def test_a_new_empty_folder_is_no_late_write(
+    node, autojump_clock, tmp_path, was_used, files, reported
+):
+    folder = tmp_path / "folder"
+    (folder / "deep").mkdir(parents=True)
+    for name in files:
+        (folder / name).touch()
+    async with node() as rig:
+        rig.claim(policy="Retain", hostPath={"path": str(folder)})
+        if was_used:
+            await rig.use()
+        await supersede(rig, {pv.CREATED: "true", pv.ACCOUNTED_UNTIL: "1000"})
+        assert pv.WRITTEN_AT in rig.volume().metadata.annotations
+        found = losses.of(rig.cache.snapshot.get(PersistentVolumeClaim, "default", "data"))
+        assert [loss.copy for loss in found] == reported
+
+
 async def test_the_source_of_a_confirmed_move_goes_to_the_trash(node, autojump_clock):
     async with node() as rig:
         await filled(rig, policy="Retain")
