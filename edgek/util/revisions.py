@@ -17,6 +17,8 @@ STAMP = "edgek.dev/config-version"  # as in `api/restarts.py`; no spec has it
 DIGESTS = "edgek.dev/image-digests"  # as in `api/digests.py`; no spec has it
 RESTORE_IMAGES = "edgek.dev/restore-images"  # asks for the digests of a stamp: `admission/undo.py`
 RESTORE_DATA = "edgek.dev/restore-data"  # asks for the data of this revision: `admission/undo.py`
+OWN_PREFIX = "edgek.dev/"
+UNGRANTED = "edgek.dev/compose-ungranted"  # as in `api/podspec/options.py`; it describes a template
 BOOKKEEPING = frozenset(
     (
         REVISION,
@@ -85,10 +87,18 @@ def undo_patch(workload: Document, revision: Document, *, data: bool = False) ->
 
 
 def _notes(now: Document, revision: Document) -> dict[str, str]:
-    """The annotations after an undo. A ControllerRevision restores only the change cause."""
+    """Return the annotations after an undo. A ControllerRevision restores only the change cause.
+
+    edgek's own annotations stay, because they describe the workload and not one of its revisions:
+    for example, that it was stopped, or which GitSource created it.
+    """
 
     def restored(key: str) -> bool:
-        return key == CAUSE if "data" in revision else key not in BOOKKEEPING
+        if "data" in revision:
+            return key == CAUSE
+        if key.startswith(OWN_PREFIX):
+            return key == UNGRANTED
+        return key not in BOOKKEEPING
 
     kept = {k: v for k, v in (now.get("annotations") or {}).items() if not restored(k)}
     back = {k: v for k, v in (revision["metadata"].get("annotations") or {}).items() if restored(k)}
