@@ -42,7 +42,7 @@ from edgek.api.workload import NEXT_IMAGES, Workload
 from edgek.behaviours.base import Behaviour, Host
 from edgek.behaviours.registry import settled
 from edgek.cache import claims
-from edgek.cache.history import Finding
+from edgek.cache.history import CYCLES, Finding
 from edgek.cache.node_liveness import away_since, is_back
 from edgek.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.lifecycle import podgc
@@ -376,7 +376,12 @@ def _crash_loops(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[Finding]:
         if up_s >= quiet_s or now - ended_s < snapshot.history.of(pod.key).dismissed_at:
             continue
         remedy = remedies.of_exit(pod, container, snapshot)
-        what = f"container {container.name} keeps crashing, {last_exit(container)}: it restarted"
+        # The first of two exits may have been a reboot's.
+        how = "keeps crashing" if exits >= CYCLES else "exited soon after a restart"
+        what = (
+            f"container {container.name} {how}, {last_exit(container)}: "
+            "counting any reboots, it restarted"
+        )
         since = podstate.created_at(pod)
         yield Finding("CrashLoop", what, restarts, since, now + quiet_s - up_s, quiet_s, remedy)
 

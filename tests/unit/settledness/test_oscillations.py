@@ -127,12 +127,21 @@ def test_a_crash_loop_is_unsettled_during_its_third_attempt_even_for_a_new_agent
     bench.start_again(pod, 2)
     bench.boot()
     bench.advance(3)
-    assert (
-        "container c keeps crashing, last exit code 3" in bench.verdict(bench.deployment()).reason
-    )
+    reason = bench.verdict(bench.deployment()).reason
+    assert "container c exited soon after a restart, last exit code 3" in reason
     assert f"edgek logs {pod.metadata.name} -c c --previous" in bench.why(pod)
     bench.advance(EARLY_QUIET_S)
     assert bench.summary().state == SETTLED
+
+
+def test_a_container_is_said_to_keep_crashing_only_from_its_third_exit(bench):
+    pod = bench.live()[0]
+    bench.start_again(pod, 1, waiting="CrashLoopBackOff")
+    (finding,) = bench.verdict(pod).findings
+    assert finding.what.startswith("container c exited soon after a restart")
+    bench.start_again(pod, 2, waiting="CrashLoopBackOff")
+    (finding,) = bench.verdict(pod).findings
+    assert finding.what.startswith("container c keeps crashing")
 
 
 def test_three_crashes_need_a_long_quiet_time_or_a_dismissal(bench):

@@ -77,7 +77,7 @@ def test_one_fault_rolls_back_all_and_is_one_cause():
     assert (bench.steps, bench.running()) == (["Stopping", "Reverting"], OLD)
     (cause,) = bench.summary().causes
     assert (cause.key.name, [key.name for key in cause.affects]) == ("web", ["db"])
-    assert "container web keeps crashing" in cause.reason
+    assert "container web exited soon after a restart" in cause.reason
     assert [reason for reason, _ in bench.events()].count("RolledBack") == 1
 
 
@@ -182,7 +182,7 @@ def test_another_members_new_image_does_not_try_a_failed_digest_again():
     take(bench, "db", "b")
     bench.work(61)
     assert (bench.state().phase, taken(bench, "web"), taken(bench, "db")) == ("Passed", " ", "b")
-    assert "keeps crashing" in bench.verdict(bench.deployment("web")).reason
+    assert "exited soon after a restart" in bench.verdict(bench.deployment("web")).reason
     take(bench, "web", "c")
     assert taken(bench, "web") == "c"
 
