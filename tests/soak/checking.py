@@ -12,13 +12,16 @@ from tests.soak.steps import updates
 from tests.soak.waiting import View
 
 
-def check(owner: Owner, *, later: bool) -> None:
-    """Apply rules 1 to 5. With `later`, an owner whose application answers puts nothing right."""
+def check(owner: Owner, *, later: bool, is_last: bool = False) -> None:
+    """Apply rules 1 to 5. With `later`, an owner whose application answers puts nothing right.
+
+    The advice to wait for a newer image is taken too, except in the last check."""
     view = _look(owner)
     deadline = time.monotonic() + waiting.PATIENCE_S
     has_waited = False
     while True:
-        puts_off = later and waiting.is_as_promised(owner, view)
+        waits = not is_last and owner.is_undamaged() and remedies.is_only_to_wait(view.status)
+        puts_off = (later or waits) and waiting.is_as_promised(owner, view)
         if puts_off or time.monotonic() > deadline:
             break
         if owner.runs() and not owner.is_undamaged() and owner.live_version() != owner.leaving:

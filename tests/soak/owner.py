@@ -96,6 +96,8 @@ class Owner:
         if not done.ok and self.is_struck():
             self.wait_out_accident()
             done = self.terminal.run(arguments, stdin)
+        if "a bug in edgek" in done.err or "Traceback" in done.err:
+            self.judge([Violation(5, "crashed", f"edgek {arguments}: {done.err.strip()}")])
         return done
 
     def must(self, arguments: str, stdin: str = "") -> Done:

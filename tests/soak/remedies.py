@@ -22,6 +22,12 @@ def commands_in(cause: dict[str, Any]) -> list[str]:
     return [command for command in complete if not NOT_FOLLOWED.match(command)]
 
 
+def is_only_to_wait(status: Status) -> bool:
+    """Return whether the one problem is a failed image, which only its publisher can mend."""
+    problems = [cause for cause in status.causes if cause["state"] != "Warning"]
+    return len(problems) == 1 and problems[0]["remedy"].startswith("wait for a newer image")
+
+
 def follow(owner: Owner, status: Status, *, has_waited: bool) -> bool:
     """Follow a remedy of each problem, and return whether there was any.
 

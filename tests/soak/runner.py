@@ -163,7 +163,7 @@ def _live(owner: Owner, chosen: Iterator[Action], result: Result) -> None:
         checking.check_usage(owner, first, len(result.taken))
     if owner.put_off or not owner.is_undamaged():
         with _transcribed(owner, "what was put off", result):
-            checking.check(owner, later=False)
+            checking.check(owner, later=False, is_last=True)
 
 
 def _take(owner: Owner, action: Action) -> None:

@@ -46,5 +46,5 @@ def compose_file(shape: Shape, laptop: str, tag: str, setting: int) -> str:
     if "policy" in shape:
         extension["update"] = {"follow": "tell", "probation": "5s"}
     if "replica" in shape:
-        extension["replica"] = {"interval": "20s"}
+        extension["replica"] = {"interval": "90s"}
     return yaml.safe_dump({"name": "ledger", "services": {"app": service}})

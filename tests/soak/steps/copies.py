@@ -28,12 +28,12 @@ def snapshot(owner: Owner) -> None:
         owner.snapshot = Copy(name, Span(owner.began, time.time()), owner.live_version())
 
 
-@step(10, lambda owner: _fits(owner, owner.snapshot))
+@step(15, lambda owner: _fits(owner, owner.snapshot))
 def restore(owner: Owner) -> None:
     _put_back(owner, owner.snapshot, [f"restore {c} {owner.snapshot.name}" for c in owner.claims()])
 
 
-@step(2, Owner.is_undamaged)
+@step(3, Owner.is_undamaged)
 def back_up(owner: Owner) -> None:
     if owner.has_schedule:
         owner.must(f"annotate {SCHEDULE} edgek.dev/run={int(owner.began)} --overwrite")
@@ -52,7 +52,7 @@ def back_up(owner: Owner) -> None:
         owner.backup = Copy("offsite", Span(owner.began, time.time()), owner.live_version())
 
 
-@step(10, lambda owner: _fits(owner, owner.backup))
+@step(15, lambda owner: _fits(owner, owner.backup))
 def restore_backup(owner: Owner) -> None:
     commands = []
     for claim in owner.claims():
@@ -65,12 +65,12 @@ def restore_backup(owner: Owner) -> None:
     owner.note("recovered")
 
 
-@step(7, lambda owner: owner.is_undamaged() and owner.data_node() == owner.home)
+@step(9, lambda owner: owner.is_undamaged() and owner.data_node() == owner.home)
 def move_away(owner: Owner) -> None:
     move(owner, owner.spare_node())
 
 
-@step(20, lambda owner: owner.is_undamaged() and owner.data_node() != owner.home)
+@step(30, lambda owner: owner.is_undamaged() and owner.data_node() != owner.home)
 def move_home(owner: Owner) -> None:
     if owner.on_release:
         owner.note("folder written by the release")

@@ -1,5 +1,7 @@
 """Steps that edit, restart, stop and start the project, or change its source."""
 
+import re
+
 from tests.soak import remedies, sources, waiting
 from tests.soak.owner import APP, Owner
 from tests.soak.rules import Violation
@@ -10,7 +12,7 @@ def _is_applied(owner: Owner) -> bool:
     return owner.runs() and owner.source == "apply"
 
 
-@step(5, Owner.runs)
+@step(6, Owner.runs)
 def edit_variable(owner: Owner) -> None:
     owner.setting += 1
     sources.deliver(owner)
@@ -18,7 +20,7 @@ def edit_variable(owner: Owner) -> None:
     owner.note("restarted")
 
 
-@step(9, Owner.runs)
+@step(13, Owner.runs)
 def restart(owner: Owner) -> None:
     starts = len(owner.laptop.starts)
     owner.must(f"rollout restart {APP}")
@@ -35,7 +37,9 @@ def stop(owner: Owner) -> None:
 
 @step(40, lambda owner: owner.state == "stopped")
 def start(owner: Owner) -> None:
-    owner.must("start -n ledger --all")
+    done = owner.must("start -n ledger --all")
+    for advised in re.findall(r"run: edgek (start .*)", done.out + done.err):
+        owner.must(advised)
     owner.expect("running")
 
 
@@ -50,7 +54,7 @@ def up(owner: Owner) -> None:
     sources.bring_up(owner)
 
 
-@step(8, _is_applied)
+@step(13, _is_applied)
 def down_up(owner: Owner) -> None:
     down(owner)
     up(owner)

@@ -25,7 +25,7 @@ def accident(owner: Owner, name: str, node: str = "") -> None:
     owner.log(f"{name} is over")
 
 
-@step(20, Owner.may_upgrade, can_be_struck=False)
+@step(30, Owner.may_upgrade, can_be_struck=False)
 def upgrade(owner: Owner) -> None:
     starts = len(owner.laptop.starts)
     accident(owner, "upgrade")
@@ -34,7 +34,7 @@ def upgrade(owner: Owner) -> None:
         owner.judge([Violation(5, "restarted", "the upgrade has restarted the application")])
 
 
-@step(8, lambda owner: owner.is_well() and "replica" in owner.shape, can_be_struck=False)
+@step(10, lambda owner: owner.is_well() and "replica" in owner.shape, can_be_struck=False)
 def fail_over(owner: Owner) -> None:
     node = owner.data_node()
     with _without(owner, node):

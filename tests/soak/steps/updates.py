@@ -17,17 +17,25 @@ def can_undo(owner: Owner) -> bool:
     return owner.runs() and owner.update is not None and owner.update.new == owner.live_version()
 
 
-def _runs_the_files_tag(owner: Owner) -> bool:
-    return owner.is_well() and owner.tag == owner.tag_of[owner.live_version()]
+def _has_just_updated(owner: Owner) -> bool:
+    return can_undo(owner) and not owner.update.since
 
 
-@step(2, _runs_the_files_tag, can_be_struck=False)
+def _wants_new_version(owner: Owner) -> bool:
+    return owner.is_well() and not _has_just_updated(owner)
+
+
+def _follows_tag(owner: Owner) -> bool:
+    return _wants_new_version(owner) and owner.tag == owner.tag_of[owner.live_version()]
+
+
+@step(2, _follows_tag, can_be_struck=False)
 def move_tag(owner: Owner) -> None:
     owner.publish(GOOD)
-    owner.edgek("update")  # It only lists.
+    owner.must("update")  # It only lists.
 
 
-@step(16, _runs_the_files_tag, (GOOD, *KINDS))
+@step(26, _follows_tag, (GOOD, DAMAGING, *KINDS))
 def update(owner: Owner, kind: str) -> None:
     owner.update = Update(time.time(), owner.live_version(), owner.publish(kind), is_edit=False)
     done = owner.edgek("update -n ledger --timeout 4m")
@@ -37,7 +45,7 @@ def update(owner: Owner, kind: str) -> None:
         owner.promise.versions.add(owner.update.new)
 
 
-@step(9, Owner.is_well, KINDS)
+@step(12, _wants_new_version, KINDS)
 def edit_version(owner: Owner, kind: str) -> None:
     owner.tag = f"v{len(owner.tag_of) + 1}"
     owner.update = Update(time.time(), owner.live_version(), owner.publish(kind), is_edit=True)
@@ -46,7 +54,7 @@ def edit_version(owner: Owner, kind: str) -> None:
     owner.events.add("edited")
 
 
-@step(14, can_undo)
+@step(8, can_undo)
 def undo(owner: Owner) -> None:
     last = owner.update
     done = owner.edgek(f"rollout undo {APP} --with-data")
@@ -74,8 +82,13 @@ def undo(owner: Owner) -> None:
         go_forward(owner)
 
 
+@step(50, lambda owner: can_undo(owner) and owner.update.since)
+def undo_late(owner: Owner) -> None:
+    undo(owner)
+
+
 # A plain undo that is repeated after an accident would undo the undo.
-@step(4, lambda owner: can_undo(owner) and not owner.update.since, can_be_struck=False)
+@step(4, _has_just_updated, can_be_struck=False)
 def undo_by_hand(owner: Owner) -> None:
     last = owner.update
     snapshots = waiting.snapshots_since(owner, last.began)
