@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.timeout(1500), pytest.mark.skipif(bool(lacking()), rea
 
 
 def test_a_short_seed(tmp_path: Path) -> None:
-    result = play(Plan(seed=0, steps=3, shape=frozenset({"policy"})), tmp_path / "log")
+    result = play(Plan(seed=3, steps=3, shape=frozenset({"policy"})), tmp_path / "log")
     assert not result.failure, str(result)
 
 

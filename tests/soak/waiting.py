@@ -50,6 +50,7 @@ def at_rest(owner: Owner) -> View:
             fails = is_failing(owner)
             if fails and is_guarded is None:
                 is_guarded = bool(snapshots_since(owner, owner.began))
+                continue
             if fails and not is_guarded and time.time() > began + FAILING_S:
                 return view
             present = [view.status.state, view.status.is_changing(), view.answer, fails]
