@@ -11,7 +11,7 @@ from tests.soak.runner import Plan, lacking, play
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.timeout(900),
+    pytest.mark.timeout(1500),
     pytest.mark.skipif(bool(lacking()), reason=lacking()),
 ]
 EXPECTED = pytest.mark.xfail(raises=RuleBrokenError, strict=True, reason="a known fault")
@@ -22,8 +22,9 @@ FAULTS = [pytest.param(name, marks=() if KNOWN[name].is_mended else EXPECTED) fo
 def test_the_fault_is_gone(name: str, tmp_path: Path) -> None:
     replay = [actions.parse(text) for text in KNOWN[name].replay.split()]
     shape = frozenset(KNOWN[name].shape.split())
-    result = play(Plan(replay=replay, shape=shape, strict=True), tmp_path / "log")
-    if result.known == [name]:
-        raise RuleBrokenError(result.violation)
-    assert not result.failure, str(result)
-    assert result.taken == replay
+    for _ in range(KNOWN[name].tries):
+        result = play(Plan(replay=replay, shape=shape, strict=True), tmp_path / "log")
+        if result.known == [name]:
+            raise RuleBrokenError(result.violation)
+        assert not result.failure, str(result)
+        assert result.taken == replay

@@ -25,6 +25,7 @@ class KnownFault:
     replay: str
     shape: str
     is_mended: bool
+    tries: int  # more than one if the replay shows it only by chance
 
 
 KNOWN: dict[str, KnownFault] = {}
@@ -40,11 +41,11 @@ def name_of(violation: Violation, owner: "Owner") -> str:
 
 
 def known(
-    kinds: str, replay: str, shape: str = "", *, is_mended: bool = False
+    kinds: str, replay: str, shape: str = "", *, is_mended: bool = False, tries: int = 1
 ) -> Callable[[Signature], Signature]:
     def add(matches: Signature) -> Signature:
         name = matches.__name__.replace("_", "-")
-        KNOWN[name] = KnownFault(kinds.split(), matches, replay, shape, is_mended)
+        KNOWN[name] = KnownFault(kinds.split(), matches, replay, shape, is_mended, tries)
         return matches
 
     return add
@@ -97,7 +98,8 @@ def restart_retries_failed_tag(_: Violation, owner: "Owner") -> bool:
     return "restarted" in owner.events and owner.tag != owner.tag_of[owner.seen.version]
 
 
-@known("no-upload", "back-up restore-backup", "two-folders")
+# Which of the two claims is saved first differs from cluster to cluster.
+@known("no-upload", "back-up restore-backup", "two-folders", tries=10)
 def copies_are_from_different_moments(_: Violation, owner: "Owner") -> bool:
     return "recovered" in owner.events and "two-folders" in owner.shape
 
