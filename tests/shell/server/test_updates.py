@@ -8,6 +8,7 @@ from edgek.api import digests, offers
 from edgek.api.apps import Deployment
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.errors import Unavailable
 from tests.shell.server.test_roles import HOST_PATH, NATIVE, binding, cluster, doc, rule, workload
 
 pytestmark = pytest.mark.slow
@@ -36,7 +37,8 @@ async def offer(it):
 async def test_a_viewer_sees_the_last_check_and_an_editor_checks_only_its_namespace():
     async def check(workloads):
         asked.extend(str(each.key.namespace) for each in workloads)
-        return {(each.key, "app:1"): "the registry limits requests" for each in workloads}
+        problem = Unavailable("the registry limits requests")
+        return {(each.key, "app:1"): problem for each in workloads}
 
     asked = []
     async with cluster(tags=lambda: SimpleNamespace(check=check)) as it:
