@@ -8,14 +8,11 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from edgek.api.apps import ReplicaSet
 from edgek.api.groups import PASSED, PROBATION, UNDO
-from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.updates import wanted
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.workloads import history
 from edgek.store.api import Write
 from edgek.updates import groups, probation
 from edgek.updates.groups import Attempt, Part
@@ -43,8 +40,7 @@ def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
             return f"{workload.KIND} {workload.key.name} has changed since the update"
     before = dict(entry.split() for entry in group.earlier)
     for part in attempt.parts:
-        known = [probation.without_hash(r.template()) for r in snapshot.owned(ReplicaSet, part.uid)]
-        known += map(history.template_of, snapshot.owned(ControllerRevision, part.uid))
+        known = probation.stored_templates(part.workload, snapshot)
         good = next((t for t in known if probation.identity(t) == before.get(part.uid)), None)
         if part.uid in before and good is None:
             return f"{part.name} no longer has its revision from before the update"

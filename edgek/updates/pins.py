@@ -8,13 +8,14 @@ from attrs import evolve
 
 from edgek.api import digests
 from edgek.api.digests import Digests
-from edgek.api.pod import Pod
+from edgek.api.kinds.workloadpolicy import RESTORE
+from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import state as podstate
-from edgek.api.updates import OFF, PASSED, update_of, wanted
+from edgek.api.updates import OFF, PASSED, group_of, update_of, wanted
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.policies import policy_for
-from edgek.updates.probation import pods_of
+from edgek.controllers.policies import policy_for, rollback_of
+from edgek.updates.probation import identity, pods_of, stored_templates
 
 OLD_MAX = 10  # entries that no template needs any more: for an undo, and to remove their images
 Ran = Mapping[str, tuple[str, Sequence[str]]]  # by image as written: its id and its digests
@@ -66,9 +67,22 @@ def noted(
             taken[image] = digest
     new = evolve(old, first=first, taken=taken, ids=ids, proven=proven, versions=versions)
     good = (update.good,) if update and update.good else ()
-    templates = (wanted(workload), *good, pod, *current, *others)
+    templates = (wanted(workload), *good, *_restorable(workload, snapshot), pod, *current, *others)
     new = _pruned(new, {key for each in templates for key in digests.keys_of(each).values()})
     return workload if new == old else digests.with_record(workload, new, node)
+
+
+def _restorable(workload: Workload, snapshot: Snapshot) -> list[PodTemplateSpec]:
+    """Return the earlier templates that an undo can bring back together with their data.
+
+    They keep their digests, because their tags may mean other images by then."""
+    if group := group_of(workload):
+        stored = stored_templates(workload, snapshot)
+        return [
+            each for each in stored if f"{workload.metadata.uid} {identity(each)}" in group.earlier
+        ]
+    rule = rollback_of(workload, snapshot)
+    return stored_templates(workload, snapshot) if rule and rule.data == RESTORE else []
 
 
 def _pruned(record: Digests, keys: set[str]) -> Digests:

@@ -305,6 +305,13 @@ def revisions(
             yield history.template_of(revision), pods
 
 
+def stored_templates(workload: Workload, snapshot: Snapshot) -> list[PodTemplateSpec]:
+    """Return the template of each revision in the workload's history, with or without pods."""
+    uid = workload.metadata.uid or ""
+    templates = [without_hash(rs.template()) for rs in snapshot.owned(ReplicaSet, uid)]
+    return [*templates, *map(history.template_of, snapshot.owned(ControllerRevision, uid))]
+
+
 def identity(template: PodTemplateSpec) -> str:
     """Return a hash that is the same for a template in the spec, a record and a revision."""
     return template_hash(defaults.template(without_hash(template)))

@@ -108,6 +108,22 @@ def test_a_changed_image_is_resolved_anew():
     assert digests.of(bench.web) == {"img:1": TWO}
 
 
+@pytest.mark.parametrize("together", [True, False])
+def test_a_tag_keeps_its_digest_while_an_undo_can_bring_it_back_with_data(together):
+    spec = PIN | {"together": together, "rollback": {"probation": "1m", "data": "Restore"}}
+    bench = Rollouts(policy=manifest("WorkloadPolicy", "images", "edgek.dev/v1", spec=spec))
+    note(bench, ONE)
+    before = bench.web.template()
+    bench.apply(version(2))
+    for _ in range(4):
+        bench.run_all()
+        bench.advance(61)
+    assert bench.update.state == PASSED
+    note(bench, TWO)
+    assert digests.of(bench.web) == {"img:2": TWO}
+    assert digests.run_by(before, digests.record_of(bench.web)) == {"img:1": [ONE]}
+
+
 @pytest.mark.parametrize("policy", ["Always", "IfNotPresent"])
 def test_a_restart_fetches_the_tag_only_with_always_and_then_as_an_update(policy):
     bench, container = pinned(), {"imagePullPolicy": policy}
