@@ -78,6 +78,11 @@ def undo_takes_back_only_a_restart(_: Violation, owner: "Owner") -> bool:
     return "restarted" in owner.update.since and "policy" in owner.shape
 
 
+@known("not-undone", "update:good undo edit-version:good undo", "policy", is_mended=True)
+def undo_resolves_the_former_tag_anew(_: Violation, owner: "Owner") -> bool:
+    return owner.update.is_edit and owner.live_version() != owner.update.new
+
+
 @known("undo-refused", "update:good down-up undo", "policy")
 def down_forfeits_undo(_: Violation, owner: "Owner") -> bool:
     return "recreated" in owner.update.since

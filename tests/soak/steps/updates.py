@@ -68,7 +68,8 @@ def undo(owner: Owner) -> None:
         _expect_undone(owner, last)
         return
     if done.ok:
-        owner.judge([Violation(5, "not-undone", f"version {last.new} runs after its undo")])
+        detail = f"version {owner.live_version()} runs after the undo, and not {last.old}"
+        owner.judge([Violation(5, "not-undone", detail)])
     elif "data replaced" in last.since:
         owner.log("the manual says that a move or a restore ends the undo")
     elif waiting.snapshots_since(owner, last.began):
