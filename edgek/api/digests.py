@@ -119,6 +119,26 @@ def undone(
     return with_record(workload, record, node)
 
 
+def undone_for_former_tags(workload: Workload, good: PodTemplateSpec, node: str) -> Workload:
+    """Return the workload with the digests of `good` for the tags that it no longer names.
+
+    Otherwise, putting such a tag back would bring back the digest that was rolled back."""
+    old = record_of(workload)
+    named = keys_of(workload.template())
+    stamp = _entries(good.metadata.annotations.get(STAMP, ""))
+    digests = dict(old.taken)
+    failed = dict(old.failed)
+    for image, key in keys_of(good).items():
+        if image not in named and key in digests and digests[key] != stamp.get(image):
+            failed[image] = [digests.pop(key)]
+            if image in stamp:
+                digests[key] = stamp[image]
+    if digests == old.taken:
+        return workload
+    record = evolve(old, count=old.count + 1, taken=digests, template="", failed=failed)
+    return with_record(workload, record, node)
+
+
 def is_taken(workload: Workload) -> bool:
     """Return whether the wanted template comes from an update, or from a restart that fetches a
     tag again, and has not changed since."""

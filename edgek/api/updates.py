@@ -123,7 +123,8 @@ def without_failed_digests(workload: Workload, node: str) -> Workload:
     if is_asked or digests.is_taken(workload) or (update.group and update.group.is_led):
         return workload
     stamp = update.good.metadata.annotations.get(digests.STAMP, "")
-    return digests.undone(workload, stamp, node, failed_digests(workload), is_update=False)
+    plain = digests.undone(workload, stamp, node, failed_digests(workload), is_update=False)
+    return digests.undone_for_former_tags(plain, update.good, node)
 
 
 def failed_digests(workload: Workload) -> dict[str, list[str]]:

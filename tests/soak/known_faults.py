@@ -98,6 +98,12 @@ def undone_image_returns_after_down(_: Violation, owner: "Owner") -> bool:
     return "recreated" in owner.events
 
 
+@known("returned", "update:damaging edit-version:crashing", "policy", is_mended=True)
+def undone_image_returns_with_its_tag(_: Violation, owner: "Owner") -> bool:
+    last = owner.update
+    return bool(last and last.is_edit and owner.tag == owner.tag_of[last.old])
+
+
 @known("returned", "edit-version:crashing/later restart", "policy")
 def restart_retries_failed_tag(_: Violation, owner: "Owner") -> bool:
     return "restarted" in owner.events and owner.tag != owner.tag_of[owner.seen.version]

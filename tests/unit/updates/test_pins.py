@@ -78,6 +78,16 @@ def test_a_bad_digest_is_rolled_back_with_no_rule_and_a_later_edit_does_not_try_
     assert bench.live()[0].spec.containers[0].args == ("other",)
 
 
+def test_a_bad_digest_does_not_return_when_its_tag_is_changed_and_put_back():
+    bench = pinned()
+    bench.crash(take(bench))
+    for number in (2, 1):
+        bench.apply(version(number))
+        bench.settle()
+    assert digests.of(bench.web) == {"img:1": ONE}
+    assert digests.record_of(bench.web).failed == {"img:1": [TWO]}
+
+
 def test_a_passed_digest_outlasts_an_edit_and_an_undo_brings_back_the_first():
     bench = pinned()
     take(bench)
