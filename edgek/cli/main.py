@@ -16,6 +16,8 @@ def main() -> NoReturn:
         sys.stdout.flush()
     except BrokenPipeError:
         code = 1  # The reader closed the pipe.
+    except KeyboardInterrupt:
+        code = 130  # Ctrl-C came while the commands were being imported.
     sys.stderr.flush()
     os._exit(code)  # Normal interpreter shutdown would take a fifth of a short call.
 
