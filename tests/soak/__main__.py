@@ -25,7 +25,6 @@ def main() -> int:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # The hosts are removed then too.
     logs = args.logs or Path(tempfile.mkdtemp(prefix="edgek-soak-"))
-    logs.mkdir(parents=True, exist_ok=True)
     print(f"logs: {logs}", flush=True)
     plan = Plan(0, args.steps, args.replay, args.shape, args.release, args.installed, args.strict)
     plans = (replace(plan, seed=seed) for seed in args.seeds)
@@ -82,6 +81,11 @@ def _arguments() -> argparse.Namespace:
             parser.error(str(error))
     if reason := lacking():
         parser.error(reason)
+    if args.logs:
+        try:
+            args.logs.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            parser.error(f"cannot make the folder {args.logs}: {error.strerror}")
     return args
 
 

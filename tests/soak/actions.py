@@ -11,7 +11,7 @@ from tests.soak.steps import STEPS
 STRUCK_SHARE = 0.15
 LATER_SHARE = 0.5
 FORM = "STEP[:CHOICE][+ACCIDENT:NODE@SECONDS][/later]"
-_WRITTEN = re.compile(r"([\w-]+)(?::([\w-]+))?(?:\+([\w-]+):(node[12])@([\d.]+))?(/later)?")
+_WRITTEN = re.compile(r"([\w-]+)(?::([\w-]+))?(?:\+([\w-]+):(node[12])@(\d*\.?\d+))?(/later)?")
 
 
 @dataclass(frozen=True)

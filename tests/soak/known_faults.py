@@ -1,7 +1,7 @@
 """Faults of edgek that are known. A seed names those that it meets, and goes on.
 
-Each has a narrow signature, and a replay that `tests/e2e/test_soak.py` expects to fail. When one is
-mended, set its `is_mended`: it is then excused only on the release, and its replay must pass.
+Each has a narrow signature, and a replay that `tests/e2e/test_soak_faults.py` expects to fail. When
+one is mended, set its `is_mended`: then only the release is excused, and its replay must pass.
 """
 
 from collections.abc import Callable
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from tests.soak.ledger.images import DEAD
 from tests.soak.observations import upload_of
-from tests.soak.rules import Violation
+from tests.soak.rules import ROUNDING_S, Violation
 
 if TYPE_CHECKING:
     from tests.soak.owner import Owner
@@ -75,7 +75,8 @@ def restart_forfeits_undo(_: Violation, owner: "Owner") -> bool:
 
 @known("not-undone", "update:good restart undo", "policy")
 def undo_takes_back_only_a_restart(_: Violation, owner: "Owner") -> bool:
-    return "restarted" in owner.update.since and "policy" in owner.shape
+    has_stayed = owner.live_version() == owner.update.new
+    return has_stayed and "restarted" in owner.update.since and "policy" in owner.shape
 
 
 @known("not-undone", "update:good undo edit-version:good undo", "policy", is_mended=True)
@@ -94,8 +95,8 @@ def undone_image_runs_on_restored_data(_: Violation, owner: "Owner") -> bool:
 
 
 @known("returned", "update:damaging down-up", "policy")
-def undone_image_returns_after_down(_: Violation, owner: "Owner") -> bool:
-    return "recreated" in owner.events
+def undone_image_returns_after_down(violation: Violation, owner: "Owner") -> bool:
+    return "recreated" in owner.events and owner.tag_of[violation.version] == owner.tag
 
 
 @known("returned", "update:damaging edit-version:crashing", "policy", is_mended=True)
@@ -105,14 +106,19 @@ def undone_image_returns_with_its_tag(_: Violation, owner: "Owner") -> bool:
 
 
 @known("returned", "edit-version:crashing/later restart", "policy")
-def restart_retries_failed_tag(_: Violation, owner: "Owner") -> bool:
-    return "restarted" in owner.events and owner.tag != owner.tag_of[owner.seen.version]
+def restart_retries_failed_tag(violation: Violation, owner: "Owner") -> bool:
+    is_in_file = owner.tag_of[violation.version] == owner.tag
+    was_rolled_back = owner.tag != owner.tag_of[owner.seen.version]
+    return "restarted" in owner.events and is_in_file and was_rolled_back
 
 
 # Which of the two claims is saved first differs from cluster to cluster.
 @known("no-upload", "back-up restore-backup", "two-folders", tries=10)
-def copies_are_from_different_moments(_: Violation, owner: "Owner") -> bool:
-    return "recovered" in owner.events and "two-folders" in owner.shape
+def copies_are_from_different_moments(violation: Violation, owner: "Owner") -> bool:
+    if "recovered" not in owner.events or "two-folders" not in owner.shape:
+        return False
+    affected = (write for write in owner.client.writes if write.number in violation.rows)
+    return all(write.acknowledged >= owner.copy_taken - ROUNDING_S for write in affected)
 
 
 @known("removal-refused", "replace-host:node1")

@@ -92,11 +92,17 @@ class Owner:
             self.wait_out_accident()
         if self.strike:
             self.strike.arm()
-        done = self.terminal.run(arguments, stdin)
+        done = self._run_once(arguments, stdin)
         if not done.ok and self.is_struck():
             self.wait_out_accident()
-            done = self.terminal.run(arguments, stdin)
-        if "a bug in edgek" in done.err or "Traceback" in done.err:
+            done = self._run_once(arguments, stdin)
+        return done
+
+    def _run_once(self, arguments: str, stdin: str) -> Done:
+        done = self.terminal.run(arguments, stdin)
+        # No program can catch a Ctrl-C that comes while Python starts.
+        has_traceback = "Traceback" in done.err and "KeyboardInterrupt" not in done.err
+        if has_traceback or "a bug in edgek" in done.err:
             self.judge([Violation(5, "crashed", f"edgek {arguments}: {done.err.strip()}")])
         return done
 
@@ -106,6 +112,10 @@ class Owner:
         if not done.ok:
             self.judge([Violation(5, "refused", f"edgek {arguments}: {done.err.strip()}")])
         return done
+
+    def should(self, arguments: str) -> Done:
+        """Run a command that edgek may refuse only in an accident, or while it shows a problem."""
+        return self.edgek(arguments) if self.strike or self.put_off else self.must(arguments)
 
     def is_struck(self) -> bool:
         return self.strike is not None and self.strike.has_begun.is_set()

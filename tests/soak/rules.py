@@ -24,6 +24,7 @@ class Violation:
     kind: str
     detail: str
     rows: frozenset[int] = frozenset()
+    version: int = 0  # the one that has started, for rule 2
 
     def __str__(self) -> str:
         text = f"rule {self.rule}, {self.kind}: {self.detail}"
@@ -59,9 +60,10 @@ def versions_keep_order(
     for start in starts:
         if start.found > start.version:
             detail = f"version {start.version} started on the data of version {start.found}"
-            yield Violation(2, "newer-data", detail)
+            yield Violation(2, "newer-data", detail, version=start.version)
         if start.version in undone and start.at > undone[start.version]:
-            yield Violation(2, "returned", f"version {start.version} was undone, and started again")
+            detail = f"version {start.version} was undone, and started again"
+            yield Violation(2, "returned", detail, version=start.version)
 
 
 def rows_have_uploads(rows: Iterable[int], data: Data) -> Iterator[Violation]:

@@ -18,8 +18,6 @@ from tests.soak.accidents import Strike
 from tests.soak.actions import Action
 from tests.soak.client import Client
 from tests.soak.hosts.base import NODES
-
-# TMPfrom tests.soak.hosts.installed import InstalledHosts
 from tests.soak.hosts.installed import InstalledHosts
 from tests.soak.hosts.light import LightHosts
 from tests.soak.laptop import Laptop
@@ -48,6 +46,7 @@ class Result:
     shape: project.Shape
     log: Path
     taken: list[Action] = field(default_factory=list)
+    skipped: list[Action] = field(default_factory=list)
     transcript: list[str] = field(default_factory=list)  # the steps with their commands
     known: list[str] = field(default_factory=list)
     violation: rules.Violation | None = None
@@ -66,6 +65,8 @@ class Result:
         name = f"seed {self.plan.seed}" if self.plan.replay is None else "replay"
         line = f"{name}: {'FAILED' if self.failure else 'ok'}"
         line += f", {len(self.taken)} steps in {self.seconds:.0f} s"
+        if self.skipped:
+            line += f"; not possible: {' '.join(map(str, self.skipped))}"
         if self.known:
             line += f"; known faults: {', '.join(self.known)}"
         if not self.failure:
@@ -155,6 +156,7 @@ def _live(owner: Owner, chosen: Iterator[Action], result: Result) -> None:
     for action in chosen:
         if not STEPS[action.step].when(owner):
             owner.log(f"=== {action} is not possible now")
+            result.skipped.append(action)
             continue
         result.taken.append(action)
         with _transcribed(owner, str(action), result):

@@ -2,13 +2,17 @@
 
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from tests.soak import actions, known_faults, remedies, rules
 from tests.soak.hosts.usage import Usage
 from tests.soak.observations import Answer, Data, File, Promise, Span, Start, Write, upload_of
+from tests.soak.owner import Owner, RuleBrokenError, Update
 from tests.soak.shortening import shorten
+from tests.soak.steps import STEPS
+from tests.soak.terminal import Done
 
 ANSWER = Answer("node1", version=2, setting=0)
 WRITES = [Write(number, number * 10, number * 10 + 0.1, ANSWER) for number in range(1, 5)]
@@ -125,6 +129,61 @@ def test_usage_is_bounded(name):
 def test_a_known_fault_excuses_nothing_else(rows, on_release, name):
     owner = SimpleNamespace(on_release=on_release, events={"folder written by the release"})
     assert known_faults.name_of(rules.Violation(3, "no-upload", "", rows), owner) == name
+
+
+@pytest.fixture
+def owner():
+    return Owner(
+        hosts=Mock(),
+        laptop=Mock(),
+        client=Mock(writes=WRITES),
+        terminal=Mock(),
+        log=print,
+        shape=frozenset({"policy", "two-folders"}),
+        on_release=False,
+        stays_on_release=False,
+        strict=False,
+        known=[],
+    )
+
+
+@pytest.mark.parametrize(("rows", "is_known"), [({3, 4}, True), ({1, 3}, False)])
+def test_an_upload_from_before_both_copies_must_be_recovered(owner, rows, is_known):
+    owner.note("recovered")
+    owner.copy_taken = 25
+    assert bool(known_faults.name_of(rules.Violation(3, "no-upload", "", rows), owner)) == is_known
+
+
+@pytest.mark.parametrize(("version", "is_known"), [(3, True), (2, False)])
+def test_a_restart_does_not_excuse_an_undo_to_a_third_version(owner, version, is_known):
+    owner.update = Update(0, old=1, new=3, is_edit=True, since={"restarted"})
+    owner.laptop.starts = [Start(5, version, found=1)]
+    assert bool(known_faults.name_of(rules.Violation(5, "not-undone", ""), owner)) == is_known
+
+
+@pytest.mark.parametrize("event", ["recreated", "restarted"])
+@pytest.mark.parametrize(("version", "is_known"), [(3, True), (2, False)])
+def test_only_the_tag_in_the_file_is_known_to_return(owner, event, version, is_known):
+    owner.note(event)
+    owner.tag = "v3"
+    owner.tag_of = {1: "v1", 2: "v2", 3: "v3"}
+    (violation,) = rules.versions_keep_order([Start(15, version, found=1)], {version: 10})
+    assert bool(known_faults.name_of(violation, owner)) == is_known
+
+
+def test_an_accident_does_not_excuse_a_crash(owner):
+    owner.strike = Mock()
+    owner.terminal.run.side_effect = [Done(False, "", "a bug in edgek"), Done(True, "", "")]
+    with pytest.raises(RuleBrokenError, match="crashed"):
+        owner.edgek("update")
+
+
+@pytest.mark.parametrize("name", ["snapshot", "move-away"])
+def test_a_settled_site_must_not_refuse(owner, name):
+    owner.terminal.commands = []
+    owner.terminal.run.return_value = Done(False, "", "no")
+    with pytest.raises(RuleBrokenError, match="refused"):
+        STEPS[name].run(owner)
 
 
 def test_only_complete_remedies_are_followed():

@@ -24,7 +24,7 @@ def _fits(owner: Owner, copy: Copy | None) -> bool:
 def snapshot(owner: Owner) -> None:
     name = f"mine-{len(owner.terminal.commands)}"
     # The database comes first, so that the uploads' snapshot has all that its rows name.
-    if all(owner.edgek(f"volume snapshot {claim} {name}").ok for claim in owner.claims()):
+    if all(owner.should(f"volume snapshot {claim} {name}").ok for claim in owner.claims()):
         owner.snapshot = Copy(name, Span(owner.began, time.time()), owner.live_version())
 
 
@@ -48,7 +48,7 @@ def back_up(owner: Owner) -> None:
         sources.apply_object(owner, "BackupSchedule", "offsite", spec)
         owner.has_schedule = True
     owner.backup = None
-    if owner.edgek(f"wait --settled {SCHEDULE} --timeout 3m").ok:
+    if owner.should(f"wait --settled {SCHEDULE} --timeout 3m").ok:
         owner.backup = Copy("offsite", Span(owner.began, time.time()), owner.live_version())
 
 
@@ -78,7 +78,7 @@ def move_home(owner: Owner) -> None:
 
 
 def move(owner: Owner, node: str) -> None:
-    if owner.edgek(f"volume move {' '.join(owner.claims())} {node} --timeout 4m").ok:
+    if owner.should(f"volume move {' '.join(owner.claims())} {node} --timeout 4m").ok:
         owner.promise.nodes = {node}
         owner.note("data replaced")
 
