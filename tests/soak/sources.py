@@ -5,9 +5,7 @@ import os
 from pathlib import Path
 
 from tests.soak.ledger import project
-from tests.soak.owner import APP, Owner
-
-DEADLINE_S = 25  # for a new version to get healthy
+from tests.soak.owner import Owner
 
 
 def create_folder(owner: Owner) -> None:
@@ -41,8 +39,6 @@ def deliver(owner: Owner) -> None:
 def bring_up(owner: Owner) -> None:
     """Apply a project that has no workload. Its tag may be resolved anew."""
     deliver(owner)
-    patch = json.dumps({"spec": {"progressDeadlineSeconds": DEADLINE_S}})
-    owner.must(f"patch {APP} -p '{patch}'")
     owner.promise.versions.add(owner.laptop.images.tags[owner.tag])
     owner.expect("running")
     owner.note("recreated")

@@ -1,5 +1,6 @@
 """Waits until the outcome of a step is known."""
 
+import json
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -8,11 +9,12 @@ from typing import Any, TypeVar
 from tests.soak import rules
 from tests.soak.ledger.images import CRASHING, DEAD
 from tests.soak.observations import Answer
-from tests.soak.owner import Owner
+from tests.soak.owner import APP, Owner
 from tests.soak.terminal import Status, seconds
 
 PATIENCE_S = 180.0
 POLL_S = 0.2
+DEADLINE_S = 25  # for a new version to become healthy
 # How long the status and the application must stay as they are before the owner believes it
 EXPECTED_S = 1.0
 FAILING_S = 5.0
@@ -50,6 +52,7 @@ def at_rest(owner: Owner) -> View:
             fails = is_failing(owner)
             if fails and is_guarded is None:
                 is_guarded = bool(snapshots_since(owner, owner.began))
+                shorten_deadline(owner)
                 continue
             if fails and not is_guarded and time.time() > began + FAILING_S:
                 return view
@@ -60,6 +63,13 @@ def at_rest(owner: Owner) -> View:
             if time.time() > min(changed + _steady_s(owner, view, fails), began + PATIENCE_S):
                 return view
             time.sleep(POLL_S)
+
+
+def shorten_deadline(owner: Owner) -> None:
+    """Spare the ten minutes that an unhealthy version gets. Each apply brings those back."""
+    if "health" in owner.shape:
+        patch = json.dumps({"spec": {"progressDeadlineSeconds": DEADLINE_S}})
+        owner.terminal.run(f"patch {APP} -p '{patch}'")
 
 
 def is_failing(owner: Owner) -> bool:

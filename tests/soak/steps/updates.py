@@ -38,6 +38,7 @@ def move_tag(owner: Owner) -> None:
 @step(26, _follows_tag, (GOOD, DAMAGING, *KINDS))
 def update(owner: Owner, kind: str) -> None:
     owner.update = Update(time.time(), owner.live_version(), owner.publish(kind), is_edit=False)
+    waiting.shorten_deadline(owner)
     done = owner.edgek("update -n ledger --timeout 4m")
     if done.ok and not owner.is_struck():
         owner.promise.versions = {owner.update.new}
@@ -115,6 +116,7 @@ def retry(owner: Owner) -> None:
     owner.update.began = time.time()
     owner.undone.pop(owner.update.new, None)  # The owner asks for just that version.
     owner.promise.versions.add(owner.update.new)
+    waiting.shorten_deadline(owner)
     owner.must(f"rollout retry {APP}")
     owner.edgek(f"rollout status {APP} --timeout 4m")
 
