@@ -70,7 +70,8 @@ def dead_under_supervisor_passes(_: Violation, owner: "Owner") -> bool:
 
 @known("undo-refused", "update:good restart undo")
 def restart_forfeits_undo(_: Violation, owner: "Owner") -> bool:
-    return "restarted" in owner.update.since and "policy" not in owner.shape
+    since = owner.update.since
+    return "restarted" in since and "recreated" not in since and "policy" not in owner.shape
 
 
 @known("not-undone", "update:good restart undo", "policy")
