@@ -59,6 +59,7 @@ _MODULES = (
     "issuer",
     "certificate",
     "volumereplica",
+    "restorepoint",
     "image",
     "member",
     "user",

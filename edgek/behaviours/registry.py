@@ -80,6 +80,8 @@ BEHAVIOURS = {
     "Ingress": Entry("ingress:INGRESS", at_start=True),
     "BackupSchedule": Entry("backupschedule:BACKUP_SCHEDULE"),
     "GitSource": Entry("gitsource:GIT_SOURCE"),
+    "RestorePoint": Entry("restorepoint:RESTORE_POINT"),
+    "ProjectHistory": Entry("restorepoint:PROJECT_HISTORY"),
     "Notifier": Entry("notifier:NOTIFIER"),
     "Namespace": Entry("namespace:NAMESPACE", at_start=True),
     "Member": Entry("node:MEMBER", at_start=True),

@@ -1,0 +1,96 @@
+"""RestorePoint and ProjectHistory (edgek.dev/v1): what a project's data was, and what it is.
+
+Only agents write them. They belong to no workload, so they outlast edits and `edgek delete -f`.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from edgek.api.machinery.kind import Kind
+from edgek.api.meta import Object
+from edgek.api.podspec.spec import PodTemplateSpec
+from edgek.classes import field, frozen
+
+LEVEL = 5
+HISTORY = "history"  # the name of each project's ProjectHistory
+BEFORE_UPDATE = "BeforeUpdate"
+BEFORE_RESTORE = "BeforeRestore"
+MANUAL = "Manual"
+
+
+@frozen(kw_only=True)
+class ImageVersion:
+    """Identifies an image, whatever its tag means later."""
+
+    image: str = ""  # Its name, as the pod template has it.
+    digests: tuple[str, ...] = ()  # Its digests in a registry. An imported image may have none.
+    ids: tuple[str, ...] = ()  # Its id on each architecture that has run it.
+    version: str | None = None  # Its version label.
+
+
+@frozen(kw_only=True)
+class WorkloadVersion:
+    """Says what one workload ran."""
+
+    kind: str = ""  # The workload's kind.
+    name: str = ""  # The workload's name.
+    template: PodTemplateSpec = field(factory=PodTemplateSpec)  # The template of its pods.
+    images: tuple[ImageVersion, ...] = ()  # What the template's image names stood for.
+
+
+@frozen(kw_only=True)
+class ClaimSnapshot:
+    """Says where one claim's part of a restore point is."""
+
+    name: str = ""  # The claim's name.
+    uid: str = ""  # The claim's uid.
+    node: str = ""  # The node that has the snapshot, which is named like the restore point.
+    size_bytes: int | None = None  # The size of its files.
+    written_bytes: int | None = None  # The part of that size which no earlier snapshot had.
+    left_out: tuple[str, ...] = ()  # The sub-folders that it lacks. A restore leaves them alone.
+
+
+@frozen(kw_only=True)
+class RestorePointSpec:
+    """Describes a project at one instant."""
+
+    taken_at: datetime | None = None  # The instant.
+    reason: str = ""  # BeforeUpdate, BeforeRestore or Manual.
+    claims: tuple[ClaimSnapshot, ...] = ()  # The data.
+    workloads: tuple[WorkloadVersion, ...] = ()  # The versions that ran on the data.
+    next_images: tuple[ImageVersion, ...] = ()  # The new images that were about to start.
+    lacks: tuple[str, ...] = ()  # The places with data that it lacks, as `edgek data` names them.
+
+
+@frozen(kw_only=True)
+class RestorePoint(Object):
+    """Keeps a project's data and versions of one instant, for `edgek project restore`."""
+
+    API_VERSION = "edgek.dev/v1"
+    KIND = "RestorePoint"
+    spec: RestorePointSpec = field(factory=RestorePointSpec)
+
+
+@frozen(kw_only=True)
+class ProjectHistorySpec:
+    """Describes the versions of a project's present data."""
+
+    workloads: tuple[WorkloadVersion, ...] = ()  # The versions that the data belongs to.
+    started: tuple[ImageVersion, ...] = ()  # Other images that have run on the data.
+    undone: tuple[ImageVersion, ...] = ()  # The images that do not run until a person retries them.
+
+
+@frozen(kw_only=True)
+class ProjectHistory(Object):
+    """Remembers which images have run on a project's data, and which were undone."""
+
+    API_VERSION = "edgek.dev/v1"
+    KIND = "ProjectHistory"
+    spec: ProjectHistorySpec = field(factory=ProjectHistorySpec)
+
+
+KINDS = (
+    Kind(RestorePoint, "restorepoints", "restorepoint", level=LEVEL),
+    Kind(ProjectHistory, "projecthistories", "projecthistory", level=LEVEL),
+)
