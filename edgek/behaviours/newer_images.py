@@ -23,7 +23,13 @@ from edgek.errors import EdgekError
 from edgek.explain.settled import SETTLED
 from edgek.printers.ages import human
 from edgek.runtime import image_names
-from edgek.updates import groups, migrations, port_check, probation, start_update
+from edgek.updates import (
+    group_state,
+    migrations,
+    port_check,
+    probation,
+    start_update,
+)
 from edgek.util.humanize import binary_size
 
 RETURN_S = 120.0  # For this long, a rollback counts as under way until an old pod is ready.
@@ -110,7 +116,7 @@ def _progress(workload: Workload, snapshot: Snapshot, now: float) -> tuple[str, 
             return "", ""  # The update is another member's.
         state = state or "it is being rolled back"
     if state:
-        group = groups.state_of(workload, snapshot)
+        group = group_state.state_of(workload, snapshot)
         if group and group.remedy:
             return "Waiting", f"{group.awaited}; {group.remedy}"
         if not group and (problem := snapshots.problem(workload, snapshot)):

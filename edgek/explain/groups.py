@@ -14,7 +14,7 @@ from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses
 from edgek.explain.settled import SETTLING, UNSETTLED, Settled
-from edgek.updates import groups
+from edgek.updates import group_state, groups
 
 
 def verdict(
@@ -22,7 +22,9 @@ def verdict(
 ) -> Settled:
     """`own` is the verdict that the member would have alone."""
     state = (
-        groups.state_of(workload, snapshot) if update.group and not update.group.is_over else None
+        group_state.state_of(workload, snapshot)
+        if update.group and not update.group.is_over
+        else None
     )
     if state is None or state.is_over:
         first = rolled_back(workload.key.namespace, update, snapshot)[:1]
@@ -68,6 +70,6 @@ def restored_by(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[Objec
 
 
 def lines(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
-    if state := groups.state_of(workload, snapshot):
+    if state := group_state.state_of(workload, snapshot):
         others = ", ".join(key.name for key in state.members if key != workload.key)
         yield f"it updates together with {others or 'no other'}; the phase is {state.phase}"

@@ -12,7 +12,7 @@ Paths with a folder are under `edgek/`.
 3. Waiting: `controller.py:with_updates` calls `group_leader.py:member_step`, which records that
    the member wants another template. Its pods run on.
 4. Fetching: on the group's leader, `group_leader.py:Leader.prepare` records the attempt from
-   `groups.py:planned`, and has the images fetched. `groups.py:waits` says what holds up a phase.
+   `groups.py:planned`, and has the images fetched. `group_waits.py:waits` says what holds it up.
 5. Stopping: on each node with data, `storage/updates/groups.py:Groups._do` stops the pods and takes
    a snapshot of their claims. `group_pods.py:why_held` keeps the pods stopped.
 6. Switching: `group_leader.py:Leader._switch` replaces the pods, and the Jobs from
@@ -40,7 +40,9 @@ saved_config.py   copies of a template's ConfigMaps and Secrets, for a rollback
 probation.py      when a template passes; the states of a workload outside a group
 port_check.py     judges a service without a health check by its published ports
 steps.py          the snapshots and restores of a workload outside a group
-groups.py         a group's members, claims and attempt, and what the attempt waits for
+groups.py         a group's members, claims and attempt
+group_waits.py    what an attempt waits for
+group_state.py    the summary of an attempt that users see
 group_leader.py   takes a group from phase to phase
 leader_choice.py  which node does that
 group_pods.py     whether a member's pod may run, and when a failure is the member's own

@@ -49,7 +49,7 @@ from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import delete
 from edgek.controllers.workloads import next_images
 from edgek.store.api import Write
-from edgek.updates import group_undo, groups, migrations, probation
+from edgek.updates import group_undo, group_waits, groups, migrations, probation
 from edgek.updates.groups import Attempt, Part
 from edgek.updates.leader_choice import leading_node
 
@@ -118,7 +118,7 @@ class Leader:
         self.snapshot = snapshot
         self.now = now
         self.me = me
-        self.waits = list(groups.waits(attempt, snapshot))
+        self.waits = list(group_waits.waits(attempt, snapshot))
 
     def prepare(self) -> Result:
         """Advance an attempt in Waiting, Fetching or Stopping towards the new templates.

@@ -22,7 +22,7 @@ from edgek.api.updates import as_run, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache.node_liveness import away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
-from edgek.updates import groups, migrations, probation
+from edgek.updates import group_state, groups, migrations, probation
 
 
 class Hold(NamedTuple):
@@ -63,7 +63,7 @@ def _why_job_waits(job: Job, snapshot: Snapshot) -> str:
     for workload in groups.workloads(job.key.namespace, snapshot):
         if not migrations.is_awaited(job, workload.template()):
             continue
-        state = groups.state_of(workload, snapshot)
+        state = group_state.state_of(workload, snapshot)
         if state and migrations.is_ahead(job, workload):
             return "its group is being updated"
         if state and state.phase not in (PROBATION, PASSED):

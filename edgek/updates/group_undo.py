@@ -14,7 +14,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.store.api import Write
-from edgek.updates import groups, probation
+from edgek.updates import group_waits, groups, probation
 from edgek.updates.groups import Attempt, Part
 
 
@@ -48,7 +48,7 @@ def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
     on_probation = evolve(attempt, parts=parts, group=evolve(group, phase=PROBATION, judged=()))
     if not on_probation.changed():
         return "no member that the update changed is left"
-    return next((awaited for awaited, _ in groups.waits(on_probation, snapshot)), on_probation)
+    return next((awaited for awaited, _ in group_waits.waits(on_probation, snapshot)), on_probation)
 
 
 def refuse(attempt: Attempt, part: Part, why: str) -> tuple[Write, ...]:

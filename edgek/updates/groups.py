@@ -1,4 +1,4 @@
-"""Reads the state of a group that updates as one: its members, its data and what it waits for.
+"""Reads the state of a group that updates as one: its members, its attempt and its data.
 
 The functions are pure. `group_leader.py` advances an attempt, and `storage/updates/groups.py` does
 each node's part.
@@ -6,31 +6,19 @@ each node's part.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Sequence
-from shlex import quote
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from edgek.api import digests
-from edgek.api.advice import command
-from edgek.api.apps import Deployment, ReplicaSet
+from edgek.api.apps import ReplicaSet
 from edgek.api.core import Node
 from edgek.api.groups import (
-    FETCHING,
-    PASSED,
-    PROBATION,
-    REVERTING,
-    ROLLED_BACK,
-    STOPPING,
-    WAITING,
     Group,
 )
-from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.workloadpolicy import KEEP, KEEP_SNAPSHOTS, RESTORE, WorkloadPolicy
-from edgek.api.meta import ObjectKey
+from edgek.api.kinds.workloadpolicy import KEEP, KEEP_SNAPSHOTS, WorkloadPolicy
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import DEPENDS_ON, entries
@@ -52,22 +40,8 @@ from edgek.classes import evolve, frozen
 from edgek.controllers.policies import policy_for, rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.storage import places
-from edgek.controllers.workloads import deployment, history, next_images, snapshots
+from edgek.controllers.workloads import deployment, history
 from edgek.updates import probation
-
-# The last part of a path that holds a library or its intake. No version has its own format there.
-MEDIA = re.compile(
-    r"(.*[/:_. -])?(media|movies?|films?|tv|(tv)?(shows|series)|anime|videos?|music|podcasts"
-    r"|(audio|e)?books|comics|photos|pictures|downloads?|torrents)/?",
-    re.IGNORECASE,
-)
-
-
-class Wait(NamedTuple):
-    """Something that an attempt waits for."""
-
-    awaited: str
-    remedy: str  # It is "" unless a person must act.
 
 
 class _Record(NamedTuple):
@@ -180,52 +154,6 @@ class Attempt:
         return [name for name in dict.fromkeys((*data, *pods)) if snapshot.get(Node, "", name)]
 
 
-@frozen(kw_only=True)
-class GroupState:
-    """A summary of a group's update, as it is shown to users."""
-
-    policy: str
-    members: tuple[ObjectKey, ...]
-    phase: str  # It is Waiting also while something keeps the update from going beyond Fetching.
-    awaited: str = ""
-    remedy: str = ""  # if a person must act
-    cause: ObjectKey | None = None  # the member whose fault undid the group
-    fault: str = ""
-    number: int = 0
-    since: float = 0.0
-
-    @property
-    def is_over(self) -> bool:
-        """Whether the update has ended as Passed or RolledBack."""
-        return self.phase in (ROLLED_BACK, PASSED)
-
-
-def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
-    """Return the state of the update of the workload's group that is due, or else of its last."""
-    own = group_of(workload)
-    namespace = workload.key.namespace
-    policy = own.policy if own and own.is_led else policy_of(workload, snapshot)
-    if own and not policy:
-        policy = own.policy
-    attempt = current(namespace, policy, snapshot)
-    if attempt is None:
-        return None
-    group = attempt.group
-    awaited, remedy = next(waits(attempt, snapshot), Wait("", ""))
-    cause = next((p.workload.key for p in attempt.parts if p.uid == group.cause), None)
-    return GroupState(
-        policy=group.policy,
-        members=tuple(part.workload.key for part in attempt.parts),
-        phase=WAITING if remedy and group.phase == FETCHING else group.phase,
-        awaited=awaited,
-        remedy=remedy,
-        cause=cause if group.fault else None,
-        fault=group.fault,
-        number=attempt.number,
-        since=attempt.since,
-    )
-
-
 def current(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     """Return the open attempt, or else the one that is due, or else the last."""
     last = recorded(namespace, policy, snapshot) if policy else None
@@ -275,7 +203,7 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     )
     since = max((u.since for u in map(update_of, members) if u), default=0.0)
     attempt = Attempt(namespace, group, parts, since=since)
-    if _only_moves_data(attempt, snapshot):
+    if only_moves_data(attempt, snapshot):
         return attempt
     restored = (p for p in parts if (rollback_of(p.workload, snapshot) or rule).data != KEEP)
     written = [(p.workload, template.spec) for p in restored for template in (p.good, p.new)]
@@ -286,7 +214,7 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     return evolve(attempt, group=evolve(group, claims=tuple(every.volumes(snapshot))))
 
 
-def _only_moves_data(attempt: Attempt, snapshot: Snapshot) -> bool:
+def only_moves_data(attempt: Attempt, snapshot: Snapshot) -> bool:
     """Return whether no image changes, and a member leaves a place that could not be restored, as
     when a folder becomes a claim. That needs no snapshot, and the old pod would spoil one."""
     own = ((at, p.new.spec) for p in attempt.changed() for at in places.of(snapshot, p.workload))
@@ -369,6 +297,12 @@ def containers(spec: PodSpec) -> set[str]:
     return {container.name for container in spec.containers}
 
 
+def has_run(pod: Pod) -> bool:
+    """Return whether one of the pod's containers has been created or has run."""
+    statuses = podstate.container_statuses(pod)
+    return any(c.container_id or c.state.running or c.state.terminated for c in statuses)
+
+
 # --- volumes -----------------------------------------------------------------------------------
 
 
@@ -400,164 +334,3 @@ def problem_of(volume: PersistentVolume, group: Group) -> str:
     """Return why the volume's node could not do its part of this phase, or ""."""
     subject, _, problem = marks_of(volume, group).problem.partition(": ")
     return problem if subject == f"{group.snapshot} {group.phase}" else ""
-
-
-# --- what an attempt waits for -----------------------------------------------------------------
-
-
-def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
-    """Yield what keeps the attempt from its next phase, or in Probation from being rolled back."""
-    group = attempt.group
-    volumes = attempt.volumes(snapshot)
-    if group.is_over:
-        return
-    hosts = attempt.hosts(snapshot) if group.claims or group.phase in (WAITING, FETCHING) else ()
-    for name in (group.leader, *hosts):
-        if name in snapshot.presence.away and snapshot.get(Node, "", name):
-            remedy = f"bring it back; if it is gone for good, run `edgek node remove {name}`"
-            yield Wait(f"node {name} is unreachable", remedy)
-    for part in attempt.changed():
-        if isinstance(part.workload, Deployment) and part.workload.spec.paused:
-            yield Wait(
-                f"{part.name} is paused", f"run `{command('rollout resume', part.workload.key)}`"
-            )
-        if group.phase == PROBATION and part.uid in group.judged and not part.workload.desired():
-            yield _stopped(part)
-    if group.phase in (WAITING, FETCHING):
-        yield from _obstacles(attempt, volumes, snapshot)
-    for name, volume in volumes.items():
-        taken = taken_of(volume, group)
-        if group.phase == STOPPING and not is_saved(volume, group):
-            yield Wait(f"the snapshot of the claim {name} is being taken", "")
-        elif group.phase == PROBATION or (group.phase == REVERTING and taken):
-            why = update_marks.why_not_restorable(name, volume, taken) or problem_of(volume, group)
-            why = why or snapshots.why_fixed(volume, snapshot)
-            if why:
-                yield Wait(f"it cannot be rolled back: {why}", _waiver(attempt, name))
-            elif group.phase == REVERTING:
-                yield Wait(f"the claim {name} is being restored", "")
-    if group.claims and group.phase not in (WAITING, FETCHING, STOPPING, PROBATION):
-        for pod in (*attempt.pods(snapshot), *_job_pods(attempt, snapshot)):
-            if podstate.is_deleting(pod) or has_run(pod):
-                yield Wait(f"pod {pod.key.name} is stopping", "")
-
-
-def has_run(pod: Pod) -> bool:
-    """Return whether one of the pod's containers has been created or has run."""
-    statuses = podstate.container_statuses(pod)
-    return any(c.container_id or c.state.running or c.state.terminated for c in statuses)
-
-
-def _job_pods(attempt: Attempt, snapshot: Snapshot) -> Iterator[Pod]:
-    """Yield the pods of the Jobs that the leader has deleted or replaced."""
-    names = attempt.awaited_jobs()
-    group = attempt.group
-    if not names:
-        return
-    for pod in snapshot.list(Pod, attempt.namespace):
-        ref = pod.metadata.controller_ref()
-        if not (ref and ref.kind == Job.KIND and names & containers(pod.spec)):
-            continue
-        is_undone = group.phase == REVERTING and ref.uid not in group.jobs
-        if (is_undone or ref.uid in group.replaced) and not podstate.is_terminal(pod):
-            yield pod
-
-
-def _obstacles(
-    attempt: Attempt, volumes: dict[str, PersistentVolume], snapshot: Snapshot
-) -> Iterator[Wait]:
-    """Yield what keeps the attempt from stopping or replacing its first pod."""
-    changed = attempt.changed()
-    stops = bool(attempt.group.claims)
-    moves = _only_moves_data(attempt, snapshot)
-    held = (job for job in attempt.jobs(snapshot) if not job.status.conditions)
-    due = {name for job in held for name in containers(job.template().spec)}  # They run in it.
-    for part in attempt.parts:
-        key = part.workload.key
-        rule = rollback_of(part.workload, snapshot) or attempt.group.rule()
-        data = rule.data
-        if part.changes and probation.to_update(part.workload) < part.workload.desired():
-            yield Wait(f"{part.name} has a partition", f"remove it with `{command('edit', key)}`")
-        if part.changes and probation.is_by_hand(part.workload):
-            yield Wait(f"{part.name} has the strategy OnDelete", f"run `{command('edit', key)}`")
-        if data is None and probation.has_claims(part.workload):
-            yield Wait(
-                f"{part.name} has a claim", "set its policy's rollback.data to Restore or Keep"
-            )
-        if data == RESTORE and not moves:
-            yield from _unrestorable_places(attempt, part, snapshot)
-        if part.workload.desired() and (stops or part.changes):
-            yield from _unready_dependencies(attempt, part, due, snapshot)
-    if changed and not any(part.workload.desired() for part in changed):
-        yield _stopped(changed[0])
-    there = {name for job in attempt.jobs(snapshot) for name in containers(job.template().spec)}
-    for name in sorted(attempt.awaited_jobs() - there):
-        yield Wait(
-            f"the Job {name}, which must run first, does not exist", "apply the project again"
-        )
-    for name, volume in volumes.items():
-        if why := snapshots.why_fixed(volume, snapshot):
-            yield Wait(
-                f"edgek could not restore the claim {name}, because {why}", _waiver(attempt, name)
-            )
-        elif volume.metadata.annotations.keys() & {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}:
-            yield Wait(f"the claim {name} is being moved or restored", "")
-    for part in changed:
-        for pod in part.pods(snapshot):
-            error = next_images.unanswered(pod)
-            fetching = f"the images of {part.name} are being fetched"
-            if error:
-                yield Wait(f"{fetching}: {error}", "correct the image, or wait for its registry")
-            elif error is not None:
-                yield Wait(fetching, "")
-
-
-def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> Iterator[Wait]:
-    """Yield a Wait for each place with the member's data that a rollback could not restore."""
-    for place in places.of(snapshot, part.workload):
-        if place.claim is None and not (place.waived or _is_media(place, part.new.spec)):
-            how = "make it a claim (see `edgek help protecting-data`); or, "
-            if places.is_left(place, part.new.spec):
-                how = "apply this change with the images that run now first; or, "
-            yield Wait(
-                f"edgek could not restore {place.title()}", how + _waiver(attempt, place.name)
-            )
-
-
-def _unready_dependencies(
-    attempt: Attempt, part: Part, due_jobs: set[str], snapshot: Snapshot
-) -> Iterator[Wait]:
-    """Yield a Wait for each stopped or unhealthy member without which `part` could not restart."""
-    for other in attempt.dependencies(part):
-        if not other.workload.desired():
-            yield _stopped(other)
-            continue
-        may_be_up = other.changes or other.is_up(snapshot) or other.awaits("completed") & due_jobs
-        if not may_be_up and other in attempt.dependencies(part, "healthy"):
-            remedy = f"see `{command('why', other.workload.key)}`"
-            yield Wait(f"{part.name} needs {other.name}, which is not ready", remedy)
-
-
-def _stopped(part: Part) -> Wait:
-    """Return the Wait for a stopped member, with the command that starts it."""
-    return Wait(f"{part.name} is stopped", f"run `{command('start', part.workload.key)}`")
-
-
-def _waiver(attempt: Attempt, place: str) -> str:
-    """Return the advice on how to update without protecting this place."""
-    return f"to go on without it, run `edgek data -n {attempt.namespace} --waive {quote(place)}`"
-
-
-def _is_media(place: places.Place, spec: PodSpec) -> bool:
-    """Return whether the place is named like a media library, and so needs no waiver.
-
-    A path on a host or a share counts by its own name, or by the one in the container."""
-    sources = dict[str, str]()
-    for volume in spec.volumes:
-        if volume.host_path:
-            sources[volume.name] = volume.host_path.path
-        elif volume.nfs:
-            sources[volume.name] = f"{volume.nfs.server}:{volume.nfs.path}"
-    mounts = (mount for container in spec.containers for mount in container.volume_mounts)
-    inside = [m.mount_path for m in mounts if sources.get(m.name, "").rstrip("/") == place.name]
-    return place.kind != places.IMAGE and any(map(MEDIA.fullmatch, (place.name, *inside)))

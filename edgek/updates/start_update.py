@@ -25,7 +25,7 @@ from edgek.controllers.runtime.writes import edit
 from edgek.controllers.workloads import snapshots
 from edgek.projects.project import Project, group_policy
 from edgek.store.api import Write
-from edgek.updates import groups, migrations, probation
+from edgek.updates import group_state, migrations, probation
 
 LEVEL = 4
 
@@ -100,7 +100,7 @@ def under_way(workload: Workload, snapshot: Snapshot) -> str:
         return ""
     if update is None or not probation.is_current(update, workload):
         return "it begins" if digests.is_taken(workload) else ""
-    group = groups.state_of(workload, snapshot)
+    group = group_state.state_of(workload, snapshot)
     if group and group.phase == REVERTING:
         return "it is being rolled back"
     return "it is on probation" if update.is_open and update.good else ""

@@ -8,7 +8,7 @@ from edgek.controllers.runtime.writes import edit
 from edgek.explain.findings import top_workload
 from edgek.pods.options import gate
 from edgek.storage.updates import groups as storage
-from edgek.updates import group_pods, groups
+from edgek.updates import group_pods, group_state, groups
 from tests.support.controllerkit import NODE
 from tests.support.historykit import HistoryBench
 from tests.support.rollbackkit import DEADLINE_S, PROBATION_S
@@ -84,7 +84,7 @@ class Project(HistoryBench):
         return held or "".join(gate.unmet(pod, self.snapshot).values())
 
     def state(self, name="web"):
-        return groups.state_of(self.snapshot.get(Deployment, "default", name), self.snapshot)
+        return group_state.state_of(self.snapshot.get(Deployment, "default", name), self.snapshot)
 
     def running(self):
         return {p.spec.containers[0].image for p in self.live() if p.status.phase == "Running"}

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from edgek.updates import group_pods, groups
+from edgek.updates import group_pods, group_waits, groups
 from tests.simulation.updates import group, trials
 
-_waits, _why_held = groups.waits, group_pods.why_held
+_waits, _why_held = group_waits.waits, group_pods.why_held
 
 
 def _not_for(words):
@@ -25,7 +25,7 @@ def _resumes(pod, top, snapshot):
 # The replacements, then the checker that must notice, and the shape and the trial in which it does.
 BUGS = {
     "a group's good pods start before all claims are restored": (
-        ((group_pods, "why_held", _only_stops), (groups, "waits", _not_for("being restored"))),
+        ((group_pods, "why_held", _only_stops), (group_waits, "waits", _not_for("being restored"))),
         ("old data", group.TAGS, trials.steps, "serves-and-crashes"),
     ),
     "a member resumes after its own snapshot": (

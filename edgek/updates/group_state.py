@@ -1,0 +1,65 @@
+"""Summarises a group's update for verdicts and commands. The functions are pure."""
+
+from __future__ import annotations
+
+from edgek.api.groups import (
+    FETCHING,
+    PASSED,
+    ROLLED_BACK,
+    WAITING,
+)
+from edgek.api.meta import ObjectKey
+from edgek.api.updates import (
+    group_of,
+)
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
+from edgek.updates import groups
+from edgek.updates.group_waits import Wait, waits
+
+
+@frozen(kw_only=True)
+class GroupState:
+    """A summary of a group's update, as it is shown to users."""
+
+    policy: str
+    members: tuple[ObjectKey, ...]
+    phase: str  # It is Waiting also while something keeps the update from going beyond Fetching.
+    awaited: str = ""
+    remedy: str = ""  # if a person must act
+    cause: ObjectKey | None = None  # the member whose fault undid the group
+    fault: str = ""
+    number: int = 0
+    since: float = 0.0
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the update has ended as Passed or RolledBack."""
+        return self.phase in (ROLLED_BACK, PASSED)
+
+
+def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
+    """Return the state of the update of the workload's group that is due, or else of its last."""
+    own = group_of(workload)
+    namespace = workload.key.namespace
+    policy = own.policy if own and own.is_led else groups.policy_of(workload, snapshot)
+    if own and not policy:
+        policy = own.policy
+    attempt = groups.current(namespace, policy, snapshot)
+    if attempt is None:
+        return None
+    group = attempt.group
+    awaited, remedy = next(waits(attempt, snapshot), Wait("", ""))
+    cause = next((p.workload.key for p in attempt.parts if p.uid == group.cause), None)
+    return GroupState(
+        policy=group.policy,
+        members=tuple(part.workload.key for part in attempt.parts),
+        phase=WAITING if remedy and group.phase == FETCHING else group.phase,
+        awaited=awaited,
+        remedy=remedy,
+        cause=cause if group.fault else None,
+        fault=group.fault,
+        number=attempt.number,
+        since=attempt.since,
+    )
