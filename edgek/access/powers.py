@@ -145,6 +145,9 @@ def _of_policy(policy: WorkloadPolicy, rights: Rights) -> Powers:
     if policy.spec.together:
         yield from _of_selected("spec.together", policy, rights)
         yield from _of_restoring("spec.together", policy, rights)
+    if policy.spec.restore_points:
+        yield from _of_selected("spec.restorePoints", policy, rights)
+        yield from _of_restoring("spec.restorePoints", policy, rights)
     if policy.spec.restart_on_change:
         yield from _of_selected("spec.restartOnChange", policy, rights)
     if policy.spec.rebalance:

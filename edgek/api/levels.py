@@ -74,6 +74,7 @@ KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
         "spec.images": 4,
         "spec.together": 4,
         "spec.together=false": 4,
+        "spec.restorePoints": 5,
     },
 }
 # By kind, the annotations that an older agent stores but does not honour. Those of "Pod" also count

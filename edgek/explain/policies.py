@@ -68,7 +68,8 @@ def of_policy(policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[Caution]:
             yield Caution(text, f"correct its targets: {edit}")
         return
     for wire, name in SETTINGS.items():
-        if (own := getattr(spec, name)) is None or name == "unprotected":  # Those add up.
+        own = getattr(spec, name)
+        if own is None or name in ("unprotected", "restore_points"):  # Those add up.
             continue
         firsts = (
             next(

@@ -39,6 +39,7 @@ SETTINGS = {
     "unprotected": "unprotected",
     "images": "images",
     "together": "together",
+    "restorePoints": "restore_points",
 }
 # Controllers add labels with these endings to pods. Admission cannot see them in a template.
 _GENERATED = ("-hash", "pod-name", "-index", "job-name", "controller-uid")
@@ -97,6 +98,16 @@ class PolicyImages:
 
 
 @frozen(kw_only=True)
+class PolicyRestorePoints:
+    """Says what the restore points of the namespace may lack. Backups do not heed it."""
+
+    # Places as `edgek data` names them, or sub-folders of claims as CLAIM/PATH.
+    leave_out: tuple[str, ...] = ()
+    leave_out_once: tuple[str, ...] = ()  # The claims that one restore point may lack.
+    occasion: str | None = None  # Identifies that one point. `edgek data --once` sets it.
+
+
+@frozen(kw_only=True)
 class WorkloadPolicySpec:
     """Selects pods and sets what happens to them."""
 
@@ -120,6 +131,7 @@ class WorkloadPolicySpec:
     images: PolicyImages | None = None  # For Deployments, StatefulSets and DaemonSets.
     # Whether these workloads update as one, whenever one of them can be rolled back.
     together: bool | None = None
+    restore_points: PolicyRestorePoints | None = None  # The lists of all policies add up.
 
 
 @frozen(kw_only=True)
@@ -191,6 +203,35 @@ def _validate(found: Findings, policy: WorkloadPolicy) -> None:
         _validate_lan(found, spec.lan, spec.targets.selector or LabelSelector())
     if spec.images is not None:
         _validate_images(found, spec.images)
+    if spec.restore_points is not None:
+        _validate_restore_points(found, spec.restore_points, spec.targets)
+
+
+def _validate_restore_points(
+    found: Findings, points: PolicyRestorePoints, targets: PolicyTarget
+) -> None:
+    at = "spec.restorePoints"
+    if targets.kind or targets.selector not in (None, LabelSelector()):
+        found.forbidden(at, "applies to a whole namespace", "use `targets: {selector: {}}`")
+    for n, name in enumerate(points.leave_out):
+        if not _is_place_or_sub_folder(name):
+            expected = "expected CLAIM, CLAIM/PATH, an absolute path or SERVER:PATH"
+            found.bad(f"{at}.leaveOut[{n}]", f"{expected}, got {show(name)}")
+    for n, name in enumerate(points.leave_out_once):
+        if subdomain_problem(name):
+            found.bad(f"{at}.leaveOutOnce[{n}]", f"expected a claim's name, got {show(name)}")
+    if points.leave_out_once and not points.occasion:
+        found.missing(f"{at}.occasion", "required with leaveOutOnce; use `edgek data --once`")
+
+
+def _is_place_or_sub_folder(name: str) -> bool:
+    """Return whether the name is an absolute path, SERVER:PATH, CLAIM or a plain CLAIM/PATH."""
+    first, *folders = name.split("/")
+    if "\0" in name:
+        return False
+    if folders and (not first or first.endswith(":")):
+        return True
+    return not subdomain_problem(first) and {"", ".", ".."}.isdisjoint(folders)
 
 
 def _validate_images(found: Findings, images: PolicyImages) -> None:

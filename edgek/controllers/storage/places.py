@@ -106,8 +106,8 @@ class Place:
         return stated == "true" or (stated != "false" and by_default)
 
 
-def of(snapshot: Snapshot, only: Object | None = None) -> list[Place]:
-    """Return the places, ordered by namespace, or `only` those of one workload, CronJob or pod.
+def of(snapshot: Snapshot, only: Object | None = None, namespace: str | None = None) -> list[Place]:
+    """Return the places of one namespace or of all, or `only` those of a workload, CronJob or pod.
 
     Sockets, devices, the system's own paths and volumes that end with their pod are not among them.
     Of the read-only mounts, only the claims are that edgek made or that hold a project's files.
@@ -116,7 +116,7 @@ def of(snapshot: Snapshot, only: Object | None = None) -> list[Place]:
     writers = defaultdict[tuple[str, str], set[ObjectKey]](set)  # by namespace and claim
     readers = defaultdict[tuple[str, str], set[ObjectKey]](set)
     grants = [grant for each in snapshot.list(Node) for grant in each.status.grants]
-    for user, spec, node, unkept in _specs(snapshot, only):
+    for user, spec, node, unkept in _specs(snapshot, only, namespace):
         for source in filter(None, (volume.persistent_volume_claim for volume in spec.volumes)):
             readers[user.namespace, source.claim_name].add(user)
         for place in (*_written(user.namespace, spec, node, grants), *unkept):
@@ -129,7 +129,8 @@ def of(snapshot: Snapshot, only: Object | None = None) -> list[Place]:
         if place.node or (place.namespace, place.name) not in placed
     ]
     named = (snapshot.get(PersistentVolumeClaim, *name) for name in readers)
-    for claim in snapshot.list(PersistentVolumeClaim) if only is None else filter(None, named):
+    listed = snapshot.list(PersistentVolumeClaim, namespace) if only is None else named
+    for claim in filter(None, listed):
         place, owner = _of_claim(claim, snapshot), claim.metadata.controller_ref()
         keys = writers[claim.key[1:]] or readers[claim.key[1:]]
         if is_abandoned(claim, snapshot):
@@ -147,12 +148,17 @@ def of(snapshot: Snapshot, only: Object | None = None) -> list[Place]:
     ]
 
 
+def written_by(namespace: str, spec: PodSpec) -> list[Place]:
+    """Return the places that a pod with this spec writes to, with only their kinds and names."""
+    return list(_written(namespace, spec, "", []))
+
+
 def is_left(place: Place, spec: PodSpec) -> bool:
     """Return whether a pod with this spec would no longer write to a place that is no claim."""
     if place.kind == IMAGE:
         tops = (m.mount_path.rstrip("/") for c in spec.containers for m in c.volume_mounts)
         return any(f"{place.name}/".startswith(f"{top}/") for top in tops)
-    written = _written(place.namespace, spec, "", [])
+    written = written_by(place.namespace, spec)
     return place.claim is None and all(other.name != place.name for other in written)
 
 
@@ -257,11 +263,11 @@ def _pods(owner: Object, snapshot: Snapshot) -> Iterable[Pod]:
 
 
 def _specs(
-    snapshot: Snapshot, only: Object | None
+    snapshot: Snapshot, only: Object | None, namespace: str | None
 ) -> Iterator[tuple[ObjectKey, PodSpec, str, list[Place]]]:
     """Yield the workload, spec, node and image volumes of each pod, and of each template. A
     workload that has no pod at present still has its data."""
-    for pod in snapshot.list(Pod) if only is None else _pods(only, snapshot):
+    for pod in snapshot.list(Pod, namespace) if only is None else _pods(only, snapshot):
         paths = unkept_paths({c.type: c.message or "" for c in pod.status.conditions})
         if pod.spec.volumes or paths:
             owner, node = workload_of(pod, snapshot), pod.spec.node_name or ""
@@ -269,7 +275,8 @@ def _specs(
             here = Place(namespace=pod.key.namespace, kind=IMAGE, name="", node=node)
             yield top.key, pod.spec, node, [evolve(here, name=path) for path in paths]
     kinds: tuple[type[Object], ...] = (*WORKLOADS.values(), CronJob)
-    for each in (each for cls in kinds for each in snapshot.list(cls)) if only is None else (only,):
+    workloads = (workload for cls in kinds for workload in snapshot.list(cls, namespace))
+    for each in workloads if only is None else (only,):
         if (template := _template(each)) and not each.metadata.controller_ref():
             spec = template.spec
             node = spec.node_name or spec.node_selector.get("kubernetes.io/hostname", "")
