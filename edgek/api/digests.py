@@ -3,6 +3,7 @@
 A tag's first digest is only in the record, so recording it changes no template. The digest of an
 update is also stamped on the template as the controllers read it, which makes a new revision. A pod
 runs the digest in its stamp, or else the first one. An earlier template thus keeps its own images.
+An imported image is recorded only in a project with a history, with its id in place of a digest.
 """
 
 from __future__ import annotations
@@ -45,6 +46,15 @@ class Digests:
     failed: dict[str, list[str]] = field(factory=dict)
     versions: dict[str, str] = field(factory=dict)  # by digest: the image's version label
 
+    def is_import(self, digest: str) -> bool:
+        """Return whether the digest is an imported image's id, which no registry knows."""
+        return digest in map(of_import, self.ids.values())
+
+
+def of_import(image_id: str) -> str:
+    """Return what a record has in place of the digest of an imported image."""
+    return f"sha256:{image_id}"
+
 
 def record_of(workload: Object) -> Digests:
     """After a partition, the record of the side with more updates counts."""
@@ -61,13 +71,19 @@ def has_record(workload: Object) -> bool:
 
 
 def keys_of(template: Pod | PodTemplateSpec) -> dict[str, str]:
-    """Return the record's key for each image that is named by a tag and may be pulled. With the
-    pull policy Always, `rollout restart` makes a new key, so that the tag is fetched again."""
+    """Return the record's key for each image that is named by a tag. With the pull policy
+    Always, `rollout restart` makes a new key, so that the tag is fetched again."""
     at = template.metadata.annotations.get(RESTARTED, "")
     containers = (*template.spec.init_containers, *template.spec.containers)
     always = {c.image for c in containers if at and c.image_pull_policy == "Always"}
-    images = (c.image for c in containers if c.image and c.image_pull_policy != "Never")
+    images = (c.image for c in containers if c.image)
     return {i: f"{i} {at}" if i in always else i for i in images if "@" not in i}
+
+
+def pullable(template: Pod | PodTemplateSpec) -> list[str]:
+    """Return the images that are named by a tag and may be pulled."""
+    allowed = {c.image for c in template.spec.every_container if c.image_pull_policy != "Never"}
+    return [image for image in keys_of(template) if image in allowed]
 
 
 def run_by(template: Pod | PodTemplateSpec, record: Digests) -> dict[str, list[str]]:

@@ -69,7 +69,7 @@ def of(workload: Workload, *, failed: bool = False) -> Mapping[str, Offer]:
 def known(workload: Workload) -> Mapping[str, Offer]:
     """Return every entry, also those that were taken and those that only have a problem."""
     entries = _latest(workload)[1].items()
-    return {image: it for image, it in entries if image in digests.keys_of(workload.template())}
+    return {image: it for image, it in entries if image in digests.pullable(workload.template())}
 
 
 def text(workload: Workload, entries: Mapping[str, Offer]) -> str:

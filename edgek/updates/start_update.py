@@ -145,6 +145,7 @@ def _unrepeatable_migration(workload: Workload, snapshot: Snapshot) -> str:
     """Return the name of the workload's migration Job if no update would run it again, or ""."""
     for job in snapshot.list(Job, workload.key.namespace):
         can_rerun = not job.metadata.finalizers and group_policy(workload, snapshot) is not None
-        if not can_rerun and migrations.shared(job, workload.template()):
+        shared = migrations.shared(job, workload.template())
+        if not can_rerun and shared.intersection(digests.pullable(job.template())):
             return job.key.name
     return ""

@@ -86,6 +86,7 @@ def _lacking(old: Pod, new: PodTemplateSpec, stored: Object) -> Iterator[str]:
     for container in new.spec.every_container:
         if found := after.get(image := container.image or ""):
             if found != before.get(image) and found not in record.first.values():
-                yield f"Recorded={image}@{found[0]}"
+                is_import = record.is_import(found[0])
+                yield f"Never={image}" if is_import else f"Recorded={image}@{found[0]}"
         elif container.image not in has or container.image_pull_policy == "Always":
             yield f"{container.image_pull_policy or 'IfNotPresent'}={container.image}"

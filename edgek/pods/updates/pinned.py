@@ -109,7 +109,8 @@ async def _note(
     stored = collector.images
     if stored is None or {c.image_id for c in newest if c} - {image.id for image in stored}:
         stored = await collector.refresh()  # The last listing may be older than the pull.
-    ran = {c.image: (c.image_id, _digests(c.image, c.image_id, stored, deps)) for c in newest if c}
+    pulled = (c for c in newest if c and c.image in digests.pullable(pod))
+    ran = {c.image: (c.image_id, _digests(c.image, c.image_id, stored, deps)) for c in pulled}
     labels = {image.id: image.version for image in stored}
     new = pins.noted(top, pod, ran, snapshot, deps.config.node_name, OWN, labels)
     if writes := edit(top, new, expected=True):
