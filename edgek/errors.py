@@ -205,6 +205,15 @@ class FolderMissing(Unavailable):
     """A path that pods have used is gone, although its disk is mounted."""
 
 
+class NoRoom(Unavailable):
+    """A disk lacks the room for what was to be written. The sizes are in bytes."""
+
+    def __init__(self, message: str, *, hint: str = "", needed: int = 0, usable: int = 0) -> None:
+        super().__init__(message, hint=hint)
+        self.needed = needed
+        self.usable = usable
+
+
 class RepositoryMissing(Unavailable):
     """There is no restic repository at a schedule's address."""
 

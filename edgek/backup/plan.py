@@ -88,7 +88,7 @@ def make(
     namespace: str,
     with_data: Collection[str],
     existing: Callable[[ObjectKey], Document | None],
-    directory: Callable[[str], str],
+    directory: Callable[[str, str], str],
     token: str,
     default_class: str = DEFAULT,
     moves: Mapping[str, str] = {},
@@ -97,9 +97,9 @@ def make(
     """Plan the restore of a backup's objects on `node`: one namespace, or with "" all of them.
 
     `with_data` names the volumes whose files the backup has. `directory` gives this node's
-    directory for a storage class. `token` is random, so that a new volume never has the name of a
-    directory that exists. `moves` has new prefixes of folders by their old ones. Raises BadRequest
-    or NotFound."""
+    directory for a storage class and the folder that the files belong in, or "". `token` is random,
+    so that a new volume never has the name of a directory that exists. `moves` has new prefixes of
+    folders by their old ones. Raises BadRequest or NotFound."""
     chosen = {key_of(doc): doc for doc in docs if _is_restored(doc)}
     if namespace:
         chosen = _of_namespace(chosen, namespace)
@@ -374,7 +374,7 @@ def _place_volume(
     key: ObjectKey,
     node: str,
     has_data: bool,
-    directory: Callable[[str], str],
+    directory: Callable[[str, str], str],
     token: str,
 ) -> None:
     """Bind a volume to this node if it has data here, or never had any. Any other stays on its
@@ -404,7 +404,8 @@ def _place_volume(
     for mark in (pv.RESTORED_WITHOUT_DATA, pv.FROM_COPY):
         doc["metadata"]["annotations"].pop(mark, None)
     doc["metadata"]["name"] = name
-    doc["spec"] = {**doc["spec"], "hostPath": {"path": f"{directory(of_class)}/{name}", "type": ""}}
+    home = directory(of_class, marks.get(pv.INTO_FOLDER, ""))
+    doc["spec"] = {**doc["spec"], "hostPath": {"path": f"{home}/{name}", "type": ""}}
     created[key] = doc
     if has_data:
         doc["metadata"]["annotations"][pv.CREATED] = "true"

@@ -121,8 +121,10 @@ def _plan(
     """Plan the restore against this node's store and storage classes."""
     saved = {doc["metadata"]["name"]: doc for doc in docs if doc["kind"] == StorageClass.KIND}
 
-    def directory(name: str) -> str:
-        """Return this node's directory for the named storage class."""
+    def directory(name: str, folder: str) -> str:
+        """Return the directory on the folder's own disk, or else that of the named class."""
+        if folder and local.beside(folder):
+            return local.beside(folder)
         doc = context.store.get(ObjectKey(StorageClass.KIND, "", name)) or saved.get(name)
         storage_class = structure_lenient(doc) if doc else StorageClass(provisioner="")
         assert isinstance(storage_class, StorageClass)

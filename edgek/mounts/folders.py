@@ -29,6 +29,7 @@ from edgek.mounts.model import Mount, PathRefused
 
 FOLDER = "folder"
 VIEWS = Path("/var/lib/edgek-folders")
+SNAPSHOTS = Path(".edgek-snapshots/volumes")  # below the mount point of a granted folder's disk
 HIDDEN_IDS = 1 << 31  # A view adds this to the ids on disk that containers must not give files to.
 DOCKER_MODE = 0o755  # of a missing bind source that Docker creates
 APPLY_AGAIN = "then apply the project again"  # It follows the grant that `of_project` names.
@@ -46,22 +47,25 @@ class Folder:
     trusts_edgek: bool = False  # Root accepts that the user edgek could act as the owner.
     # Containers see the owners that the disk has. Root is then the owner, and 0 the only uid.
     keeps_owners: bool = False
+    snapshots: str = ""  # the directory for its snapshots, if the grant has made one on its disk
 
     @classmethod
     def of(cls, grant: Grant) -> Folder:
         path, disk, trusts = Path(grant.name), grant.options["disk"], "trusts" in grant.options
+        snapshots = grant.options.get("snapshots", "")
         if KEEPS in grant.options:
-            return cls(path, 0, (0,), (0,), disk, trusts, keeps_owners=True)
+            return cls(path, 0, (0,), (0,), disk, trusts, keeps_owners=True, snapshots=snapshots)
         owner, groups, uids = (
             tuple(map(int, grant.options[key].split(","))) for key in ("owner", "groups", "uids")
         )
-        return cls(path, owner[0], groups, uids, disk, trusts)
+        return cls(path, owner[0], groups, uids, disk, trusts, snapshots=snapshots)
 
     def grant(self) -> Grant:
         ids = {"owner": (self.owner,), "groups": self.groups, "uids": self.uids}
         options = {key: ",".join(map(str, value)) for key, value in ids.items()}
         options = {KEEPS: "owners"} if self.keeps_owners else options
         options |= {"trusts": "edgek"} if self.trusts_edgek else {}
+        options |= {"snapshots": self.snapshots} if self.snapshots else {}
         return Grant(type=FOLDER, name=str(self.path), options={**options, "disk": self.disk})
 
     def view(self, uid: int) -> Path:
@@ -88,6 +92,13 @@ class Folder:
         revoke = host_command("revoke", FOLDER, str(self.path))
         return f"Run `{revoke}`, and then `{self.command()}`"
 
+    def snapshots_remedy(self) -> str:
+        """Say how the folder's snapshots get a directory on its own disk."""
+        if self.path != Path(self.disk):
+            return f"run `{self.command()}`"
+        revoke = host_command("revoke", FOLDER, str(self.path))
+        return f"stop its pods, run `{revoke}`, and grant the folders in it instead"
+
     def in_view(self, path: Path, uid: int) -> Path:
         if not self.is_mounted(uid):
             raise PathRefused(
@@ -108,6 +119,9 @@ class Folders:
 
     def keeps_owners(self, path: Path) -> bool:
         return (folder := self.holding(path)) is not None and folder.keeps_owners
+
+    def snapshot_directories(self) -> list[str]:
+        return sorted({folder.snapshots for folder in self._all if folder.snapshots})
 
     def disk(self, point: str) -> str:
         """Return the mount point that `point` would be if nothing were granted."""

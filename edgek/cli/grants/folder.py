@@ -16,7 +16,7 @@ from edgek.cli.failure import Failure
 from edgek.cli.grants import common
 from edgek.install.grants import folder as grants
 from edgek.install.grants import ledger
-from edgek.install.system import exclusive
+from edgek.install.system import InstallError, exclusive
 from edgek.mounts.folders import Folder, Folders, command
 
 
@@ -83,7 +83,15 @@ def folder(
             held = f"{real} is in {wanted.path}, whose containers act as a login."
             _ask(held, "Keep the owners in all of it instead?", f"run: {wanted.command()}")
         wanted = _guarded(evolve(wanted, trusts_edgek=wanted.trusts_edgek or trust_edgek), granted)
+        try:
+            wanted = evolve(wanted, snapshots=grants.prepare_snapshots(wanted))
+            note = f"Its snapshots are kept in {wanted.snapshots}." if wanted.snapshots else ""
+        except InstallError as reason:
+            wanted = evolve(wanted, snapshots="")
+            note = f"Its snapshots are kept with edgek's volumes, not on its own disk: {reason}."
     common.give(wanted.grant())
+    if note:
+        click.echo(note)
     for each in inside:
         click.echo(f"It replaces the earlier grant of {each.path}. Restart the pods that mount it.")
     for disk in grants.disks_below(wanted):

@@ -69,18 +69,21 @@ _INHERITED = (pv.UPDATES_PREFIX, pv.ONLY, *HOME_KEYS)
 
 
 def successor(
-    volume: PersistentVolume, node: str, snapshot: Snapshot, *, from_copy: str = ""
+    volume: PersistentVolume, node: str, snapshot: Snapshot, *, from_copy: str = "", home: str = ""
 ) -> PersistentVolume:
     """Return the volume on `node` that follows a local one. It is not stored yet.
 
     Its directory is never created empty. Either activate a copy before the switch, or name it in
     `from_copy`, and `node` activates it afterwards. Raises Conflict if the node lacks the class.
+    `home` is the directory for a folder's successor, in place of that of its class.
     """
     epoch, class_name = _next_epoch(volume, snapshot), claims.volume_class(volume, snapshot)
     found = snapshot.get(Node, "", node)
     storage = storage_on(found, class_name) if found is not None else None
     if node == volume.node() and volume.spec.host_path is not None and not volume.is_folder():
         directory = os.path.dirname(volume.spec.host_path.path)
+    elif home:
+        directory = home
     elif storage is not None:
         directory = storage.path
     else:

@@ -24,13 +24,13 @@ from attrs import evolve
 from edgek.api import share
 from edgek.api.grant import Grant
 from edgek.install import record
-from edgek.install.grants import folder_files, idmap
+from edgek.install.grants import folder_files, idmap, snapshot_directory
 from edgek.install.grants.base import Files, GrantType, file_name
 from edgek.install.grants.idmap import Extent, opened
-from edgek.install.grants.refusals import safe_folder
+from edgek.install.grants.refusals import safe_folder, settings
 from edgek.install.grants.text import unit_name, unit_word
-from edgek.install.system import USER, VENV, InstallError, has_systemd, run
-from edgek.mounts.folders import FOLDER, HIDDEN_IDS, VIEWS, Folder, Folders, command
+from edgek.install.system import STATE, USER, VENV, InstallError, has_systemd, run
+from edgek.mounts.folders import FOLDER, HIDDEN_IDS, SNAPSHOTS, VIEWS, Folder, Folders, command
 from edgek.node import grant_file
 from edgek.util.safe_text import shown
 
@@ -170,7 +170,7 @@ def _check(grant: Grant, recorded: Sequence[Grant]) -> None:
             f"The file system of {path} cannot map ids ({error.strerror}). `edgek help folders` "
             f"lists those that can, and what to do on the others."
         ) from error
-    if folder.keeps_owners and grant not in recorded:
+    if folder.keeps_owners and not Folders(recorded).keeps_owners(path):
         _refuse_subordinate_owners(path)
     if not folder.trusts_edgek:
         _refuse_setuid(folder)
@@ -213,11 +213,12 @@ def _refuse_setuid(folder: Folder) -> None:
     while its unit is stopped, and from other mounts of the disk. edgek can also unmount it in an
     older namespace, and link a file out. So the whole disk must be nosuid, or each way to the
     folder must pass a directory that is closed to edgek. A view can open the folder itself."""
-    table, agent = _mounts(), _agent()
+    table = _mounts()
     disk = next(mount for mount in reversed(table) if mount.point == Path(folder.disk))
     mounts = [m for m in table if m.device == disk.device and VIEWS not in m.point.parents]
     if all("nosuid" in mount.options for mount in mounts):
         return
+    agent = _agent()
     uids = [(agent.pw_uid, 1), *_subordinate("uid")]
     gids = [*((gid, 1) for gid in os.getgrouplist(USER, agent.pw_gid)), *_subordinate("gid")]
     on_disk = disk.root / folder.path.relative_to(disk.point)
@@ -261,6 +262,46 @@ def refuse_home(path: Path) -> None:
                 f"With {path}, pods could act as the user of {home}. Name a folder that holds "
                 f"only data, such as {home / 'shared'}, and move the files there."
             )
+
+
+def prepare_snapshots(folder: Folder) -> str:
+    """Make the directory for snapshots on the folder's disk, and return it. Return "" if edgek's
+    state is on that disk anyway. Raises InstallError with the reason why there can be none."""
+    disk = Path(folder.disk)
+    state = Path(settings().get("state_dir", STATE))
+    if _device(disk) == _device(state.resolve()):
+        return ""
+    if disk == Path("/"):
+        raise InstallError("it is on the system's disk. To change that, move it to another")
+    if disk == folder.path:
+        remedy = folder.snapshots_remedy()
+        raise InstallError(f"the grant covers all of that disk. To change that, {remedy}")
+    if any(disk.glob("*compose.y*ml")):
+        raise InstallError(f"all of {disk} is a project. To change that, move it into a folder")
+    agent = _agent()
+    groups = [(gid, 1) for gid in os.getgrouplist(USER, agent.pw_gid)]
+    for above in (disk, *disk.parents):
+        if not folder_files.may_enter(str(above), [(agent.pw_uid, 1)], groups):
+            raise InstallError(
+                f"the user edgek cannot enter {above}. To change that, mount the disk below /mnt "
+                f"with the mode 755, and grant the folder there"
+            )
+    uids = snapshot_directory.Ids(agent.pw_uid, *_subordinate("uid")[0])
+    gids = snapshot_directory.Ids(agent.pw_gid, *_subordinate("gid")[0])
+    try:
+        snapshot_directory.prepare(disk, uids, gids)
+    except OSError as error:
+        raise InstallError(
+            f"{disk / SNAPSHOTS.parent} cannot be made ({error.strerror}). When it can, "
+            f"{folder.snapshots_remedy()}"
+        ) from error
+    return str(disk / SNAPSHOTS)
+
+
+def _device(path: Path) -> str:
+    """Return the number of the file system that holds a path without links."""
+    above = [mount for mount in reversed(_mounts()) if path.is_relative_to(mount.point)]
+    return max(above, key=lambda mount: mount.point).device
 
 
 def disks_below(folder: Folder) -> list[Path]:

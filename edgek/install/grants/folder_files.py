@@ -18,7 +18,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from edgek.install.grants.idmap import opened
-from edgek.mounts.folders import Folder
+from edgek.mounts.folders import SNAPSHOTS, Folder
 from edgek.util.safe_text import shown
 
 ACCESS, DEFAULT = "system.posix_acl_access", "system.posix_acl_default"
@@ -41,6 +41,8 @@ def share(top: int, folder: Folder, agent: int) -> None:
     def change(path: str, found: os.stat_result) -> bool:
         is_directory, is_own = stat.S_ISDIR(found.st_mode), found.st_uid == folder.owner
         if not (is_own or found.st_mode & 0o044 or found.st_ino == os.fstat(top).st_ino):
+            return False
+        if Path(os.readlink(path)).name == SNAPSHOTS.parent.name:
             return False
         access = _read(path, ACCESS) or {
             OWNER: found.st_mode >> 6 & 7,
@@ -140,6 +142,16 @@ def _walk(
         elif stat.S_ISDIR(found.st_mode) and change(path, found):
             for child in os.listdir(path):
                 _walk(fd, change, child, depth + 1)
+
+
+def renumber_acls(path: str, new_uid: Callable[[int], int], new_gid: Callable[[int], int]) -> None:
+    """Replace the users and groups that a file's ACLs name."""
+    new_id = {USER: new_uid, NAMED_GROUP: new_gid}
+    for name in (ACCESS, DEFAULT):
+        old = _read(path, name)
+        new = {(tag, new_id[tag](id) if tag in new_id else id): old[tag, id] for tag, id in old}
+        if new != old:
+            _write(path, name, new)
 
 
 def _allow(path: str, name: str, old: Acl, users: tuple[int, ...], rights: int) -> None:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
-from functools import partial
+from pathlib import Path
 
 import trio
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.storageclass import StorageClass
+from edgek.mounts.folders import SNAPSHOTS
 from edgek.mounts.protected import Protected
 from edgek.pods.dependencies import Dependencies
+from edgek.storage.layout import mounts
 
 
 async def protected(deps: Dependencies) -> Protected:
@@ -21,5 +23,18 @@ async def protected(deps: Dependencies) -> Protected:
         here = volume.is_shared() or volume.node() == deps.config.node_name
         if here and volume.is_provisioned() and volume.spec.host_path is not None:
             classes.add((os.path.dirname(volume.spec.host_path.path), volume.is_shared()))
-    finding = partial(Protected.of, deps.config, info.storage, classes)
-    return await trio.to_thread.run_sync(finding, limiter=deps.writers)
+
+    def find() -> Protected:
+        """Look for the protected places on the disks."""
+        snapshots = {(directory, False) for directory in _snapshot_directories()}
+        return Protected.of(deps.config, info.storage, classes | snapshots)
+
+    return await trio.to_thread.run_sync(find, limiter=deps.writers)
+
+
+def _snapshot_directories() -> list[str]:
+    """Return the directories of snapshots on the local disks. They outlast their grants."""
+    table = mounts.parse_mountinfo(Path("/proc/self/mountinfo").read_text(errors="replace"))
+    disks = (mount for mount in table if mount.source.startswith("/dev/") or mount.type == "zfs")
+    places = (str(disk.point / SNAPSHOTS) for disk in disks)
+    return list(filter(os.path.isdir, places))

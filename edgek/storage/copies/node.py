@@ -309,7 +309,8 @@ class NodeCopies:
         self, offer: Mapping[str, Any], volume: PersistentVolume, source: str
     ) -> AsyncIterator[relay.End]:
         """Yield the receiving end for a copy on this node: a local worker."""
-        directory = await self._directory(offer, "" if volume.is_shared() else directory_of(volume))
+        own = self._volumes.beside(volume.path()) if volume.is_folder() else directory_of(volume)
+        directory = await self._directory(offer, "" if volume.is_shared() else own)
         if offer["name"].startswith(SNAPSHOT_PREFIX):
             what = f"take a snapshot on node {self._me}"
             await room.require(self._volumes, directory, Path(source, volume.only()), what)

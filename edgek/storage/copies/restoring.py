@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from edgek.errors import BadRequest, Conflict, Unavailable
+from edgek.errors import BadRequest, Conflict, NoRoom, Unavailable
 from edgek.storage.copies.snapshots import COMPLETE
 from edgek.storage.layout.on_disk import FREE_SPACE, MARKER
 from edgek.storage.offsite.layout import DATA
@@ -54,11 +54,14 @@ async def stage(
         await local.disks.remove(folder / COMPLETE)
         try:
             await fill(folder / DATA)
+        except NoRoom as error:
+            raise NoRoom(error.message, hint=_room_hint(local, directory)) from None
         except Unavailable as error:
             if "no space left" not in error.message.lower():
                 raise
             await snapshots.discard(str(folder))
-            raise Unavailable(f"the disk of {directory} is full", hint=FREE_SPACE) from None
+            hint = _room_hint(local, directory)
+            raise NoRoom(f"the disk of {directory} is full", hint=hint) from None
         await local.disks.change("create_host_path", str(folder / COMPLETE), file=True)
 
 
@@ -71,6 +74,16 @@ async def taken(local: NodeVolumes, directory: str, name: str) -> AsyncIterator[
             raise Conflict("restore volume: its files were removed meanwhile", hint="try again")
         yield folder / DATA
         await local.snapshots.discard(str(folder))
+
+
+def _room_hint(local: NodeVolumes, directory: str) -> str:
+    """Say how a restore into the directory gets the room that it lacks."""
+    if directory in local.folders().snapshot_directories():
+        return FREE_SPACE
+    return (
+        f"{FREE_SPACE}. A folder on another disk needs no room there once you have granted it, or "
+        "granted it again: `sudo edgek host folder PATH --keep-owners`"
+    )
 
 
 def _folder(directory: str, name: str) -> Path:

@@ -301,7 +301,11 @@ class Snapshots:
         me = self._context.config.node_name
         snapshot = self._context.snapshot
         async with self._holding(volumes, holds.Cause.REPLACEMENT) as stop:
-            successors = [_with_unique_name(switch.successor(v, me, snapshot)) for v in volumes]
+            successors = []
+            for volume in volumes:
+                home = self._volumes.beside(volume.path())
+                new = switch.successor(volume, me, snapshot, home=home)
+                successors.append(_with_unique_name(new))
             try:
                 for volume, new in zip(volumes, successors, strict=True):
                     with trio.CancelScope(shield=True):

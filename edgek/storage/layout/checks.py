@@ -12,6 +12,7 @@ from typing import Any
 from edgek import released_texts
 from edgek.api import share
 from edgek.classes import field, frozen
+from edgek.mounts.folders import SNAPSHOTS
 from edgek.mounts.prepare import HOST_PATH_TYPES
 from edgek.storage.layout.mounts import (
     HostMount,
@@ -58,6 +59,11 @@ def class_directory(facts: Inspection, *, used_before: bool, shared: bool, user:
         return problem
     if facts.marked:
         return ""
+    if path.endswith(f"/{SNAPSHOTS}"):  # Only a grant makes it.
+        return (
+            f"{path} is missing, so its disk is probably not mounted. Mount it. If the directory "
+            "was removed, give the grant of a folder on that disk again: see `edgek host list`"
+        )
     if used_before:
         return (
             f"{path} lacks its marker {MARKER}, so its disk is probably not mounted. Mount it. If "

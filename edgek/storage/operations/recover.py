@@ -419,7 +419,10 @@ async def _prepare_successor(
     if copy.kind in (BOUND, RELEASED):
         return None
     recorded = chosen.entry.volume if chosen.entry else None
-    new = recovery.successor(claim, copy, chosen.directory, recorded, snapshot)
+    directory = chosen.directory
+    if copy.kind == SNAPSHOT:  # It is duplicated, whereas any other copy is renamed.
+        directory = await _beside_folder(context, claim, volumes) or directory
+    new = recovery.successor(claim, copy, directory, recorded, snapshot)
     if copy.kind == SNAPSHOT:
         async with volumes.snapshots.opened(claim.metadata.uid or "", copy.name):
             await volumes.copies.activate(chosen.stored, new, keep=True)
@@ -446,7 +449,9 @@ async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolu
         if not claim.metadata.uid:
             hint = f"apply its manifest and repeat this, or run `{backup.command}`"
             raise NotFound(f"the claim {key.name} does not exist", hint=hint)
-        directory = await _directory_for(context, claim, volumes)
+        directory = await _beside_folder(context, claim, volumes)
+        if not directory:
+            directory = await _directory_for(context, claim, volumes)
         return LocalCopy(evolve(backup.copy, node=me), directory, backup=backup)
     chosen = next(
         (f for f in await here(context, key) if recovery.short_name(f.copy) == name), None
@@ -456,6 +461,20 @@ async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolu
     if chosen.copy.problem:
         raise Conflict(f"the copy {name} is unusable: {chosen.copy.problem}", hint=hint)
     return chosen
+
+
+async def _beside_folder(
+    context: Context, claim: PersistentVolumeClaim, volumes: NodeVolumes
+) -> str:
+    """Return the directory for snapshots on the disk of the claim's folder on this node. Return ""
+    if there is none or it is unusable, since a dead disk may be the reason for the recovery."""
+    for volume in claims.volumes_of(claim, context.cache.snapshot):
+        is_here = volume.is_folder() and volume.node() == context.config.node_name
+        directory = volumes.beside(volume.path()) if is_here else ""
+        with suppress(Unavailable):
+            if directory and (await volumes.inspect_directory(directory, shared=False)).writable:
+                return directory
+    return ""
 
 
 async def _directory_for(

@@ -29,6 +29,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import known_copies, retention
 from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.errors import Conflict, EdgekError, NotFound
+from edgek.mounts.folders import SNAPSHOTS
 from edgek.storage.layout.records import VOLUME, Entry
 from edgek.storage.operations import lookup
 from edgek.storage.operations.context import (
@@ -175,6 +176,8 @@ async def admitted(
     old = context.store.get(key)
     directory = str(entry.directory)
     classes = [n for n, c in volumes.classes().items() if volumes.class_directory(c) == directory]
+    if directory.endswith(f"/{SNAPSHOTS}"):
+        classes.append(claims.default_class(context.cache.snapshot))
     recorded = entry.volume.spec.storage_class_name if entry.volume else None
     class_name = recorded if recorded and not entry.folder else next(iter(classes), "")
     claim = _new_claim(key, entry, class_name) if old is None else _checked(context, old, entry)

@@ -150,6 +150,7 @@ class Directories:
     def directories(self) -> dict[str, bool]:
         """Return every directory that may hold provisioned volumes, and whether it is shared."""
         is_shared = dict.fromkeys(self.state.directories, False)
+        is_shared |= dict.fromkeys(self.folders().snapshot_directories(), False)
         is_shared |= {self.class_directory(c): c.is_shared() for c in self.classes().values()}
         for volume in self.here():
             if path := directory_of(volume):
@@ -237,11 +238,18 @@ class Directories:
         return not await self.disks.change("has_files", await self.data_of(volume))
 
     def directory_for(self, volume: PersistentVolume) -> str:
-        """Return the class directory that gets a local volume's copies and successors."""
+        """Return the directory that gets a local volume's copies and successors."""
         of_class = self.classes().get(claims.volume_class(volume, self._context.snapshot))
         if directory := directory_of(volume):
             return directory
+        if volume.is_folder() and self.beside(volume.path()):
+            return self.beside(volume.path())
         return self.class_directory(of_class) if of_class else ""
+
+    def beside(self, path: str) -> str:
+        """Return the directory for a folder's snapshots on its own disk, or "" if it has none."""
+        folder = self.folders().holding(Path(path))
+        return folder.snapshots if folder else ""
 
     def record(self, volume: PersistentVolume, before: Any = None) -> Mapping[str, Any]:
         """Return the description of the volume and its claim that is stored beside the data. If the

@@ -3,19 +3,99 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
-from edgek.errors import Unavailable
+from edgek.classes import frozen
+from edgek.errors import NoRoom
 from edgek.node.disk import Room, short_below
+from edgek.storage.layout.checks import Inspection
 from edgek.storage.layout.on_disk import FREE_SPACE, MARKER, SPARE_BYTES
 from edgek.storage.volumes.directories import Directories
 from edgek.util.humanize import binary_size
 
 
+@frozen(kw_only=True)
+class Need:
+    """The bytes that one volume needs on the disk of a directory."""
+
+    directory: str
+    size: int = 0  # of a snapshot, which must not make the disk short of space
+    way_back: int = 0  # for a restore, which may
+
+
+@frozen(kw_only=True)
+class Shortage:
+    """The needs on one disk, which together exceed its free bytes."""
+
+    directory: str  # one of those on the disk
+    device: str
+    size: int
+    way_back: int
+    free: int
+    spare: int  # must stay free beside the snapshots, unless the way back needs more
+
+    @property
+    def needed(self) -> int:
+        return self.size + max(self.spare, self.way_back + SPARE_BYTES)
+
+    @property
+    def missing(self) -> int:
+        return self.needed - self.free
+
+    def describe(self) -> str:
+        """Say what is needed and what is free."""
+        text = f"it needs {binary_size(self.needed)}"
+        if self.size:
+            rest = binary_size(self.needed - self.size)
+            text = f"it needs {binary_size(self.size)}, and {rest} must stay free for a rollback"
+        return f"{text}, but the disk of {self.directory} has {binary_size(self.free)} free"
+
+
+async def shortages(volumes: Directories, needs: Iterable[Need]) -> list[Shortage]:
+    """Add up the needs of each disk, and return the disks that lack the room."""
+    disks = dict[str, Inspection]()
+    by_device = dict[str, list[Need]]()
+    for need in needs:
+        disk = await volumes.disks.inspect(need.directory)
+        disks.setdefault(disk.mount.device, disk)
+        by_device.setdefault(disk.mount.device, []).append(need)
+    short = []
+    for device, disk in disks.items():
+        size = sum(need.size for need in by_device[device])
+        total = Shortage(
+            directory=disk.path,
+            device=device,
+            size=size,
+            way_back=sum(need.way_back for need in by_device[device]),
+            free=disk.free,
+            spare=int(short_below(Room(disk.size, disk.free))) if size else 0,
+        )
+        if disk.size and total.missing > 0:  # Some file servers tell no size.
+            short.append(total)
+    return short
+
+
+async def bytes_to_duplicate(volumes: Directories, directory: str, data: str) -> int:
+    """Return the bytes that a whole copy of a tree takes in a local class directory."""
+    disk = await volumes.inspect_directory(directory, shared=False)
+    if await _can_reflink(volumes, await volumes.disks.inspect(data), disk):
+        return 0
+    return await volumes.disks.size(Path(data), background=False) or 0
+
+
+async def _can_reflink(volumes: Directories, source: Inspection, disk: Inspection) -> bool:
+    """Return whether a copy of `source` in the class directory `disk` shares its blocks."""
+    if not disk.marked or source.mount.device != disk.mount.device:
+        return False
+    features = await volumes.disks.change("probe", f"{disk.path}/{MARKER}")
+    return bool(features.get("reflinks"))
+
+
 async def require(
     volumes: Directories, directory: str, data: Path | int, what: str, *, trashes: bool = False
 ) -> int:
-    """Raise Unavailable unless the disk of a class directory can take `data`: a tree on this node
+    """Raise NoRoom unless the disk of a class directory can take `data`: a tree on this node
     that is to be duplicated, or a number of bytes. Return how many bytes it can take.
 
     A disk that is short of space empties its trash early, so the command must not make it short if
@@ -38,14 +118,15 @@ async def require(
         source = await disks.inspect(str(data))
         if source.size and source.size - source.free <= usable:  # It need not be measured.
             return usable
-        is_same_disk = disk.marked and source.mount.device == disk.mount.device
-        if is_same_disk and (await disks.change("probe", f"{directory}/{MARKER}")).get("reflinks"):
+        if await _can_reflink(volumes, source, disk):
             return usable
         data = await disks.size(data, background=False) or 0
     if data > usable:
-        raise Unavailable(
+        raise NoRoom(
             f"{what}: it needs {binary_size(data)}, but the disk of {directory} has "
             f"{binary_size(disk.free)} free, of which {binary_size(spare)} must stay free{reason}",
             hint=FREE_SPACE,
+            needed=data,
+            usable=usable,
         )
     return usable

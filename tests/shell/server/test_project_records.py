@@ -160,7 +160,7 @@ async def test_a_namespace_is_restored_with_its_own_record_unless_a_member_is_ol
             namespace="shop",
             with_data=(),
             existing=lambda _: None,
-            directory=str,
+            directory=lambda name, _: name,
             token="token",
         )
         await admit.check(made, it.world.cache.snapshot, it.world.config)

@@ -33,7 +33,7 @@ def old_node(folder="/srv/app", disk="/"):
 def restore(*docs, with_data=("disk",), **moves):
     plan = planning.make(
         docs, node="new", namespace="", with_data=with_data, existing=lambda _: None,
-        directory=lambda name: f"/{name}", token="t", moves=moves, now=NOW,
+        directory=lambda name, _: f"/{name}", token="t", moves=moves, now=NOW,
     )  # fmt: skip
     return plan, {write.key.name: structure_lenient(write.doc) for write in plan.writes}
 

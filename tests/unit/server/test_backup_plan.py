@@ -77,7 +77,7 @@ DOCS = [
 async def restore(store, namespace="", docs=DOCS, token="t"):
     plan = planning.make(
         docs, node="new", namespace=namespace, with_data={"pv-db", "pv-scratch"},
-        existing=store.get, directory=lambda name: f"/{name}", token=token,
+        existing=store.get, directory=lambda name, _: f"/{name}", token=token,
     )  # fmt: skip
     if plan.writes:
         await store.commit(plan.writes)

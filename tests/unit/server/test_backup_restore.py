@@ -59,7 +59,7 @@ def named(docs, kind):
 async def restore(bench, docs, namespace=""):
     plan = planning.make(
         docs, node="n1", namespace=namespace, existing=bench.store.get, token="t",
-        with_data={named(docs, "PersistentVolume")["metadata"]["name"]}, directory=lambda _: "/v",
+        with_data={named(docs, "PersistentVolume")["metadata"]["name"]}, directory=lambda *_: "/v",
     )  # fmt: skip
     view = Batch(bench.store, bench.config, bench.cache, plan.documents())
     await admit.check(plan, view, bench.config)

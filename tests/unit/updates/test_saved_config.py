@@ -240,7 +240,7 @@ async def test_they_come_back_with_a_backup():
     docs = [doc for kind in KINDS.kinds for doc in old.store.list(kind.name).docs]
     made = plan.make(
         docs, node="n1", namespace="", existing=new.store.get, token="t", with_data=(),
-        directory=lambda _: "/v",
+        directory=lambda *_: "/v",
     )  # fmt: skip
     await admit.check(made, Batch(new.store, new.config, new.cache, made.documents()), new.config)
     new.commit(*made.edits, *made.writes)
