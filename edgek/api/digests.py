@@ -18,6 +18,7 @@ import orjson
 
 from edgek.api import records, restarts
 from edgek.api.codec import unstructure_part
+from edgek.api.container import Container
 from edgek.api.meta import Object
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.workload import Workload
@@ -45,6 +46,8 @@ class Digests:
     # By image: every digest of one that was rolled back, once the template no longer asks for it.
     failed: dict[str, list[str]] = field(factory=dict)
     versions: dict[str, str] = field(factory=dict)  # by digest: the image's version label
+    # By container: an undone image that the spec names, and the image that runs in its place.
+    stand_ins: dict[str, list[str]] = field(factory=dict)
 
     def is_import(self, digest: str) -> bool:
         """Return whether the digest is an imported image's id, which no registry knows."""
@@ -57,8 +60,12 @@ def of_import(image_id: str) -> str:
 
 
 def record_of(workload: Object) -> Digests:
-    """After a partition, the record of the side with more updates counts."""
-    said = workload.metadata.annotations
+    return merged(workload.metadata.annotations)
+
+
+def merged(said: Mapping[str, str]) -> Digests:
+    """Return the record in these annotations. After a partition, that of the side with more
+    updates counts."""
     texts = sorted(text for key, text in said.items() if key.startswith(PREFIX))
     last = max(map(_read, texts), key=lambda r: (r.count, r.serial), default=_read("{}"))
     if texts or FIRST not in said:
@@ -86,6 +93,41 @@ def pullable(template: Pod | PodTemplateSpec) -> list[str]:
     return [image for image in keys_of(template) if image in allowed]
 
 
+def names_in(template: PodTemplateSpec) -> set[str]:
+    """Return the names of the template's images."""
+    return {container.image for container in template.spec.every_container if container.image}
+
+
+def stamp_of(template: PodTemplateSpec) -> dict[str, str]:
+    """Return the digests that updates have stamped on the template, by image."""
+    return _entries(template.metadata.annotations.get(STAMP, ""))
+
+
+def with_images(template: PodTemplateSpec, images: Mapping[str, str]) -> PodTemplateSpec:
+    """Return the template with these images, which are given by the names of their containers."""
+
+    def replaced(containers: tuple[Container, ...]) -> tuple[Container, ...]:
+        """Return the containers with their new images."""
+        return tuple(evolve(c, image=images.get(c.name, c.image)) for c in containers)
+
+    spec = template.spec
+    spec = evolve(
+        spec, containers=replaced(spec.containers), init_containers=replaced(spec.init_containers)
+    )
+    return evolve(template, spec=spec)
+
+
+def with_stand_ins(workload: Workload) -> PodTemplateSpec:
+    """Return the spec's template, with the images that run in place of undone ones."""
+    template = workload.template()
+    stand_ins = record_of(workload).stand_ins
+    if not stand_ins:
+        return template
+    named = {container.name: container.image for container in template.spec.every_container}
+    images = {name: runs for name, (undone, runs) in stand_ins.items() if named.get(name) == undone}
+    return with_images(template, images)
+
+
 def run_by(template: Pod | PodTemplateSpec, record: Digests) -> dict[str, list[str]]:
     """Return the digests of each image of a pod or a stamped template, if it has any."""
     stamp = _entries(template.metadata.annotations.get(STAMP, ""))
@@ -108,7 +150,7 @@ def of(workload: Workload) -> Mapping[str, str]:
 
 def taken(workload: Workload, digests: Mapping[str, str], node: str) -> Workload:
     """Return the workload with a record whose wanted template runs these digests."""
-    old, keys = record_of(workload), keys_of(workload.template())
+    old, keys = record_of(workload), keys_of(with_stand_ins(workload))
     new = {keys[image]: digest for image, digest in digests.items() if image in keys}
     record = evolve(old, count=old.count + 1, taken=old.taken | new, template=_hash(workload))
     failed = {image: each for image, each in old.failed.items() if image not in digests}
@@ -161,7 +203,7 @@ def is_taken(workload: Workload) -> bool:
     record = record_of(workload)
     known = {*record.first, *record.taken}
     images = {key.partition(" ")[0] for key in known}
-    keys = keys_of(workload.template()).items() if known else ()
+    keys = keys_of(with_stand_ins(workload)).items() if known else ()
     if any(key != image and key not in known and image in images for image, key in keys):
         return True
     return bool(record.template) and record.template == _hash(workload)
@@ -169,24 +211,32 @@ def is_taken(workload: Workload) -> bool:
 
 def with_record(workload: Workload, record: Digests, node: str) -> Workload:
     template = _hash(workload) if is_taken(workload) else record.template
-    text = orjson.dumps(asdict(evolve(record, serial=record.serial + 1, template=template)))
+    doc = asdict(evolve(record, serial=record.serial + 1, template=template))
+    if not record.stand_ins:  # A release's record keeps its text.
+        del doc["stand_ins"]
+    text = orjson.dumps(doc)
     own = {PREFIX + blake2b(node.encode(), digest_size=5).hexdigest(): text.decode()}
     meta = evolve(workload.metadata, annotations={**workload.metadata.annotations, **own})
     return evolve(workload, metadata=meta)
 
 
 def stamped(obj: T) -> T:
-    """Return the object with the digests of its updates, if any, in its template."""
-    if not isinstance(obj, Workload) or not (found := record_of(obj).taken):
+    """Return the object with its stand-ins and the digests of its updates in its template."""
+    if not isinstance(obj, Workload):
+        return obj
+    record = record_of(obj)
+    if not (record.taken or record.stand_ins):
+        return obj
+    template = with_stand_ins(obj)
+    keys = sorted(keys_of(template).items())
+    stamp = " ".join(f"{image}={record.taken[key]}" for image, key in keys if key in record.taken)
+    if stamp:
+        annotations = {**template.metadata.annotations, STAMP: stamp}
+        template = evolve(template, metadata=evolve(template.metadata, annotations=annotations))
+    if template is obj.template():
         return obj
     workload: Any = obj
-    template = obj.template()
-    keys = sorted(keys_of(template).items())
-    if not (stamp := " ".join(f"{image}={found[key]}" for image, key in keys if key in found)):
-        return obj
-    meta = evolve(template.metadata, annotations={**template.metadata.annotations, STAMP: stamp})
-    spec = evolve(obj.spec, template=evolve(template, metadata=meta))
-    return cast("T", evolve(workload, spec=spec))
+    return cast("T", evolve(workload, spec=evolve(obj.spec, template=template)))
 
 
 def _entries(stamp: str) -> dict[str, str]:

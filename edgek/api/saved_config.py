@@ -1,7 +1,8 @@
 """The format of a saved copy: a Secret with what one template got from one ConfigMap or Secret.
 
-The workload owns it. Its record names the template and the object, and each key has a prefix that
-names the object's field. `updates/saved_config.py` has the rules.
+The workload owns it, or the project's history if it must outlast the workload. Its record names the
+template and the object, and each key has a prefix that names the object's field.
+`updates/saved_config.py` has the rules.
 """
 
 from __future__ import annotations
@@ -14,6 +15,9 @@ from edgek.api.meta import ObjectKey, ObjectMeta, StrMap
 
 NAME_PREFIX = "edgek-saved-"
 RECORD = f"{records.PREFIX}saved"  # "TEMPLATE_HASH KIND NAME", and " missing" if it did not exist
+# On a copy that a history owns: "KIND NAME" of the workload, and its restore point if it has one.
+WORKLOAD = f"{records.PREFIX}saved-workload"
+POINT = f"{records.PREFIX}saved-point"
 
 Values = ConfigMap | Secret | None
 

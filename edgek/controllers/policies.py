@@ -19,11 +19,13 @@ import math
 
 from edgek.api import digests
 from edgek.api.duration import Duration
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.workloadpolicy import RESTORE, PolicyRollback
 from edgek.api.machinery import times
-from edgek.api.meta import LabelSelector
+from edgek.api.meta import LabelSelector, Object
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.selectors import matches
 from edgek.api.updates import PROBATION, ROLLED_BACK, update_of
@@ -182,6 +184,13 @@ def policy_for(workload: Workload, setting: str, snapshot: Snapshot) -> Workload
         and policy.selects(kind, workload.template().metadata.labels)
     )
     return min(found, key=_age, default=None)
+
+
+def takes_points(workload: Object, snapshot: Snapshot) -> bool:
+    """Return whether the workload is a Compose service whose project has a history, so that a
+    restore point precedes each new image."""
+    is_service = COMPOSE_PROJECT in workload.metadata.labels
+    return is_service and snapshot.has(ProjectHistory, workload.key.namespace)
 
 
 def rollback_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:

@@ -7,7 +7,7 @@ makes no new template is saved once the pods have had it for a probation. The fu
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import cast
 
 from attrs import evolve
@@ -17,7 +17,8 @@ from edgek.api import records, saved_config
 from edgek.api.core import Secret
 from edgek.api.kinds.certificate import ISSUED_FOR
 from edgek.api.kinds.pod import CONFIG_CURRENT
-from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
+from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
+from edgek.api.meta import Object, ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import references
 from edgek.api.podspec import state as podstate
@@ -33,15 +34,18 @@ from edgek.controllers.runtime.writes import controller_of, create, delete, edit
 from edgek.mounts import staleness
 from edgek.projects.project import compose_name
 from edgek.store.api import Write
-from edgek.updates import probation
+from edgek.updates import history, probation
 from edgek.updates.restarts import QUIET_S
 
 # A node notes "HASH TIME" under it: the versions to save, and since when it has seen them.
 PREFIX = f"{records.PREFIX}values-"
+ValuesByKey = dict[ObjectKey, saved_config.Values]
 
 
 def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
     """Return the writes that save and remove copies, if any are due."""
+    if handed := tuple(_hand_over(workload, snapshot)):
+        return Result(handed)
     saves = is_saving(workload, snapshot)
     mine = PREFIX + short_hash(me, length=10)
     if surplus := _surplus(workload, snapshot, saves):
@@ -64,9 +68,10 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
 
 
 def is_saving(workload: Workload, snapshot: Snapshot) -> bool:
-    """Return whether the workload's configuration is saved: its group has a rollback rule.
-
-    The default rule of `edgek update` does not count, because that changes no values."""
+    """Return whether the workload's configuration is saved: it takes restore points, or a policy
+    gives its group a rollback rule."""
+    if workload.REVISIONED and history.takes_points(workload, snapshot):
+        return True
     policy = policy_for(workload, "together", snapshot)
     if not (policy and policy.spec.together and workload.REVISIONED):
         return False
@@ -95,22 +100,28 @@ def in_force(
     workload: Workload, template: PodTemplateSpec, snapshot: Snapshot
 ) -> dict[ObjectKey, Secret]:
     """Return the copies that the template's pods use."""
-    copies = _copies(workload, template, snapshot)
+    copies = _copies(workload.key, template, snapshot)
     is_left = _is_left(workload, template)
     return {k: copy for k, copy in copies.items() if is_left or _is_tied(workload, k, snapshot)}
 
 
 def differs(copy: Secret, snapshot: Snapshot) -> bool:
     """Return whether the stored ConfigMap or Secret has changed since this copy was saved."""
-    return _copy(copy, *saved_config.source_of(copy), snapshot) != copy
+    template, key = saved_config.source_of(copy)
+    return _filled(copy, template, key, _stored(key, snapshot)) != copy
 
 
 def unsaved(workload: Workload, template: PodTemplateSpec, snapshot: Snapshot) -> list[ObjectKey]:
-    """Return the template's objects that have no copy. A rollback never undoes a renewal."""
-    namespace = workload.key.namespace
-    copies = _copies(workload, template, snapshot)
-    used = {ObjectKey(ref.kind, namespace, ref.name) for ref in references.of_pod(template.spec)}
-    found = ((key, snapshot.find(key)) for key in sorted(used - copies.keys()))
+    """Return the template's objects that have no copy."""
+    copies = _copies(workload.key, template, snapshot)
+    return [key for key in _used(workload.key, template, snapshot) if key not in copies]
+
+
+def _used(workload: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot) -> list[ObjectKey]:
+    """Return the template's objects, without certificates: a rollback never undoes a renewal."""
+    refs = references.of_pod(template.spec)
+    used = {ObjectKey(ref.kind, workload.namespace, ref.name) for ref in refs}
+    found = ((key, snapshot.find(key)) for key in sorted(used))
     return [key for key, obj in found if not (obj and ISSUED_FOR in obj.metadata.annotations)]
 
 
@@ -147,7 +158,7 @@ def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float
     new = list(filter(runs_on, unsaved(workload, template, snapshot)))
     if new:
         return new, QUIET_S
-    copies = _copies(workload, template, snapshot) if pods and state == PASSED else {}
+    copies = _copies(workload.key, template, snapshot) if pods and state == PASSED else {}
     free = (key for key in sorted(copies) if not _is_tied(workload, key, snapshot))
     rule = probation.rule_of(workload, snapshot)
     needed_s = max(QUIET_S, rule.probation.seconds if rule and rule.probation else 0)
@@ -155,33 +166,110 @@ def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float
 
 
 def _save(workload: Workload, due: list[ObjectKey], snapshot: Snapshot) -> Iterator[Write]:
-    """Yield the writes that create or refresh the copies of the `due` objects.
+    """Yield the writes that create or refresh the copies of the `due` objects."""
+    values = {key: _stored(key, snapshot) for key in due}
+    return keep(values, workload.key, wanted(workload), snapshot, Room(snapshot))
+
+
+def keep(
+    values: ValuesByKey,
+    workload: ObjectKey,
+    template: PodTemplateSpec,
+    snapshot: Snapshot,
+    room: Room,
+    point: str = "",
+) -> Iterator[Write]:
+    """Yield the writes that save these values for a workload's template, or for a restore point.
 
     A copy that a quota has no room for is left out, so that the workload is not held up."""
-    template = probation.identity(wanted(workload))
-    room = Room(snapshot)
-    copies = _copies(workload, wanted(workload), snapshot)
-    owners = (controller_of(workload),)
-    for key in due:
-        name = saved_config.NAME_PREFIX + short_hash(
-            workload.metadata.uid, template, key, length=12
-        )
-        meta = ObjectMeta(name=name, namespace=key.namespace, owner_references=owners)
-        old = copies.get(key) or Secret(metadata=meta, type="Opaque")
-        new = _copy(old, template, key, snapshot)
+    owner = snapshot.find(workload)
+    if point or owner is None or history.takes_points(owner, snapshot):
+        owner = history.of(workload.namespace, snapshot)
+    if owner is None:
+        return
+    identity = probation.identity(template)
+    copies = {} if point else _copies(workload, template, snapshot)
+    scope = (workload, point) if isinstance(owner, ProjectHistory) else ()
+    for key, value in values.items():
         if key in copies:
-            yield from edit(old, new)
-        elif snapshot.find(new.key) is None and room.take(new) is None:
+            yield from edit(copies[key], _filled(copies[key], identity, key, value))
+            continue
+        name = short_hash(owner.metadata.uid, identity, key, *scope, length=12)
+        meta = ObjectMeta(name=saved_config.NAME_PREFIX + name, namespace=key.namespace)
+        empty = _given_to(owner, Secret(metadata=meta, type="Opaque"), workload, point)
+        new = _filled(empty, identity, key, value)
+        if snapshot.find(new.key) is None and room.take(new) is None:
             yield create(new)
 
 
-def _copy(old: Secret, template: str, key: ObjectKey, snapshot: Snapshot) -> Secret:
-    """Return the Secret `old`, filled with the present values of the object at `key`."""
-    stored = cast("saved_config.Values", snapshot.find(key))
-    marked: Secret = with_annotations(
-        old, {saved_config.RECORD: saved_config.record_of(template, key, stored)}
-    )
-    return evolve(marked, data=saved_config.data_of(stored))
+def values_of(key: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot) -> ValuesByKey:
+    """Return the values that a workload's template runs on, as far as they are known."""
+    workload = snapshot.find(key)
+    if not isinstance(workload, Workload):
+        return _originals(_copies(key, template, snapshot).values())
+    saved = _originals(in_force(workload, template, snapshot).values())
+    stored_for = workload.template().metadata.annotations.get(CONFIG_HASH)
+    if template.metadata.annotations.get(CONFIG_HASH) != stored_for:
+        return saved
+    return {used: _stored(used, snapshot) for used in _used(key, template, snapshot)} | saved
+
+
+def of_point(workload: ObjectKey, point: str, snapshot: Snapshot) -> ValuesByKey:
+    """Return the values that a restore point has for a workload."""
+    return _originals(_in_history(workload, point, snapshot))
+
+
+def any_changed(values: ValuesByKey, snapshot: Snapshot) -> bool:
+    """Return whether a stored ConfigMap or Secret differs from these values."""
+    data_of = saved_config.data_of
+    return any(data_of(value) != data_of(_stored(key, snapshot)) for key, value in values.items())
+
+
+def remove_orphans(own: ProjectHistory, snapshot: Snapshot) -> Iterator[Write]:
+    """Yield the deletions of the copies of deleted restore points and of forgotten workloads."""
+    namespace = own.key.namespace
+    for copy in _owned_by(own, snapshot):
+        kind, _, name = copy.metadata.annotations.get(saved_config.WORKLOAD, "").partition(" ")
+        key = ObjectKey(kind, namespace, name)
+        if point := copy.metadata.annotations.get(saved_config.POINT):
+            key = ObjectKey(RestorePoint.KIND, namespace, point)
+        if snapshot.is_deleted(key) and not history.entry_of(key, snapshot):
+            yield delete(copy)
+
+
+def _hand_over(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
+    """Yield the writes that give a service's copies to the history, so that they outlast it."""
+    own = history.of(workload.key.namespace, snapshot)
+    if own and history.takes_points(workload, snapshot):
+        for copy in _owned_by(workload, snapshot):
+            yield from edit(copy, _given_to(own, copy, workload.key, ""))
+
+
+def _given_to(owner: Object, copy: Secret, workload: ObjectKey, point: str) -> Secret:
+    """Return the copy with this owner. A history's copy also names its workload and its point."""
+    if isinstance(owner, ProjectHistory):
+        title = f"{workload.kind} {workload.name}"
+        copy = with_annotations(
+            copy, {saved_config.WORKLOAD: title, saved_config.POINT: point or None}
+        )
+    return evolve(copy, metadata=evolve(copy.metadata, owner_references=(controller_of(owner),)))
+
+
+def _filled(copy: Secret, template: str, key: ObjectKey, values: saved_config.Values) -> Secret:
+    """Return the copy with these values of the object at `key`."""
+    record = saved_config.record_of(template, key, values)
+    marked: Secret = with_annotations(copy, {saved_config.RECORD: record})
+    return evolve(marked, data=saved_config.data_of(values))
+
+
+def _stored(key: ObjectKey, snapshot: Snapshot) -> saved_config.Values:
+    """Return the stored ConfigMap or Secret, if it exists."""
+    return cast("saved_config.Values", snapshot.find(key))
+
+
+def _originals(copies: Iterable[Secret]) -> ValuesByKey:
+    """Return the objects as they were when these copies were saved."""
+    return {saved_config.source_of(copy)[1]: saved_config.original(copy) for copy in copies}
 
 
 def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret]:
@@ -197,12 +285,14 @@ def _surplus(workload: Workload, snapshot: Snapshot, saves: bool) -> list[Secret
         needed.append(wanted(workload))
     hashes = set(map(probation.identity, needed))
     return [
-        copy for copy in _owned(workload, snapshot) if saved_config.source_of(copy)[0] not in hashes
+        copy
+        for copy in _owned(workload.key, snapshot)
+        if saved_config.source_of(copy)[0] not in hashes
     ]
 
 
 def _copies(
-    workload: Workload, template: PodTemplateSpec, snapshot: Snapshot
+    workload: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot
 ) -> dict[ObjectKey, Secret]:
     """Return the copies that were saved for this template, by the keys of their originals."""
     identity = probation.identity(template)
@@ -214,9 +304,25 @@ def _copies(
     return copies
 
 
-def _owned(workload: Workload, snapshot: Snapshot) -> list[Secret]:
-    """Return all of the workload's saved copies."""
-    secrets = snapshot.owned(Secret, workload.metadata.uid or "")
+def _owned(workload: ObjectKey, snapshot: Snapshot) -> list[Secret]:
+    """Return all of the workload's saved copies, but for those of restore points."""
+    return [*_owned_by(snapshot.find(workload), snapshot), *_in_history(workload, "", snapshot)]
+
+
+def _in_history(workload: ObjectKey, point: str, snapshot: Snapshot) -> list[Secret]:
+    """Return the workload's copies that the history owns for this restore point, or for none."""
+    return [
+        copy
+        for copy in _owned_by(history.of(workload.namespace, snapshot), snapshot)
+        if copy.metadata.annotations.get(saved_config.WORKLOAD)
+        == f"{workload.kind} {workload.name}"
+        and copy.metadata.annotations.get(saved_config.POINT, "") == point
+    ]
+
+
+def _owned_by(owner: Object | None, snapshot: Snapshot) -> list[Secret]:
+    """Return the saved copies that have this owner."""
+    secrets = snapshot.owned(Secret, owner.metadata.uid or "") if owner else ()
     return [
         secret
         for secret in secrets

@@ -8,7 +8,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from edgek.api.machinery.kind import Kind
-from edgek.api.meta import Object
+from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.classes import field, frozen
 
@@ -26,6 +26,7 @@ class ImageVersion:
     image: str = ""  # Its name, as the pod template has it.
     digests: tuple[str, ...] = ()  # Its digests in a registry. An imported image may have none.
     ids: tuple[str, ...] = ()  # Its id on each architecture that has run it.
+    architectures: tuple[str, ...] = ()  # Those architectures, if they are known.
     version: str | None = None  # Its version label.
 
 
@@ -37,6 +38,12 @@ class WorkloadVersion:
     name: str = ""  # The workload's name.
     template: PodTemplateSpec = field(factory=PodTemplateSpec)  # The template of its pods.
     images: tuple[ImageVersion, ...] = ()  # What the template's image names stood for.
+    uid: str | None = None  # The workload's uid.
+    records: StrMap = field(factory=dict)  # In a history: its update, if that is open or undone.
+
+    def key_in(self, namespace: str) -> ObjectKey:
+        """Return the workload's key."""
+        return ObjectKey(self.kind, namespace, self.name)
 
 
 @frozen(kw_only=True)
@@ -77,8 +84,6 @@ class ProjectHistorySpec:
     """Describes the versions of a project's present data."""
 
     workloads: tuple[WorkloadVersion, ...] = ()  # The versions that the data belongs to.
-    started: tuple[ImageVersion, ...] = ()  # Other images that have run on the data.
-    undone: tuple[ImageVersion, ...] = ()  # The images that do not run until a person retries them.
 
 
 @frozen(kw_only=True)
