@@ -9,8 +9,9 @@ from __future__ import annotations
 from edgek import released_texts
 from edgek.api import records
 from edgek.api.duration import Duration
-from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS, RESTORE, PolicyRollback
-from edgek.classes import frozen
+from edgek.api.kinds import workloadpolicy
+from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS, PolicyRollback
+from edgek.classes import asdict, frozen
 
 PHASES = (
     "Waiting",
@@ -27,6 +28,10 @@ WAITING, FETCHING, STOPPING, SWITCHING, PROBATION, REVERTING, ROLLED_BACK, PASSE
 UNDO = f"{records.PREFIX}undo"
 UNDONE = released_texts.UNDONE  # the fault of that rollback
 REQUESTED, FAILED = "Requested", "Failed"
+UPDATE, SNAPSHOT, RESTORE = "Update", "Snapshot", "Restore"  # the purposes of an attempt
+# These stand in for a policy's name: in an attempt of the whole project, and on the workloads that
+# a restore has put back although they are in no group.
+PROJECT, UNGROUPED = "(project)", "(none)"
 
 
 @frozen(kw_only=True)
@@ -48,6 +53,23 @@ class Group:
     fault: str = ""
     reason: str = ""  # of `fault`: REQUESTED or FAILED. An older leader gives none.
     earlier: tuple[str, ...] = ()  # once passed: "UID HASH" of each template that it replaced
+    # The remaining fields are only for an attempt that takes a restore point, named `snapshot`.
+    # Until that is taken, `claims` has all claims of the point.
+    purpose: str = ""
+    rewound: tuple[str, ...] = ()  # the claims that the restore or a rollback puts back
+    freezes: bool = False  # Unchanged members are only frozen for the point, and keep their pods.
+    request: str = ""  # the id of the request that it serves; "" for an update and its rollback
+    target: str = ""  # the point that a restore goes back to
+    discards: bool = False  # The restore does not save the present.
+    gaps: tuple[str, ...] = ()  # "SINCE UNTIL" of the spans that restores have cut out of the data
+
+    def stored(self) -> dict[str, object]:
+        """Return the record as JSON values. One that a release could have written has no other
+        keys than that release's."""
+        doc = asdict(self)
+        names = list(doc)
+        added = ("reason", *names[names.index("earlier") + 1 :])
+        return {name: value for name, value in doc.items() if value or name not in added}
 
     @property
     def is_led(self) -> bool:
@@ -73,4 +95,4 @@ class Group:
         probation, deadline = (
             Duration.parse(t) if t else None for t in (self.probation, self.deadline)
         )
-        return PolicyRollback(probation=probation, deadline=deadline, data=RESTORE)
+        return PolicyRollback(probation=probation, deadline=deadline, data=workloadpolicy.RESTORE)

@@ -63,9 +63,7 @@ class Update:
     def text(self) -> str:
         doc = {k: v for k, v in asdict(self, recurse=False).items() if v is not None}
         doc |= {k: unstructure_part(doc[k]) for k in ("good", "new") if k in doc}
-        doc |= {"group": asdict(self.group)} if self.group else {}
-        if self.group and not self.group.reason:  # A release's record keeps its text.
-            del doc["group"]["reason"]
+        doc |= {"group": self.group.stored()} if self.group else {}
         return orjson.dumps({"good": None, **doc}).decode()
 
 

@@ -7,7 +7,7 @@ that its pods have.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from edgek.api.apps import TEMPLATE_HASH
 from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
@@ -37,6 +37,10 @@ class Taken:
     revision: str = ""  # whose last data it has; "" once that revision has run again
     attempt: int = 0  # the `Update.first` whose rollback restores it
     served: bool = False  # clients could reach a later pod, so they may have written since
+    # The leader copies these into a restore point.
+    size_bytes: int | None = None
+    written_bytes: int | None = None
+    left_out: Sequence[str] | None = None
 
 
 @frozen(kw_only=True)
@@ -46,6 +50,10 @@ class Marks:
     revision: str = ""  # the only one that may run on the data; "" if that is not known yet
     snapshots: tuple[Taken, ...] = ()  # oldest first
     problem: str = ""  # why the last snapshot or restore failed
+    # The remaining fields are only for restore points. Releases cannot read marks that have them.
+    lacks_room: bool | None = None  # The problem is a lack of room.
+    is_unsaved: bool | None = None  # The problem only keeps a restore from saving the present.
+    restored: str | None = None  # names the last restore that has put the data back
 
     def before(self, attempt: int) -> Taken | None:
         """Return the snapshot for an attempt, unless it is lost and can be taken again."""
@@ -57,7 +65,9 @@ class Marks:
         return taken.revision not in ("", self.revision)
 
     def encoded(self) -> str:
-        return json.dumps(asdict(self), separators=(",", ":"))
+        """Return the annotation's text, without the fields that are None."""
+        doc = asdict(self, filter=lambda _, value: value is not None)
+        return json.dumps(doc, separators=(",", ":"))
 
 
 def marks_of(volume: PersistentVolume, uid: str) -> Marks:

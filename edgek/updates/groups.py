@@ -309,6 +309,8 @@ def has_run(pod: Pod) -> bool:
 def marks_id(group: Group) -> str:
     """Return the id under which the group's marks are stored on a volume. It takes the place of a
     workload's uid in `cache/update_marks.py`."""
+    if group.purpose:
+        return "points"
     return f"group-{short_hash(group.policy, length=10)}"
 
 

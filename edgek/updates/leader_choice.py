@@ -6,6 +6,7 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.cache.snapshot import Snapshot
+from edgek.updates import coverage, project_attempts
 from edgek.updates.groups import Attempt
 
 
@@ -15,10 +16,23 @@ def leading_node(attempt: Attempt, snapshot: Snapshot, me: str) -> str:
     That is the first that still exists of the recorded leader, the nodes with the group's data,
     those with its pods, and all others. A new host with a removed leader's name comes last."""
     recorded = attempt.group.leader
-    names = [recorded, *attempt.hosts(snapshot), *(node.key.name for node in snapshot.list(Node))]
+    hosts = attempt.hosts(snapshot)
+    if attempt.group.purpose:
+        hosts = [*_project_leaders(attempt.namespace, snapshot), *hosts]
+    names = [recorded, *hosts, *(node.key.name for node in snapshot.list(Node))]
     if _joined_after(recorded, attempt.since, snapshot):
         names.sort(key=lambda name: name == recorded)
     return next((name for name in names if snapshot.get(Node, "", name)), me)
+
+
+def _project_leaders(namespace: str, snapshot: Snapshot) -> list[str]:
+    """Return the leaders of the project's open attempts, and then the nodes with its data.
+
+    So one node leads all that takes or restores the project's points, one step at a time."""
+    own = project_attempts.under_way(namespace, snapshot)
+    attempts = filter(None, (own, *project_attempts.open_updates(namespace, snapshot)))
+    data = sorted(claim.volume.node() for claim in coverage.of(namespace, snapshot).claims)
+    return [*(attempt.group.leader for attempt in attempts), *data]
 
 
 def _joined_after(name: str, moment: float, snapshot: Snapshot) -> bool:

@@ -17,7 +17,7 @@ from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeC
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cache.snapshot import Snapshot
-from edgek.classes import asdict, field, frozen
+from edgek.classes import asdict, evolve, field, frozen
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage.known_copies import problem_of, recover_command
 from edgek.store.api import Write
@@ -46,6 +46,7 @@ class Loss(Gap):
 
     node: str = ""
     copy: str = ""  # the name of a volume or of an entry of the trash; "" if there is none
+    point: str = field(default="", kw_only=True)  # the restore point that has them, if any
 
 
 def marks(*losses: Loss) -> dict[str, str | None]:
@@ -58,6 +59,8 @@ def _encoded(loss: Loss) -> str:
     doc = asdict(loss)
     if not loss.reason:  # An older member that reports the same loss must give it the same name.
         del doc["reason"]
+    if not loss.point:
+        del doc["point"]
     return json.dumps(doc, separators=(",", ":"))
 
 
@@ -69,6 +72,11 @@ def regained(claim: PersistentVolumeClaim, copy: str, node: str = "") -> dict[st
         for name, loss in _read(claim)
         if copy and loss.copy == copy and node in ("", loss.node)
     }
+
+
+def regained_from(claim: PersistentVolumeClaim, point: str) -> dict[str, str | None]:
+    """Return the changes of annotations when the claim goes on from this restore point."""
+    return {name: None for name, loss in _read(claim) if loss.point == point}
 
 
 def report(claim: PersistentVolumeClaim, loss: Loss) -> tuple[Write, ...]:
@@ -104,6 +112,8 @@ def sentence(loss: Loss, snapshot: Snapshot) -> str:
 
 def _place(loss: Loss, snapshot: Snapshot) -> str:
     volume = snapshot.get(PersistentVolume, "", loss.copy)
+    if loss.point:
+        return f"which are only in the restore point {loss.point}"
     if not loss.copy:
         return "of which no copy is known"
     if volume is not None and volume.is_folder() and volume.node() != loss.node:
@@ -134,4 +144,4 @@ def _read(claim: PersistentVolumeClaim) -> Iterator[tuple[str, Loss]]:
                 if not reason and released_texts.is_rollback(cause):
                     reason = ROLLBACK
                 loss = Loss(cause, since, until, str(doc["node"]), str(doc["copy"]), reason=reason)
-                yield name, loss
+                yield name, evolve(loss, point=str(doc.get("point", "")))
