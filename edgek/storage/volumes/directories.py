@@ -14,6 +14,7 @@ import trio
 
 from edgek.api import share
 from edgek.api.advice import command
+from edgek.api.grant import host_command
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -22,7 +23,7 @@ from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage.folders import why_unfinished
 from edgek.errors import Conflict, FolderMissing, Unavailable
-from edgek.mounts.folders import DOCKER_MODE, Folders
+from edgek.mounts.folders import DOCKER_MODE, FOLDER, Folders
 from edgek.mounts.model import Mount, PathRefused
 from edgek.storage.context import DIRECTORY, VOLUMES_FILE, Context
 from edgek.storage.layout import checks, mounts, records
@@ -250,6 +251,25 @@ class Directories:
         """Return the directory for a folder's snapshots on its own disk, or "" if it has none."""
         folder = self.folders().holding(Path(path))
         return folder.snapshots if folder else ""
+
+    async def other_disk_note(self, volume: PersistentVolume) -> str:
+        """Say how to get a folder's snapshots onto its own disk, or return "" if they are there."""
+        path = volume.path()
+        if not volume.is_folder() or self.beside(path):
+            return ""
+        own = (await self.disks.inspect(self.reach(path))).mount
+        directory = self.directory_for(volume)
+        for place in (directory, str(self._context.config.state_dir)):
+            if own.is_remote or (await self.disks.inspect(place)).mount.device == own.device:
+                return ""
+        if folder := self.folders().holding(Path(path)):
+            remedy = folder.snapshots_remedy()
+        else:
+            remedy = f"run `{host_command(FOLDER, path, '--keep-owners')}`"
+        return (
+            f"the snapshots of {path} go to {directory}; to keep them on its own disk, {remedy} "
+            f"on node {volume.node()}"
+        )
 
     def record(self, volume: PersistentVolume, before: Any = None) -> Mapping[str, Any]:
         """Return the description of the volume and its claim that is stored beside the data. If the

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import errno
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from shlex import quote
@@ -86,6 +86,12 @@ class Disks:
             output = await self._helper().sizes([path])
         counted = f"\t{path}\n".encode() in output
         return parse_du(output, {"": path})[""] if counted else None
+
+    async def unshared_size(self, trees: Sequence[Path], others: Sequence[Path]) -> int:
+        """Return the bytes in the trees that have no hard link in the others."""
+        async with self._walks:  # du counts a file for the first tree that has it.
+            output = await self._helper().sizes([*others, *trees])
+        return sum(parse_du(output, {str(tree): tree for tree in trees}).values())
 
     async def remove(self, path: Path) -> None:
         """Remove a directory tree."""

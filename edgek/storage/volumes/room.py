@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
+from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.classes import frozen
 from edgek.errors import NoRoom
 from edgek.node.disk import Room, short_below
@@ -76,12 +77,13 @@ async def shortages(volumes: Directories, needs: Iterable[Need]) -> list[Shortag
     return short
 
 
-async def bytes_to_duplicate(volumes: Directories, directory: str, data: str) -> int:
-    """Return the bytes that a whole copy of a tree takes in a local class directory."""
-    disk = await volumes.inspect_directory(directory, shared=False)
-    if await _can_reflink(volumes, await volumes.disks.inspect(data), disk):
-        return 0
-    return await volumes.disks.size(Path(data), background=False) or 0
+async def has_reflinks(volumes: Directories, volume: PersistentVolume) -> bool:
+    """Return whether a local volume's snapshots share its blocks. Raises Unavailable if the volume
+    or the directory of its snapshots is unusable."""
+    await volumes.ensure(volume)
+    disk = await volumes.inspect_directory(volumes.directory_for(volume), shared=False)
+    source = await volumes.disks.inspect(await volumes.data_of(volume))
+    return await _can_reflink(volumes, source, disk)
 
 
 async def _can_reflink(volumes: Directories, source: Inspection, disk: Inspection) -> bool:
