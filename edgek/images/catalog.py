@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from attrs import evolve
 
 from edgek.api.kinds.image import Image, ImageSpec, object_name
+from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cache.cache import Cache
 from edgek.controllers.runtime import writes
@@ -42,7 +43,10 @@ class Catalog:
         imported: Imported,
         lost: Imported,
         event: Callable[[str, str, str], None],
+        damaged: Callable[[], set[str]],
     ) -> None:
+        """`damaged` returns the ids of this host's damaged images."""
+        self._damaged = damaged
         self._store, self._cache, self._runtime = store, cache, runtime
         self._imported, self._lost = imported, lost
         self._event = event
@@ -118,6 +122,7 @@ class Catalog:
         for stored in self.shared.names:
             key = ObjectKey(Image.KIND, "", object_name(*architectures.parse(stored)))
             if self._cache.snapshot.is_deleted(key):
+                await self._keep_for_points(image for image in local if stored in image.names)
                 await self._drop(stored)
                 changed.append(stored)
             elif self._store.get(key) is None:  # This host has moved to another cluster.
@@ -135,6 +140,17 @@ class Catalog:
 
     async def delete(self, images: Iterable[Image]) -> None:
         await self._commit([writes.delete(image) for image in images])
+
+    async def _keep_for_points(self, images: Iterable[StoredImage]) -> None:
+        """Give another name to the images that restore points need, before they lose their own."""
+        if not self._cache.snapshot.list(RestorePoint):
+            return
+        from edgek.images import point_images
+
+        for image in images:
+            is_needed = point_images.points_with(image, self._cache.snapshot)
+            if is_needed and image.id not in self._damaged():
+                await self._runtime.tag(image.id, point_images.kept_name(image.id))
 
     async def _drop(self, stored: str) -> None:
         try:

@@ -20,6 +20,7 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node, Secret
 from edgek.api.kinds.image import KIND, Image
 from edgek.api.kinds.node import HeldImage, NodeImages
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.pod import Pod
 from edgek.cache.cache import Cache
@@ -72,7 +73,7 @@ class Sharing:
         self._health, self._peers = health, peers
         self._changed, self._event = changed, event
         self.snapshot = cache.snapshot
-        self.catalog = Catalog(store, cache, runtime, images.imported, images.lost, event)
+        self.catalog = Catalog(store, cache, runtime, images.imported, images.lost, event, lambda: images.damaged)
         self._due = trio.Event()
         self._wanted: list[Copy] = []
         self._missing: list[Copy] = []  # those to copy in the background
@@ -86,8 +87,11 @@ class Sharing:
         self._platforms = {each.image: each for each in before.platforms}
 
     def is_on(self) -> bool:
-        """A lone host publishes nothing, so that an older edgek can still open its store."""
-        if self.snapshot.list(Image):
+        """Return whether imports are published as Images, and hosts report what they hold.
+
+        A lone host publishes nothing, so that an older edgek can still open its store. A project's
+        history has ruled that out already, and its updates need to know of new imports."""
+        if self.snapshot.list(Image) or self.snapshot.list(ProjectHistory):
             return True
         members = self.snapshot.list(Member)
         return (

@@ -121,13 +121,17 @@ class Holdings:
         for container in (*pod.spec.init_containers, *pod.spec.containers):
             reference = container.image or ""
             copy: Copy | None
-            if named := self._snapshot.indexed(Image, "reference", reference):
+            named = self._snapshot.indexed(Image, "reference", reference)
+            found = digests.run_by(pod, record).get(reference)
+            imports = {digests.of_import(image.spec.id) for image in named}
+            is_earlier_import = found and record.is_import(found[0]) and found[0] not in imports
+            if named and not is_earlier_import:
                 image = images.chosen(named, own)
                 copy = _imported(image) if image else None
                 able = [n for n in others if images.chosen(named, self._of(n)) is image]
             else:
                 held = self.pulled(reference, own).get(home.metadata.name)
-                if found := digests.run_by(pod, record).get(reference):  # The tag may differ.
+                if found:  # The tag may differ.
                     id, reference = (
                         record.ids.get(f"{own} {found[0]}", ""),
                         f"{reference}@{found[0]}",

@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import trio
 
+from edgek.cache.snapshot import Snapshot
 from edgek.errors import BadRequest, Conflict, NotFound, RuntimeFailed
 from edgek.images import architectures
 from edgek.images.imported import Imported
@@ -26,6 +27,16 @@ Receive = Callable[[], Awaitable[bytes]]  # the next bytes of an archive; b"" at
 PODS_NAMED_MAX = 3
 
 
+class _Need(NamedTuple):
+    """Says why an image must stay, and how a person can end that."""
+
+    why: str
+    remedy: str
+
+    def as_note(self) -> str:
+        return f"the image stays under another name, because {self.why}; {self.remedy}"
+
+
 class ImageStore:
     def __init__(
         self,
@@ -36,6 +47,7 @@ class ImageStore:
         node: str = "",
         sharing: Callable[[], Sharing | None] = lambda: None,
         images: Images | None = None,
+        snapshot: Snapshot | None = None,
     ) -> None:
         """`users` gives pairs of an image's id and a pod that uses it. `changed` is called with
         the full names that came or went."""
@@ -46,6 +58,7 @@ class ImageStore:
         self._node = node
         self._sharing = sharing
         self._images = images
+        self._snapshot = snapshot
 
     async def volumes(self, reference: str, *, pull: bool) -> Sequence[str] | None:
         """The VOLUMEs of an image, or None if this host cannot get it."""
@@ -141,14 +154,19 @@ class ImageStore:
             for name, (id, architecture) in zip(names, loaded, strict=True)
         ]
 
-    async def remove(self, reference: str) -> Sequence[str]:
+    async def remove(self, reference: str, note: Callable[[str], None] = lambda _: None) -> Sequence[str]:
         """Remove a name, or all names of the image with that id; an image goes with its last name.
-        An imported name is removed on every host. Returns what was removed."""
-        from edgek.images import listing
+        An imported name is removed on every host. Returns what was removed.
+
+        An image that a restore point needs stays under another name, and `note` is told so."""
+        from edgek.images import listing, point_images
 
         sharing = self._shared()
         if sharing and (found := listing.named(reference, sharing.snapshot)):
             _refuse_if_used(reference, listing.users(found, sharing.snapshot))
+            for shared in found:
+                if need := self._need_for(StoredImage(id=shared.spec.id)):
+                    note(need.as_note())
             await sharing.delete(found)
             await self._forget_lost(reference)
             return sorted({image.spec.name for image in found})
@@ -157,6 +175,12 @@ class ImageStore:
         image, names = self._find(reference, await self.runtime.images())
         if len(names) >= len(image.names):
             _refuse_if_used(reference, self._pods(image))
+            if need := self._need_for(image):
+                kept_name = point_images.kept_name(image.id)
+                if kept_name in names or not image.names:
+                    raise Conflict(f"remove image {reference}: {need.why}", hint=need.remedy)
+                await self.runtime.tag(image.id, kept_name)
+                note(need.as_note())
         try:
             for name in names:
                 await self.runtime.remove_image(name)
@@ -164,6 +188,25 @@ class ImageStore:
         finally:
             self._changed(names)
         return [architectures.parse(name)[0] for name in names]
+
+    def _need_for(self, image: StoredImage) -> _Need | None:
+        """Return which restore points need the image, if any do. A damaged image helps none."""
+        from edgek.images import point_images
+
+        if self._snapshot is None or (self._images and image.id in self._images.damaged):
+            return None
+        keys = [point.key for point in point_images.points_with(image, self._snapshot)]
+        if not keys:
+            return None
+        commands = []
+        for project in dict.fromkeys(key.namespace for key in keys):
+            names = " ".join(key.name for key in keys if key.namespace == project)
+            commands.append(f"`edgek project delete-point {project} {names}`")
+        points = ", ".join(f"{key.namespace}/{key.name}" for key in keys)
+        return _Need(
+            why=f"these restore points could not be restored without it: {points}",
+            remedy=f"to free its space, run {' and '.join(commands)}",
+        )
 
     async def _forget_lost(self, reference: str) -> Sequence[str]:
         """Forget the imported names of a damaged image that is gone, and return them."""

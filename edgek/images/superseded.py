@@ -2,7 +2,8 @@
 
 An update pulls by digest, which leaves the tag on the old image. The tag is moved once the update
 has passed, so that a workload which is deleted and created again does not start an older version on
-its data. The image before that one is kept, and earlier and failed ones are removed.
+its data. The image before that one is kept, and earlier and failed ones are removed once no
+restore point needs them.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from edgek.api import digests
 from edgek.api.updates import as_run, update_of, wanted
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
+from edgek.images import point_images
 from edgek.images.architectures import OWN
 from edgek.images.gc_task import ImageCollector
 from edgek.images.imported import Imported
@@ -41,6 +43,7 @@ class Tidier:
         self._snapshot, self._runtime = snapshot, runtime
         self._collector, self._imported = collector, imported
         self._moved: set[tuple[str, str, str]] = set()
+        self._of_points: set[str] = set()  # the stored images that a restore point has needed
 
     async def tidy(self) -> None:
         stored = {image.id: image for image in self._collector.images or ()}
@@ -53,6 +56,8 @@ class Tidier:
                 new, old = stored.get(ids[-1]), holders.get(name := full(image))
                 if not new or new is old or set(meanings(image)) & set(self._imported.names):
                     continue
+                if record.is_import(last[-1]):  # Only a person names an imported image.
+                    continue
                 is_left = old is None or (old.id in ran and old.id not in needed)
                 move = (name, old.id if old else "", new.id)
                 if (is_left or (old and old.created < new.created)) and move not in self._moved:
@@ -60,10 +65,19 @@ class Tidier:
                     await self._runtime.tag(new.id, name)
                     await self._collector.refresh()
                     return await self.tidy()
-        for id in (known - needed - spared) & stored.keys():
-            if all("@" in name or name.startswith(BY_DIGEST) for name in stored[id].names):
+        kept = point_images.in_use(self._snapshot, stored.values())
+        renamed = {id for id in stored if point_images.kept_name(id) in holders}
+        self._of_points = (self._of_points | kept) & stored.keys()
+        unused = ((known | self._of_points) - spared) | renamed
+        for id in (unused - needed - kept) & stored.keys():
+            if not any(map(_is_tag, stored[id].names)):
                 await self._collector.discard(stored[id])
         return None
+
+
+def _is_tag(name: str) -> bool:
+    """Return whether a person or a publisher has chosen this name of an image."""
+    return "@" not in name and not name.startswith((BY_DIGEST, point_images.KEPT))
 
 
 def _records(snapshot: Snapshot) -> Iterator[tuple[Workload, digests.Digests]]:

@@ -27,6 +27,8 @@ from edgek.api.ingress import Ingress, IngressClass
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.image import Image
+from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
+from edgek.errors import Unavailable
 from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -239,6 +241,7 @@ class _PodManager:
             deps.config.node_name,
             self._sharing,
             deps.images,
+            deps.snapshot,
         )
         self._repair: Repair | None = None
         if isinstance(deps.runtime, Client) and deps.root is not None:
@@ -562,9 +565,13 @@ class _PodManager:
     # --- images ------------------------------------------------------------------------------
 
     def _sharing(self) -> Sharing | None:
-        """Start sharing images once there is another Node or an Image."""
+        """Start sharing images once there is another Node, an Image, or an import that a project
+        with a history may use."""
         snapshot = self._deps.snapshot
-        needed = len(snapshot.list(Node)) > 1 or snapshot.list(Image)
+        needed = len(snapshot.list(Node)) > 1 or bool(snapshot.list(Image))
+        if not needed and snapshot.list(ProjectHistory):
+            with suppress(Unavailable):  # The pods that need the list of imports report that.
+                needed = bool(self._deps.images.imported.names)
         return self._shared.get() if needed and self._image_peers else self._shared.built
 
     def _start_sharing(self) -> Sharing:
@@ -588,7 +595,7 @@ class _PodManager:
         return sharing
 
     async def _await_sharing(self) -> None:
-        with self._deps.cache.changes((Node, Image)) as changes:
+        with self._deps.cache.changes((Node, Image, ProjectHistory)) as changes:
             while self._sharing() is None:
                 if self._pods.health_registry is not None:
                     self._pods.health_registry.report_image_store(None)
@@ -613,10 +620,11 @@ class _PodManager:
     async def _await_rollbacks(self) -> None:
         """Keep the last good images, once a policy or an update asks for that."""
         deps, kinds = self._deps, [cls for cls in WORKLOADS.values() if cls.REVISIONED]
-        with deps.cache.changes((WorkloadPolicy, *kinds)) as changes:
+        with deps.cache.changes((WorkloadPolicy, ProjectHistory, *kinds)) as changes:
             while not (
                 any(p.spec.rollback or p.spec.images for p in deps.snapshot.list(WorkloadPolicy))
                 or any(digests.has_record(w) for cls in kinds for w in deps.snapshot.list(cls))
+                or deps.snapshot.list(ProjectHistory)
             ):
                 await changes.wait()
         from edgek.images import superseded
@@ -631,6 +639,10 @@ class _PodManager:
 
     def _images_in_use(self) -> Iterator[str]:
         yield from self._kept_images()
+        if self._deps.snapshot.list(ProjectHistory) or self._deps.snapshot.list(RestorePoint):
+            from edgek.images import point_images
+
+            yield from point_images.in_use(self._deps.snapshot, self._collector.images or ())
         yield from (id for id, _ in self._image_users())
         for worker in self._pods.workers.values():
             yield from worker.state.next_images

@@ -151,6 +151,8 @@ def rm(names: tuple[str, ...]) -> None:
             failed = True
         else:
             output.write("".join(f"image {gone} removed\n" for gone in response["removed"]))
+            for note in response.get("notes", ()):
+                sys.stderr.write(printable(f"Note: {note}\n"))
     if failed:
         raise SystemExit(1)
 

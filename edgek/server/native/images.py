@@ -28,5 +28,7 @@ async def serve(context: Context, _route: Route, request: Request) -> Answer:
     if request.method == "DELETE":
         if not name:
             raise BadRequest("remove image: the query needs name=NAME")
-        return Reply.json({"removed": await store.remove(name)})
+        notes: list[str] = []
+        answer = {"removed": await store.remove(name, notes.append)}
+        return Reply.json(answer | {"notes": notes} if notes else answer)
     return Reply.json({"items": sorted(await store.list_cluster(), key=lambda item: item["name"])})
