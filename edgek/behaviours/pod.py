@@ -101,6 +101,8 @@ STUCK_WAITING = frozenset(
         "CreateContainerError",
         "RunContainerError",
         "ContainerCannotRun",
+        podstate.NO_POINT,
+        podstate.IMAGE_UNDONE,
     )
 )
 MESSAGE_CHARS_MAX = 300  # of a termination message or a waiting message

@@ -65,6 +65,14 @@ class ImageUnavailable(EdgekError):
         return cls("ErrImagePull", message)
 
 
+class ImageHeld(EdgekError):
+    """The image is here, but may not start on its project's data now."""
+
+    def __init__(self, waiting_reason: str, message: str) -> None:
+        super().__init__(message)
+        self.waiting_reason = waiting_reason
+
+
 @frozen
 class Peers:
     """What sharing images needs from the agent."""

@@ -73,7 +73,9 @@ class Sharing:
         self._health, self._peers = health, peers
         self._changed, self._event = changed, event
         self.snapshot = cache.snapshot
-        self.catalog = Catalog(store, cache, runtime, images.imported, images.lost, event, lambda: images.damaged)
+        self.catalog = Catalog(
+            store, cache, runtime, images.imported, images.lost, event, lambda: images.damaged
+        )
         self._due = trio.Event()
         self._wanted: list[Copy] = []
         self._missing: list[Copy] = []  # those to copy in the background

@@ -154,7 +154,9 @@ class ImageStore:
             for name, (id, architecture) in zip(names, loaded, strict=True)
         ]
 
-    async def remove(self, reference: str, note: Callable[[str], None] = lambda _: None) -> Sequence[str]:
+    async def remove(
+        self, reference: str, note: Callable[[str], None] = lambda _: None
+    ) -> Sequence[str]:
         """Remove a name, or all names of the image with that id; an image goes with its last name.
         An imported name is removed on every host. Returns what was removed.
 

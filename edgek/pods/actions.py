@@ -24,6 +24,7 @@ from edgek.api.core import Secret, Service
 from edgek.api.grant import HOST_NETWORK, PRIVILEGED
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import unkept_message
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
 from edgek.api.podspec import options, references
@@ -45,7 +46,7 @@ from edgek.errors import (
 from edgek.explain import start_errors
 from edgek.explain.findings import top_workload
 from edgek.images.architectures import OWN
-from edgek.images.manager import COPYING, ImageUnavailable
+from edgek.images.manager import COPYING, EmitEvent, ImageHeld, ImageUnavailable
 from edgek.mounts.cleanup import pause_pid
 from edgek.mounts.contents import Sources
 from edgek.mounts.env import resolve_env
@@ -60,7 +61,7 @@ from edgek.pods.host.devices import DeviceWatch, closed_devices
 from edgek.pods.lifecycle import ContainerLifecycle
 from edgek.pods.state import Context, PodState
 from edgek.pods.status import MESSAGE_CHARS_MAX
-from edgek.runtime.credentials import credentials_for
+from edgek.runtime.credentials import Credentials, credentials_for
 from edgek.runtime.ids import Ids, ids_of
 from edgek.runtime.model import (
     Action,
@@ -101,6 +102,7 @@ START_ERROR_EXIT = 128  # what Kubernetes reports for a container that could not
 RETRY_S_MIN = 1.0  # after an error from Podman, the network or the store; doubles each time
 RETRY_S_MAX = 60.0
 GUARD_TIMEOUT_S = 10.0  # for network policies to apply, which normally takes milliseconds
+HELD_RECHECK_S = 5.0  # for an image that waits; a change of its project's history ends that sooner
 ERR_SHOWN_S = 1.0  # how long ErrImagePull is shown before it turns into ImagePullBackOff
 
 
@@ -150,6 +152,12 @@ class ActionRunner:
             state.needs_listing = True
             state.start_unconfirmed = state.start_unconfirmed or target.startswith("container ")
             state.blocked[target] = WaitingReason(_reason(target), error.message, None, facts)
+            return
+        if isinstance(error, ImageHeld):
+            retry_at = now + HELD_RECHECK_S
+            state.blocked[target] = WaitingReason(
+                error.waiting_reason, error.message, retry_at, facts
+            )
             return
         config = isinstance(error, ConfigError)
         reason = _reason(target, "CreateContainerConfigError" if config else "CreateContainerError")
@@ -284,7 +292,6 @@ class ActionRunner:
 
     async def _check_image(self, action: CheckImage) -> None:
         state = self._state
-        ensure = self._deps.images.ensure
         known = credentials_for(action.image, self._pull_secrets())
 
         def event(type_: str, reason: str, message: str) -> None:
@@ -308,12 +315,29 @@ class ActionRunner:
             from edgek.pods.updates import kept
 
             image = await kept.ensure(state.pod, action, self._deps, event, known)
-        image = image or await ensure(action.image, action.policy, event, known)
+        image = image or await self._image_by_name(action, event, known)
         if image.health is None and options.HEALTHCHECK in state.pod.metadata.annotations:
             from edgek.pods.options.health import with_check
 
             image = await with_check(image, self._deps.runtime, partial(event, "Warning", "Failed"))
         state.images[action.image] = image
+
+    async def _image_by_name(
+        self, action: CheckImage, event: EmitEvent, known: Sequence[Credentials]
+    ) -> Image:
+        """Return the image that the name means now, or the earlier one if that was undone."""
+        deps = self._deps
+        image = await deps.images.ensure(action.image, action.policy, event, known)
+        if not self._has_history():
+            return image
+        from edgek.pods.updates import gate
+
+        version = gate.version_of(action.image, image.id, deps)
+        return await gate.in_place_of(self._state.pod, version, deps, event, known) or image
+
+    def _has_history(self) -> bool:
+        """Return whether the pod's project takes restore points."""
+        return bool(self._deps.snapshot.list(ProjectHistory, self._state.key.namespace))
 
     def _advised(self, message: str) -> str:
         pod = self._state.pod
@@ -462,6 +486,10 @@ class ActionRunner:
         user, ids = user_of(state.pod, spec, image), ids_of(pause_pid(deps.config))
         verify_ids(state.pod, user, ids)
         env = self._environment(spec)
+        if self._has_history():
+            from edgek.pods.updates import gate
+
+            await gate.admit(state.pod, spec.name, action.image, image, deps, self._context.event)
         await self._note_values(spec)
         mounts = await self._bind_mounts(spec, prepared, env, user)
         inputs = await self._inputs(action, spec, sandbox, image, env, mounts, ids)

@@ -208,6 +208,8 @@ class Dependencies:
     root: RootWork | None = None  # None: this agent cannot mount or chown volumes
     routing_changed: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
     writers: trio.CapacityLimiter = field(factory=lambda: trio.CapacityLimiter(WRITERS_MAX))
+    # Held while a project's history is read and written, so that pods share a restore point.
+    recording: trio.Lock = field(factory=trio.Lock)
     leases: Leases | None = None  # None: fenced pods are never started
 
     @property

@@ -27,12 +27,11 @@ from edgek.api.ingress import Ingress, IngressClass
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.image import Image
-from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
-from edgek.errors import Unavailable
 from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.kinds.service import Service
 from edgek.api.kinds.serviceaccount import ServiceAccount
 from edgek.api.meta import ObjectKey
@@ -44,7 +43,7 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.api.workload import WORKLOADS
 from edgek.cache.cache import Cache
 from edgek.config import Config
-from edgek.errors import EdgekError, RuntimeFailed, RuntimeUnavailable
+from edgek.errors import EdgekError, RuntimeFailed, RuntimeUnavailable, Unavailable
 from edgek.images.gc_task import ImageCollector
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, Peers
@@ -291,6 +290,7 @@ class _PodManager:
             PersistentVolumeClaim,
             ServiceAccount,
             Job,
+            ProjectHistory,
             *ROUTING,
             *_REVISIONED.values(),
         )
@@ -434,6 +434,10 @@ class _PodManager:
             for worker in self._pods.workers.values():
                 if worker.state.pod.claim_names():
                     worker.wake()
+        elif key.kind == ProjectHistory.KIND:
+            for worker in self._pods.workers.values():
+                if worker.state.key.namespace == key.namespace:
+                    worker.retry_held_images()
         elif key.kind == WorkloadPolicy.KIND:
             self.wake_all()
         elif key.kind in _REVISIONED or saved_config.is_copy(

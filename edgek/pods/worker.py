@@ -43,7 +43,7 @@ from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_con
 from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
 from edgek.api.podspec import references
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, restart_rule
-from edgek.api.podspec.state import has_docker_names
+from edgek.api.podspec.state import AWAITS_POINT, IMAGE_UNDONE, NO_POINT, has_docker_names
 from edgek.api.workload import NEXT_IMAGES, Workload
 from edgek.controllers.policies import (
     CUT_OFF,
@@ -167,6 +167,13 @@ class PodWorker:
             if waiting.retry_at is not None and not target.startswith("image "):
                 del self.state.blocked[target]
         self.wake()
+
+    def retry_held_images(self) -> None:
+        """Ask again at once whether the pod's images may start on its project's data."""
+        for target, waiting in tuple(self.state.blocked.items()):
+            if waiting.reason in (AWAITS_POINT, NO_POINT, IMAGE_UNDONE):
+                self.state.blocked[target] = evolve(waiting, retry_at=trio.current_time())
+                self.wake()
 
     def retry_fetch(self) -> None:
         """End the back-off of a fetch for the pod's successor."""

@@ -14,8 +14,11 @@ FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
 AWAITS = "WaitingForDependency"  # waiting reason: another container must come first
+AWAITS_POINT = "WaitingForRestorePoint"  # waiting reason: its image is new to the project's data
+NO_POINT = "NoRestorePoint"  # waiting reason: the same, and the point cannot be taken
+IMAGE_UNDONE = "ImageUndone"  # waiting reason: a rollback or a restore has undone its image
 COMPLETED = "PodCompleted"  # the reason why a pod whose containers have succeeded is not ready
-_STARTING = (None, "ContainerCreating", "PodInitializing", AWAITS)  # reasons that are no error
+_STARTING = (None, "ContainerCreating", "PodInitializing", AWAITS, AWAITS_POINT)  # no errors
 
 
 def is_terminal(pod: Pod) -> bool:

@@ -15,8 +15,10 @@ from edgek.api import digests
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image as SharedImage
 from edgek.api.kinds.job import Job
+from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.updates import as_run
 from edgek.api.workload import Workload
@@ -31,13 +33,15 @@ from edgek.images.spares import Holdings
 from edgek.images.superseded import KINDS, Tidier
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.state import PodState
-from edgek.pods.updates import kept
+from edgek.pods.updates import gate, kept
 from edgek.runtime.credentials import Credentials
 from edgek.runtime.image_names import BY_DIGEST, LOCAL, meanings, repository
 from edgek.runtime.model import Image, StoredImage
-from edgek.updates import migrations, pins
+from edgek.updates import history, imports, migrations, pins
 
 log = logging.getLogger(__name__)
+
+_CONCERN_ALL = (WorkloadPolicy, ProjectHistory, SharedImage)  # kinds that may concern any pod
 
 
 async def ensure(
@@ -55,7 +59,9 @@ async def ensure(
     if found and _is_imported(adopted := BY_DIGEST + found[0], deps):
         with suppress(ImageUnavailable):  # It may be for another architecture.
             return await deps.images.ensure(adopted, "Never", event)
-    if not found or _is_imported(reference, deps):
+    if found and record.is_import(found[0]):
+        return await _recorded_import(reference, found[0], record, deps, event, known)
+    if not found or _import_decides(pod, reference, deps):
         return None
     names = [f"{repository(reference)}@{digest}" for digest in found]
     id, errors = record.ids.get(f"{OWN} {found[0]}"), []
@@ -71,12 +77,48 @@ async def ensure(
     raise ImageUnavailable("ErrImagePull", message).with_facts(**errors[0].facts)
 
 
+async def _recorded_import(
+    reference: str,
+    digest: str,
+    record: digests.Digests,
+    deps: Dependencies,
+    event: EmitEvent,
+    known: Sequence[Credentials],
+) -> Image | None:
+    """Return the recorded import, or None if this architecture has run none. Raises
+    ImageUnavailable."""
+    id = record.ids.get(f"{OWN} {digest}")
+    if id is None:
+        return None
+    if id in imports.newest(reference, deps.snapshot).values():
+        named = await deps.images.ensure(reference, "Never", event)
+        if named.id == id:
+            return named
+    if image := await kept.by_id(id, f"{repository(reference)}@{digest}", deps, event, known):
+        event("Normal", "Pulled", f'Using the recorded import of "{reference}": {id[:12]}')
+        return image
+    message = f'"{reference}" is kept at the import {id[:12]}, which no reachable host has'
+    hint = "bring back its host, import it again, or take a newer one by `edgek rollout restart`"
+    raise ImageUnavailable("ErrImagePull", f"{message} (hint: {hint})")
+
+
+def _import_decides(pod: Pod, reference: str, deps: Dependencies) -> bool:
+    """Return whether an import under this name takes the place of a recorded registry digest.
+
+    In a project with a history that needs an update, unless the import has run there already."""
+    project = history.of(pod.key.namespace, deps.snapshot)
+    if project is None or COMPOSE_SERVICE not in pod.metadata.labels:
+        return _is_imported(reference, deps)
+    id = imports.newest(reference, deps.snapshot).get(OWN)
+    return id is not None and history.has_run(project, imports.version_of(reference, id))
+
+
 async def run(
     deps: Dependencies, collector: ImageCollector, states: Callable[[], Iterable[PodState]]
 ) -> None:
     """Keep the records of this node's pods, and this host's images, until cancelled."""
     tidier = Tidier(deps.snapshot, deps.runtime, collector, deps.images.imported)
-    with deps.cache.changes((Pod, WorkloadPolicy, Node, *KINDS)) as changes:
+    with deps.cache.changes((Pod, Node, RestorePoint, *_CONCERN_ALL, *KINDS)) as changes:
         keys: Collection[ObjectKey] = ()  # If it is empty, every pod is looked at.
         while True:
             await deps.cache.wait_current()
@@ -84,9 +126,15 @@ async def run(
                 for state in tuple(states()):
                     with suppress(Conflict):  # The change that caused it starts another round.
                         await _note(state, keys, deps, collector)
+                        if not keys or state.key in keys:
+                            await gate.note_running(state, deps)
                 await tidier.tidy()
                 keys = await changes.wait()
-                keys = () if any(key.kind == WorkloadPolicy.KIND for key in keys) else keys
+                keys = (
+                    ()
+                    if any(key.kind == cls.KIND for key in keys for cls in _CONCERN_ALL)
+                    else keys
+                )
             except EdgekError as error:
                 log.warning("images.digests_not_noted error=%s", error)
                 keys = ()
@@ -111,10 +159,25 @@ async def _note(
         stored = await collector.refresh()  # The last listing may be older than the pull.
     pulled = (c for c in newest if c and c.image in digests.pullable(pod))
     ran = {c.image: (c.image_id, _digests(c.image, c.image_id, stored, deps)) for c in pulled}
+    if history.takes_points(top, snapshot):
+        for container in filter(None, newest):
+            if found := _import_digests(container.image, container.image_id, deps):
+                ran[container.image] = (container.image_id, found)
     labels = {image.id: image.version for image in stored}
     new = pins.noted(top, pod, ran, snapshot, deps.config.node_name, OWN, labels)
     if writes := edit(top, new, expected=True):
         await deps.store.commit(writes)
+
+
+def _import_digests(reference: str, id: str, deps: Dependencies) -> list[str]:
+    """Return what a record has for an image with an imported name, or none for another name.
+
+    If it is the newest import, those of the other architectures belong to the same version."""
+    ids = imports.newest(reference, deps.snapshot).values()
+    if not ids:
+        return []
+    same_version = dict.fromkeys((id, *ids)) if id in ids else [id]
+    return [digests.of_import(each) for each in same_version]
 
 
 def _digests(
