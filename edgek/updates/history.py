@@ -159,7 +159,9 @@ def with_undone(history: ProjectHistory, images: Iterable[ImageVersion]) -> Proj
 
 def without(history: ProjectHistory, mark: str, images: Iterable[ImageVersion]) -> ProjectHistory:
     """Return the history without the mark, STARTED or UNDONE, of these images."""
-    dropped = list(images)
+    asked = list(images)
+    # A name leads to the marks that the same image has under its other names.
+    dropped = [image for image in _marked(history, mark).values() if is_among(image, asked)]
     keys = (key for key, image in _marked(history, mark).items() if is_among(image, dropped))
     changed: ProjectHistory = with_annotations(history, dict.fromkeys(keys))
     return changed

@@ -21,6 +21,7 @@ from edgek.api.point_requests import DONE, REFUSED, open_requests, requests_of
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve, frozen
 from edgek.controllers.runtime.naming import short_hash
+from edgek.controllers.runtime.writes import edit
 from edgek.projects.project import compose_name
 from edgek.store.api import Write
 from edgek.updates import coverage, groups, history, point_requests, project_attempts
@@ -64,7 +65,11 @@ def decide(
     """Return whether the pod may start the image, with the request or the record that is due."""
     namespace = pod.key.namespace
     if history.is_undone(project, image):
+        # Under a new name, only the node can tell. The mark lets the controllers see it too.
+        names = {other.image for other in history.undone(project)}
+        marked = project if image.image in names else history.with_undone(project, [image])
         return Decision(
+            writes=edit(project, marked),
             reason=podstate.IMAGE_UNDONE,
             message=f'the image "{image.image}" was undone, and stays off the data',
             remedy=f"name another image; `edgek project history {namespace}` shows what ran",

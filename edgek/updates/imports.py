@@ -1,7 +1,7 @@
 """Makes an update of a new import under an image's name, in a project with a history. Pure.
 
 Such a project records an imported image by its id, so a crash or a reboot starts the same image.
-The newest import comes with the workload's next template: a `rollout restart` or an edit.
+The newest import comes with the workload's next template, as after `rollout restart` or an edit.
 """
 
 from __future__ import annotations
@@ -70,9 +70,9 @@ def _is_adopted(digest: str, record: digests.Digests, snapshot: Snapshot) -> boo
 
 
 def _has_new_template(workload: Workload, snapshot: Snapshot) -> bool:
-    """Return whether no controller has acted on the wanted template yet."""
+    """Return whether no controller has acted on the wanted template since the workload began."""
     update = update_of(workload)
-    if update and probation.is_current(update, workload):
-        return False
     earlier = probation.stored_templates(workload, snapshot)
+    if earlier and update and probation.is_current(update, workload):
+        return False
     return not any(probation.is_same(template, wanted(workload)) for template in earlier)
