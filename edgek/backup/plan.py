@@ -47,6 +47,8 @@ _DROPPED_MARKS = (
     pv.MOVE_FAILED,
     pv.INTO_PARTS,
     pv.PLACING,
+    pv.REWINDING,
+    pv.REWOUND,
     RESTORED_WITHOUT,
     pv.RESTORED_AT,
     pv.GRANT_AT,

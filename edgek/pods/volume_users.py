@@ -8,6 +8,7 @@ from pathlib import Path
 import trio
 
 from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
 from edgek.classes import field, frozen
 from edgek.errors import Unavailable
 from edgek.pods.state import PodState
@@ -33,6 +34,20 @@ class VolumeUsers:
             for worker in self.workers.values()
             if (state := worker.state).key.namespace == claim.namespace and state.is_active()
         )
+
+    def active_in(self, namespace: str) -> list[Pod]:
+        return [state.pod for state in self._states_in(namespace) if state.is_active()]
+
+    def containers_in(self, namespace: str) -> dict[str, int]:
+        states = self._states_in(namespace)
+        if any(state.start_unconfirmed for state in states):
+            raise Unavailable("Podman does not respond", hint="try again")
+        containers = (container for state in states for container in state.observed.containers)
+        return {c.id: c.pid for c in containers if c.phase is Phase.RUNNING}
+
+    def _states_in(self, namespace: str) -> list[PodState]:
+        states = (worker.state for worker in self.workers.values())
+        return [state for state in states if state.key.namespace == namespace]
 
     def to_freeze(self, claim: ObjectKey, volume: str) -> tuple[dict[str, int], list[int]]:
         containers: dict[str, int] = {}

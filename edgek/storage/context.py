@@ -12,6 +12,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import Object, ObjectKey
+from edgek.api.pod import Pod
 from edgek.cache.cache import Cache
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import field, frozen
@@ -43,6 +44,13 @@ class LocalPods(Protocol):
 
     def is_using(self, claim: ObjectKey) -> bool:
         """Return whether a container that mounts the claim runs, or may yet be started."""
+
+    def active_in(self, namespace: str) -> list[Pod]:
+        """Return the namespace's pods whose containers run, or may yet be started."""
+
+    def containers_in(self, namespace: str) -> dict[str, int]:
+        """Return the pids of the namespace's running containers, by id. Raises Unavailable if
+        Podman has not said what runs."""
 
     def to_freeze(self, claim: ObjectKey, volume: str) -> tuple[dict[str, int], list[int]]:
         """Return the pids of the containers that mount the volume, by id, and the pids of all

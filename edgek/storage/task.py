@@ -85,6 +85,9 @@ class Storage:
         obstacle = obstacles.find(pod, rivals, context.snapshot, context.config.node_name)
         if replicas is not None:
             obstacle = replicas.boot.obstacle(pod, obstacle)
+        if self._is_stopped_for_point(pod) and not obstacle.stop:
+            why = "a restore point is being taken"
+            obstacle = evolve(obstacle, message=why, switching=True, stop=why)
         urgent = obstacle.stop
         if self._groups.built:
             obstacle = self._groups.built.obstacle(pod, self._topmost(pod), obstacle)
@@ -92,6 +95,12 @@ class Storage:
             obstacle = self._updates.get().obstacle(pod, obstacle)
         # An update in replayed history stops nothing. A promotion does.
         return evolve(obstacle, stop=urgent) if context.snapshot.presence.behind else obstacle
+
+    def _is_stopped_for_point(self, pod: Pod) -> bool:
+        """Return whether the pod must stop for the restore point that this node is taking."""
+        volumes = self.volumes.built
+        stops = volumes.stopped_for_point.get(pod.key.namespace) if volumes else None
+        return stops is not None and stops(pod)
 
     def _look_for_group(self, obj: Object, _: Object | None = None) -> None:
         """Start the task for group updates if the object belongs to a group."""

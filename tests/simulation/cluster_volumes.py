@@ -180,6 +180,13 @@ class Volumes:
         boxes = self.agent.machine.containers.values()
         return any(mount.claim == claim for box in boxes for mount in box.mounts)
 
+    def active_in(self, namespace: str) -> list[Pod]:
+        boxes = self.agent.machine.containers.values()
+        return [box.pod for box in boxes if box.key.namespace == namespace]
+
+    def containers_in(self, namespace: str) -> dict[str, int]:
+        return {}
+
     def to_freeze(self, claim: ObjectKey, volume: str) -> tuple[dict[str, int], list[int]]:
         return {}, []  # A worker reads a volume in one instant.
 

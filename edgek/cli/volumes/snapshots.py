@@ -168,7 +168,9 @@ def parse_claim(text: str, namespace: str) -> Place:
 
 
 def atomicity(snapshot: Record) -> str:
-    return "atomic" if snapshot["atomic"] else "NOT atomic: files may have changed during the copy"
+    text = "atomic" if snapshot["atomic"] else "NOT atomic: files may have changed during the copy"
+    left_out = ", ".join(snapshot.get("leftOut", ()))
+    return f"{text}; WITHOUT {left_out}" if left_out else text
 
 
 def trash_note(place: Place, done: Record) -> str:

@@ -134,6 +134,11 @@ def state(volume: PersistentVolume, snapshot: Snapshot) -> tuple[str, bool]:
     stalled = status.reason == PROBLEM
     if pv.FROM_COPY in volume.metadata.annotations:
         node = volume.node()
+        if node not in away and pv.REWINDING in volume.metadata.annotations:
+            if stalled:
+                return f"its data cannot be restored: {status.message}", True
+            doing = status.message if status.reason == PROGRESS else "restoring"
+            return f"node {node} is {doing}", False
         if node not in away and pv.INTO_FOLDER in volume.metadata.annotations:
             path = folders.target_of(volume)
             if stalled:

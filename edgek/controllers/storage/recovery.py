@@ -27,7 +27,7 @@ from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import pod_grace_s, with_annotations
-from edgek.controllers.storage import folders, losses, promotion, replicas, switch
+from edgek.controllers.storage import folders, losses, promotion, replicas, rewinds, switch
 from edgek.controllers.storage.known_copies import (
     BACKUP,
     BOUND,
@@ -121,8 +121,8 @@ def lost_since(
 
 
 def _made(volume: PersistentVolume) -> float:
-    """Return when the volume got its first data. For a restored folder, that is the restore."""
-    if volume.is_folder() and folders.is_moved(volume):
+    """Return when the volume got its first data. After a restore in place, that is its time."""
+    if rewinds.last_target(volume) or (volume.is_folder() and folders.is_moved(volume)):
         return _began(volume)
     created = volume.metadata.creation_timestamp
     return times.to_epoch(created) if created else 0
@@ -184,6 +184,9 @@ def check(claim: PersistentVolumeClaim, snapshot: Snapshot) -> None:
         if is_usable and (problem := folders.why_fixed(volume, snapshot)):
             hint = "stop that first, or copy the files that you need with `edgek volume cp`"
             raise Conflict(f"the claim {name} stays as it is, because {problem}", hint=hint)
+        if pv.REWINDING in marks:
+            hint = f"try again when that has ended; {rewinds.give_up(volume)}"
+            raise Conflict(f"the claim {name} is being restored", hint=hint)
         if pv.MOVE in marks:
             hint = f"first run `edgek volume move --cancel {name}`"
             raise Conflict(f"the claim {name} is being moved", hint=hint)

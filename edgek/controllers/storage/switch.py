@@ -77,7 +77,7 @@ def successor(
     `from_copy`, and `node` activates it afterwards. Raises Conflict if the node lacks the class.
     `home` is the directory for a folder's successor, in place of that of its class.
     """
-    epoch, class_name = _next_epoch(volume, snapshot), claims.volume_class(volume, snapshot)
+    epoch, class_name = next_epoch(volume, snapshot), claims.volume_class(volume, snapshot)
     found = snapshot.get(Node, "", node)
     storage = storage_on(found, class_name) if found is not None else None
     if node == volume.node() and volume.spec.host_path is not None and not volume.is_folder():
@@ -100,6 +100,7 @@ def successor(
     source = HostPathVolumeSource(path=f"{directory.rstrip('/')}/{name}", type="")
     spec = evolve(volume.spec, host_path=source)
     marks = {pv.NODE: node, pv.EPOCH: str(epoch), pv.CREATED: "true", pv.PLACING: None}
+    marks |= dict.fromkeys((pv.REWINDING, pv.REWOUND))
     if volume.is_folder():  # Its successor is an ordinary volume, which no manifest has made.
         kept = {k: v for k, v in meta.annotations.items() if k.startswith(_INHERITED)}
         meta = evolve(meta, labels={}, annotations=kept | {pv.PROVISIONED_BY: PROVISIONER})
@@ -162,7 +163,7 @@ def reinstate(volume: PersistentVolume, snapshot: Snapshot, gap: Gap) -> tuple[W
     if not volume.is_provisioned() and (volume.is_shared() or folders.older_members(snapshot)):
         hint = "delete the claim's other volume with `edgek delete pv NAME`"
         raise Conflict(f"the volume {name} is static, so it has no epochs", hint=hint)
-    marks = {**ENDS_WITH_SWITCH, pv.EPOCH: str(_next_epoch(volume, snapshot))}
+    marks = {**ENDS_WITH_SWITCH, pv.EPOCH: str(next_epoch(volume, snapshot))}
     return switch([with_annotations(volume, marks)], snapshot, keep=True, gap=gap)
 
 
@@ -215,7 +216,7 @@ def _rebind(
     yield Allocate(claim.key, {"spec.volumeName": new.metadata.name}, claim.metadata.uid)
 
 
-def _next_epoch(volume: PersistentVolume, snapshot: Snapshot) -> int:
+def next_epoch(volume: PersistentVolume, snapshot: Snapshot) -> int:
     """A restore in place takes one more epoch when it ends, perhaps on a node that is cut off."""
     if (claim := claims.claim_named_by(volume, snapshot)) is None:
         return volume.epoch() + 1

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 PROGRESS_S = 0.25
 # In a generation: its listing, and the paths that may not match that.
-_LISTING, _UNSURE = "listing", "unsure"
+LISTING, UNSURE = "listing", "unsure"
 
 
 class Entries:
@@ -47,9 +47,10 @@ class Entries:
 
 
 class Build:
-    def __init__(self, wire: Wire, previous: int, compare_all: bool) -> None:
+    def __init__(self, wire: Wire, previous: int, compare_all: bool, is_seeded: bool) -> None:
         """Enter the unfinished generation if there is one, or else the complete one, `previous`. A
-        copy without either gets an empty generation."""
+        copy without either gets an empty generation. If that `is_seeded`, it has just got the files
+        and the listing of another snapshot."""
         self._wire = wire
         self._previous = previous
         self.generation = previous
@@ -70,15 +71,19 @@ class Build:
         stored.keep_only(PLACE, previous + 1, *kept)
         if previous:
             os.chdir(f"{PLACE}/{previous}")
-            with open(_UNSURE, "rb") as file:
-                self.unsure = set(file.read().split(b"\0")[:-1])
-        if os.path.isdir(f"{PLACE}/{previous + 1}") or not previous:
+            self.unsure = read_unsure(".")
+        if is_seeded:
+            self.generation += 1
+            os.chdir(f"{PLACE}/{self.generation}")
+            self.unsure = read_unsure(".")
+            self._listing = open(LISTING, "rb")  # noqa: SIM115
+        elif os.path.isdir(f"{PLACE}/{previous + 1}") or not previous:
             self.generation += 1
             os.makedirs(f"{PLACE}/{self.generation}", exist_ok=True)
             os.chdir(f"{PLACE}/{self.generation}")
             listing.write(self._unfinished(), self._listing)
         else:
-            self._listing = open(_LISTING, "rb")  # noqa: SIM115
+            self._listing = open(LISTING, "rb")  # noqa: SIM115
 
     @property
     def is_new(self) -> bool:
@@ -89,7 +94,7 @@ class Build:
         """List what an earlier pass has left. A power cut may have left any content in a file, so
         only those that it shares with the complete generation are trusted."""
         old = f"{PLACE}/{self._previous}/"
-        before = listing.read(old + _LISTING) if self._previous else iter(())
+        before = listing.read(old + LISTING) if self._previous else iter(())
         after = listing.walk() if os.path.lexists(ROOT) else iter(())
         for known, entry in listing.pairs(before, after):
             twin = listing.lstat(os.fsencode(old) + known.path) if known else None
@@ -210,7 +215,7 @@ class Build:
         host.remove(f"{old}/{TO_TRASH}")  # A crash may have come before the commit.
         if not self.is_new:
             return
-        entries = listing.read(f"{old}/{_LISTING}")
+        entries = listing.read(f"{old}/{LISTING}")
         old_files = sum(1 for entry in entries if not stat.S_ISDIR(entry.mode))
         counts = (self._files, old_files), (self._size, previous["size_bytes"])
         kept = stored.record_if_kept(previous, record, moved, counts)
@@ -232,16 +237,22 @@ class Build:
         """Sync the generation, mark it as complete by writing its record, and return that."""
         if self.is_new:
             self._listing.seek(0)
-            with open(_LISTING, "wb") as file:
+            with open(LISTING, "wb") as file:
                 shutil.copyfileobj(self._listing, file)
                 self.written += file.tell()
-            with open(_UNSURE, "wb") as file:
+            with open(UNSURE, "wb") as file:
                 file.writelines(path + b"\0" for path in self.unsure)
             self.sync()
         record = {**record, "size_bytes": self._size, "generation": self.generation}
         record["written_bytes"] = self.written
         on_disk.write(f"{PLACE}/{on_disk.COPY_RECORD}", record)
         return record
+
+
+def read_unsure(generation: str) -> set[bytes]:
+    """Return the paths in a generation's directory that may not match its listing."""
+    with open(f"{generation}/{UNSURE}", "rb") as file:
+        return set(file.read().split(b"\0")[:-1])
 
 
 def _spooled() -> IO[bytes]:

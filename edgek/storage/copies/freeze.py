@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import AsyncIterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -28,17 +29,47 @@ async def freeze(context: Context, volume: PersistentVolume, limit_s: float) -> 
     """Freeze the containers that mount a volume for the block, as `Copies.freeze` describes. The
     block is cancelled when `limit_s` has passed."""
     key = volume.claim_key() or ObjectKey(PersistentVolumeClaim.KIND, "", "")
-    claim = key.name
-    helper = context.helper
-    what = f"freeze the containers of the claim {claim}"
+    subject = f"the claim {key.name}"
     node = _other_node(context, key) if volume.is_shared() else ""
     if node:
-        raise Unavailable(f"cannot {what}: a pod on {node} also uses it")
+        problem = f"a pod on {node} also uses it"
+        raise Unavailable(f"cannot freeze the containers of {subject}: {problem}")
+    find = partial(context.pods.to_freeze, key, volume.metadata.name)
+    async with _freeze(context, subject, [key], find, limit_s):
+        yield
+
+
+def freeze_project(
+    context: Context, namespace: str, limit_s: float
+) -> AbstractAsyncContextManager[None]:
+    """Return a context in which all of a project's containers on this node are frozen."""
+
+    def find() -> tuple[dict[str, int], list[int]]:
+        """Return the project's containers, all of whose probes must rest."""
+        containers = context.pods.containers_in(namespace)
+        return containers, list(containers.values())
+
+    keys = [claim.key for claim in context.snapshot.list(PersistentVolumeClaim, namespace)]
+    return _freeze(context, f"the project {namespace}", keys, find, limit_s)
+
+
+@asynccontextmanager
+async def _freeze(
+    context: Context,
+    subject: str,
+    keys: Sequence[ObjectKey],
+    find: Callable[[], tuple[dict[str, int], list[int]]],
+    limit_s: float,
+) -> AsyncIterator[None]:
+    """Start no container of the claims `keys` during the block, and freeze those that `find` names
+    in the form of `LocalPods.to_freeze`."""
+    helper = context.helper
+    what = f"freeze the containers of {subject}"
     async with AsyncExitStack() as stack:
         with trio.move_on_after(WAIT_S) as waiting:
             await context.pods.adopted.wait()
-            await stack.enter_async_context(context.gates.closed([key]))
-            containers, probed = context.pods.to_freeze(key, volume.metadata.name)
+            await stack.enter_async_context(context.gates.closed(keys))
+            containers, probed = find()
             if containers:
                 pid = None if helper is None else pause_pid(context.config)
                 if helper is None or pid is None:
@@ -54,7 +85,7 @@ async def freeze(context: Context, volume: PersistentVolume, limit_s: float) -> 
             yield
         if limit.cancelled_caught:
             raise Unavailable(
-                f"the claim {claim} could not be copied within the {limit_s:g} s for which its "
+                f"{subject} could not be copied within the {limit_s:g} s for which its "
                 "containers may be frozen",
                 hint="try again when less is being written",
             )

@@ -17,7 +17,7 @@ from contextlib import suppress
 
 from edgek.storage.copies import host
 from edgek.storage.copies.late_edits import DRAFT, Guard, is_partial_copy
-from edgek.storage.copies.listing import lstat
+from edgek.storage.copies.listing import SNAPSHOTS, lstat
 from edgek.storage.copies.wire import Failed
 
 _LOST = "lost+found"  # At the top of a part, it may belong to the file system.
@@ -56,7 +56,7 @@ def check(
     for name, status in walk(folder, parts, spared):
         if status.st_dev != device and _is_other_file_system(f"{folder}/{name}"):
             raise Failed(f"{name!r} is on another file system", "unmount it")
-        if not _may_replace(f"{folder}/{name}", status):
+        if not may_replace(f"{folder}/{name}", status):
             raise Denied(f"edgek may not replace {name!r}", "")
         old, new = f"{folder}/{name}", f"{source}/{name}"
         if name.partition("/")[0] in unsaved:
@@ -106,7 +106,7 @@ def put(
             _copy_atomically(new, old, guard)
         elif _is_directory(old) and (_is_directory(new) or not lstat(new)):
             names = {*names_in(new), *names_in(old)}
-            kept = {_LOST} if part else {_LOST, *spared}
+            kept = {_LOST} if part else {_LOST, SNAPSHOTS, *spared}
             atomic = set() if part else {n for n in own if _are_files(f"{new}/{n}", f"{old}/{n}")}
             _replace(new, old, names - kept - atomic, guard)
             for name in atomic - kept:
@@ -184,7 +184,7 @@ def walk(
             waiting += (os.path.join(part, n) for n in names_in(f"{top}/{part}") if n != _LOST)
         else:
             waiting.append(part)
-    waiting = [name for name in waiting if name not in spared]
+    waiting = [name for name in waiting if name not in spared and name != SNAPSHOTS]
     while waiting:
         name = waiting.pop()
         if status := lstat(f"{top}/{name}"):
@@ -223,7 +223,7 @@ def names_in(path: str) -> list[str]:
     return os.listdir(path) if _is_directory(path) else []
 
 
-def _may_replace(path: str, status: os.stat_result) -> bool:
+def may_replace(path: str, status: os.stat_result) -> bool:
     """Return whether this process can replace a file and keep its owner.
 
     A file of a user whom containers do not have would come back with another owner.

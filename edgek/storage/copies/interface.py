@@ -7,7 +7,7 @@ copy. `activate` makes it the directory of a new PersistentVolume.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any, Protocol
@@ -33,11 +33,22 @@ class Copy:
     atomic: bool  # nothing could write to the volume during the last pass
     size_bytes: int
     written_bytes: int | None = None  # by its latest renewal; 2026.12.1 does not count them
+    left_out: tuple[str, ...] = ()  # the volume's sub-folders that it lacks
+
+
+@frozen(kw_only=True)
+class Estimate:
+    """What a snapshot or a rewind will cost, judged by the sizes and times of the files."""
+
+    written_bytes: int
+    size_bytes: int  # of all files, changed or not
+    growth_bytes: int  # the room that it needs
+    open_bytes: int = 0  # of the files that are open for writing or have just changed
 
 
 @frozen(kw_only=True)
 class Progress:
-    phase: str  # Copying, or Finishing (the last pass)
+    phase: str  # Copying, Finishing (the last pass), or Restoring
     done_bytes: int
     total_bytes: int  # 0 while it is unknown
 
@@ -55,6 +66,8 @@ class Copies(Protocol):
         verify: bool = False,
         bytes_per_s: int = 0,
         progress: Callable[[Progress], None] = lambda _: None,
+        basis: str | None = None,
+        left_out: Sequence[str] = (),
     ) -> Copy:
         """Make or renew the copy `name` on `node` from a volume of this node. `node` may be this
         one, and reflinks are then used where the file system has them.
@@ -63,6 +76,10 @@ class Copies(Protocol):
         the previous copy are compared by content too, and any difference after the last pass is an
         error. After a failure or a cancellation the previous copy is untouched, and the next call
         resumes. A source with a lower epoch than the receiver knows for the claim is a Conflict.
+
+        A restore point's snapshot has a `basis`: the copy on this node with which it shares its
+        unchanged files, or "" if there is none. Its caller has checked the room. It lacks the
+        sub-folders in `left_out`.
         """
 
     def freeze(

@@ -18,7 +18,7 @@ import stat
 import struct
 import time
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import IO, Any, NamedTuple
 
@@ -26,6 +26,7 @@ from edgek.storage.copies import host
 from edgek.storage.copies.wire import Failed
 
 ROOT = b"data"  # the first part of every path
+SNAPSHOTS = ".edgek-snapshots"  # At the top of a folder that is a whole disk, it has the copies.
 PATH_BYTES_MAX = 4060  # below ROOT; the rest of PATH_MAX is for the generation's directory
 HEAD = struct.Struct(">HIIIQqqQ??Q")
 _SECOND_NS = 10**9
@@ -58,14 +59,19 @@ class Entry(NamedTuple):
         )
 
 
-def walk(root: bytes = ROOT, only: bytes = b"") -> Iterator[Entry]:
-    """List a tree whose files may be changing, parents first and in the order of `_key`. `only`
-    limits it to one name in its root."""
+def walk(
+    root: bytes = ROOT, only: bytes = b"", left_out: Collection[bytes] = ()
+) -> Iterator[Entry]:
+    """List a tree whose files may be changing, parents first and in the order of `sort_key`.
+    `only` limits it to one name in its root, and the paths in `left_out` are not entered."""
+    skipped = {*left_out, root + b"/" + SNAPSHOTS.encode()}
     began = time.time_ns()
     writable = _open_for_writing()
     waiting = [root]
     while waiting:
         path = waiting.pop()
+        if path in skipped:
+            continue
         try:
             status = os.lstat(path)
             if stat.S_ISDIR(status.st_mode):
@@ -100,6 +106,11 @@ def entry(path: bytes, status: os.stat_result, unstable: bool = False) -> Entry:
         unstable,
         min(status.st_size, status.st_blocks * 512) if stat.S_ISREG(mode) else 0,
     )
+
+
+def path_of(name: str) -> bytes:
+    """Return the listing's path for a path relative to the volume, where "" is its root."""
+    return (ROOT + os.fsencode(os.path.normpath("/" + name.lstrip("/")))).rstrip(b"/")
 
 
 def check(path: bytes) -> None:
@@ -197,7 +208,7 @@ def pairs(
         if old and new and old.path == new.path:
             yield old, new
             old, new = next(before, None), next(after, None)
-        elif old and (not new or _key(old) < _key(new)):
+        elif old and (not new or sort_key(old) < sort_key(new)):
             yield old, None
             old = next(before, None)
         else:
@@ -205,7 +216,7 @@ def pairs(
             new = next(after, None)
 
 
-def _key(entry: Entry) -> bytes:
+def sort_key(entry: Entry) -> bytes:
     """Return the sort key that puts a directory's content directly after the directory."""
     return entry.path.replace(b"/", b"\0")
 

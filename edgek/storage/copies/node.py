@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -58,12 +58,14 @@ class NodeCopies:
         verify: bool = False,
         bytes_per_s: int = 0,
         progress: Callable[[Progress], None] = lambda _: None,
+        basis: str | None = None,
+        left_out: Sequence[str] = (),
     ) -> Copy:
         """Make or renew the copy `name` on `node` from a local volume. See `Copies.send`."""
         what = f"copy the volume {volume.metadata.name} to node {node}"
         if (node, _valid(name)) in self._sending:
             raise Conflict(f"{what}: {name} is already being sent", hint="wait until that ends")
-        offer = {
+        offer: dict[str, Any] = {
             "name": name,
             "claim_uid": volume.claim_uid(),
             "epoch": volume.epoch(),
@@ -76,16 +78,19 @@ class NodeCopies:
         local = node == self._me
         node_pacer = pacing.Pacer() if local else pacing.of_node(self._context.config)
         pacer = node_pacer.limited(bytes_per_s)
+        self._volumes.check_not_rewound(volume)
         self._sending.add((node, name))
         try:
             source = str(await self._volumes.ensure(volume))
             if volume.is_folder():
                 source = await self._volumes.as_pods_see(source)
-            job = {"source": source}
+            job: dict[str, Any] = {"source": source}
             if volume.only():
                 job["only"] = volume.only()
-            target = self._here(offer, volume, source) if local else self._there(offer, node)
-            check = partial(self._volumes.ensure, with_annotations(volume, {CREATED: "true"}))
+            if left_out:
+                job["left_out"] = offer["left_out"] = left_out
+            target = self._here(offer, volume, source, basis) if local else self._there(offer, node)
+            check = partial(self._check_source, volume)
             async with target as receiver, await self._start("send", **job) as sender:
                 record = await relay.send(
                     relay.Worker(sender), receiver, what, pause, pacer, progress, check
@@ -93,6 +98,11 @@ class NodeCopies:
         finally:
             self._sending.remove((node, name))
         return _copy(record)
+
+    async def _check_source(self, volume: PersistentVolume) -> None:
+        """Raise Unavailable if a volume was taken away or rewound while it was being copied."""
+        await self._volumes.ensure(with_annotations(volume, {CREATED: "true"}))
+        self._volumes.check_not_rewound(volume)
 
     def freeze(
         self, volume: PersistentVolume, limit_s: float
@@ -107,6 +117,11 @@ class NodeCopies:
         stored = await self._stored()
         complete = [copy for copies in stored.values() for copy in copies.values() if copy]
         return sorted(map(_copy, complete), key=lambda copy: copy.name)
+
+    async def list_in(self, directory: str) -> Sequence[Copy]:
+        """Return the complete copies in one class directory."""
+        stored = await self._volumes.disks.change("copies", directory)
+        return [_copy(record) for record in stored.values() if record]
 
     async def path(self, name: str) -> Path:
         """Return the directory with the files of a complete copy. Raises NotFound."""
@@ -263,7 +278,7 @@ class NodeCopies:
 
     @asynccontextmanager
     async def _receiver(
-        self, offer: Mapping[str, Any], directory: str, sender: str, source: str
+        self, offer: Mapping[str, Any], directory: str, sender: str, source: str, basis: str = ""
     ) -> AsyncIterator[relay.Worker]:
         """Start and yield the worker that receives an offered copy.
 
@@ -273,6 +288,8 @@ class NodeCopies:
         record = {key: offer[key] for key in ("name", "claim_uid", "epoch")} | {"node": self._me}
         owner = records.of_copy(self._former(offer), directory, self._me, offer["epoch"])
         record |= {"sender": sender, "owner": owner}
+        if "left_out" in offer:
+            record["left_out"] = offer["left_out"]
         self._interrupt(name)
         scope = self._receiving[name] = trio.CancelScope()
         try:
@@ -288,6 +305,7 @@ class NodeCopies:
                     moved=offer.get("moved", ""),
                     guarded=name.startswith(replicas.PREFIX),
                     version=offer.get("version", 1),
+                    basis=basis,
                 ) as session:
                     yield relay.Worker(session)
         finally:
@@ -306,15 +324,15 @@ class NodeCopies:
 
     @asynccontextmanager
     async def _here(
-        self, offer: Mapping[str, Any], volume: PersistentVolume, source: str
+        self, offer: Mapping[str, Any], volume: PersistentVolume, source: str, basis: str | None
     ) -> AsyncIterator[relay.End]:
         """Yield the receiving end for a copy on this node: a local worker."""
         own = self._volumes.beside(volume.path()) if volume.is_folder() else directory_of(volume)
         directory = await self._directory(offer, "" if volume.is_shared() else own)
-        if offer["name"].startswith(SNAPSHOT_PREFIX):
+        if offer["name"].startswith(SNAPSHOT_PREFIX) and basis is None:
             what = f"take a snapshot on node {self._me}"
             await room.require(self._volumes, directory, Path(source, volume.only()), what)
-        async with self._receiver(offer, directory, self._me, source) as worker:
+        async with self._receiver(offer, directory, self._me, source, basis or "") as worker:
             yield worker
 
     @asynccontextmanager
@@ -382,6 +400,19 @@ class NodeCopies:
         finally:
             self._volumes.recheck()
 
+    async def follow(
+        self, what: str, do: str, progress: Callable[[Progress], Awaitable[None]], **job: Any
+    ) -> None:
+        """Have a worker do a job that reports its progress."""
+        async with await self._start(do, **job) as session:
+            frames = relay.Frames(relay.Worker(session), f"{what} on node {self._me}")
+            message = await frames.message()
+            while message["do"] == "progress":
+                done = message["done"]
+                total = message["total"]
+                await progress(Progress(phase="Restoring", done_bytes=done, total_bytes=total))
+                message = await frames.message()
+
     async def query(self, what: str, do: str, **job: Any) -> Any:
         """Return a worker's answer to one of `worker.QUERIES`."""
         async with await self._start(do, **job) as session:
@@ -401,7 +432,7 @@ class NodeCopies:
 
 def worker_command(do: str, **job: Any) -> list[str]:
     """Return the command line that runs `worker.py` with the job `do`."""
-    confines = do in ("send", "receive", "put")
+    confines = do in ("send", "receive", "put", "rewind", "rewind_cost", "snapshot_cost")
     own_mounts = ["unshare", "--mount", "--propagation=slave"] if confines else []
     python = [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
     return [*own_mounts, *python, json.dumps({"do": do, **job})]
@@ -421,7 +452,8 @@ def _holder(stored: Mapping[str, Mapping[str, Any]], name: str) -> str:
 
 def _copy(record: Mapping[str, Any]) -> Copy:
     """Convert a stored record to a Copy."""
-    return Copy(**{key: record[key] for key in fields_dict(Copy) if key in record})
+    copy = Copy(**{key: record[key] for key in fields_dict(Copy) if key in record})
+    return evolve(copy, left_out=tuple(copy.left_out))
 
 
 def _valid(name: str) -> str:

@@ -20,10 +20,10 @@ def find(folder: str, parts: Sequence[str], spared: Sequence[str]) -> Names:
     """Return the files that `in_place.put` would replace while they are open for writing."""
     signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.
     files = (name for name, status in walk(folder, parts, spared) if stat.S_ISREG(status.st_mode))
-    return shortened([name for name in files if _has_writer(f"{folder}/{name}")])
+    return shortened([name for name in files if has_writer(f"{folder}/{name}")])
 
 
-def _has_writer(path: str) -> bool:
+def has_writer(path: str) -> bool:
     """Return whether a file is open for writing, or False if the kernel does not tell."""
     with ExitStack() as stack:
         try:

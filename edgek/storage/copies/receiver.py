@@ -12,7 +12,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from edgek.storage.copies import host, spare, stored
+from edgek.storage.copies import host, sharing, spare, stored
 from edgek.storage.copies.build import Build
 from edgek.storage.copies.host import PLACE
 from edgek.storage.copies.listing import ROOT
@@ -37,14 +37,20 @@ def receive(
     guarded: bool,
     moved: str,
     version: int,
+    basis: str = "",
 ) -> None:
     """Make or renew the copy `name` in a class directory from what the sender has.
 
     `source` is the volume's path if it is on this node, and `moved` its annotation MOVED. If the
     copy is `guarded`, it is a replica: it keeps a spare, and a previous generation that may be
-    better than the new one goes to the trash. `version` is that of the sender's stream.
+    better than the new one goes to the trash. `version` is that of the sender's stream. A new copy
+    shares its unchanged files with the copy `basis` in the same directory.
     """
     place = stored.lock(directory, name)
+    is_seeded = False
+    if basis and on_disk.read_copy(place) is None:
+        host.remove(f"{place}/{on_disk.COPY_RECORD}")  # It must not vouch for the seeded files.
+        is_seeded = sharing.seed(place, f"{directory}/{on_disk.COPIES}/{basis}")
     # A rename cannot leave the mount that `confine` makes, which may also hide the directory.
     unconfined = f"/proc/self/fd/{os.open(directory, os.O_PATH | os.O_DIRECTORY)}"
     trees = {"copy": place}
@@ -59,7 +65,7 @@ def receive(
     elif previous["epoch"] > record["epoch"]:
         raise Failed(f"{place} was taken from a newer volume of the claim", "")
     replaced = previous["generation"] if previous else 0
-    build = Build(wire, replaced, verify)
+    build = Build(wire, replaced, verify, is_seeded)
     fetcher = Patcher(wire, build, bool(source)) if version > 1 else Rsync(wire, build)
     try:
         taken_at = _copy(wire, build, fetcher, pauses)

@@ -7,6 +7,7 @@ import json
 import os
 import stat
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -25,10 +26,11 @@ class _File(NamedTuple):
     fd: int | None  # Only a regular file has a descriptor.
 
 
-def send(wire: Wire, source: str, only: str = "") -> None:
+def send(wire: Wire, source: str, only: str = "", left_out: Sequence[str] = ()) -> None:
     """Answer the receiver's requests about the volume at `source`, until the stream ends."""
     host.confine(data=source)
     os.chdir(host.SCRATCH)
+    skipped = set(map(listing.path_of, left_out))
     taken_at = 0.0
     reader = _Reader(wire)
     while True:
@@ -36,7 +38,7 @@ def send(wire: Wire, source: str, only: str = "") -> None:
         if message["do"] == "list":
             taken_at = time.time()
             reader = _Reader(wire)
-            listing.write(listing.walk(only=os.fsencode(only)), wire)
+            listing.write(listing.walk(only=os.fsencode(only), left_out=skipped), wire)
             wire.end()
         elif message["do"] == "fetch":
             reader.answer(b"".join(wire.chunks()))

@@ -23,7 +23,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.volume import HostPathVolumeSource
 from edgek.cache import claims, update_marks
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.storage import folders, move, switch
+from edgek.controllers.storage import folders, move, rewinds, switch
 from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.context import Context
@@ -69,7 +69,7 @@ class Snapshots:
 
     async def _by_name(self, uid: str) -> dict[str, Copy]:
         """Return the snapshots of a claim, including temporary ones."""
-        prefix = _copy_name(uid, "")
+        prefix = copy_name(uid, "")
         me = self._context.config.node_name
         copies = [copy for copy in await self._copies.list() if copy.node == me]
         return {c.name.removeprefix(prefix): c for c in copies if c.name.startswith(prefix)}
@@ -78,9 +78,9 @@ class Snapshots:
         """Return the snapshots that users have taken, with their names."""
         me = self._context.config.node_name
         return [
-            (copy.name.removeprefix(_copy_name(copy.claim_uid, "")), copy)
+            (copy.name.removeprefix(copy_name(copy.claim_uid, "")), copy)
             for copy in await self._copies.list()
-            if copy.node == me and self._is_kept(copy)
+            if copy.node == me and self.is_kept(copy)
         ]
 
     async def take(
@@ -97,11 +97,11 @@ class Snapshots:
         uid = volume.claim_uid()
         copies = self._copies
         name = name or TEMPORARY + os.urandom(4).hex()
-        key = _copy_name(uid, name)
+        key = copy_name(uid, name)
         temporary = name.startswith(TEMPORARY)
         if key in self._busy:
             raise Conflict(f"the snapshot {name} already exists", hint="choose another name")
-        with self._using(key):
+        with self.using(key):
             if name in await self._by_name(uid) and self._noted.get(key) != "":
                 raise Conflict(f"the snapshot {name} already exists", hint="choose another name")
             await self._volumes.ensure(volume)
@@ -128,7 +128,7 @@ class Snapshots:
         their pods. `record` is committed before that ends, and may raise to give up. There must be
         room to restore them too."""
         me = self._context.config.node_name
-        keys = [_copy_name(volume.claim_uid(), names[volume.claim_uid()]) for volume in volumes]
+        keys = [copy_name(volume.claim_uid(), names[volume.claim_uid()]) for volume in volumes]
 
         @asynccontextmanager
         async def paused(index: int) -> AsyncIterator[None]:
@@ -155,13 +155,12 @@ class Snapshots:
 
         def checked() -> Sequence[Write]:
             """Return the writes of `record`, or raise Conflict if the pods are no longer held."""
-            if not all(_is_held(self._current(volume)) for volume in volumes):
-                raise Conflict("the hold on its pods was removed")
+            self.check_held(volumes)
             return record()
 
-        with self._using(*keys):
+        with self.using(*keys):
             try:
-                async with self._holding(volumes, holds.Cause.SNAPSHOT) as stop:
+                async with self.holding(volumes, holds.Cause.SNAPSHOT) as stop:
                     await send(0)
                     for key, volume in zip(keys, volumes, strict=True):
                         await self.note(key, volume.claim_uid())
@@ -174,9 +173,9 @@ class Snapshots:
     @asynccontextmanager
     async def opened(self, uid: str, name: str) -> AsyncIterator[Copy]:
         """Yield a snapshot, which cannot be removed during the block. Raises NotFound."""
-        if _copy_name(uid, name) in self._removing:  # An export would silently lack files.
+        if copy_name(uid, name) in self._removing:  # An export would silently lack files.
             raise NotFound(f"the snapshot {name} is being deleted")
-        with self._using(_copy_name(uid, name)):
+        with self.using(copy_name(uid, name)):
             yield await self._find(uid, name)
 
     async def remove(self, uid: str, name: str) -> None:
@@ -184,7 +183,7 @@ class Snapshots:
 
         Its volume forgets it first, so that no rollback counts on a snapshot that is gone.
         """
-        key = _copy_name(uid, name)
+        key = copy_name(uid, name)
 
         def forget() -> Sequence[Write]:
             """Return the writes that take the snapshot out of its volume's update annotations."""
@@ -193,21 +192,21 @@ class Snapshots:
                 if volume.claim_uid() == uid:
                     new = with_annotations(volume, update_marks.without(volume, name))
                     writes += edit(volume, new, expected=True)
-            return () if key in self._busy else writes
+            return () if self._is_in_use(key) else writes
 
         with suppress(EdgekError):  # A full disk may take no commit yet.
             await self.commit(forget)
         await self._find(uid, name)
-        if key in self._busy:
+        if self._is_in_use(key):
             raise Conflict(f"the snapshot {name} is being read", hint="try again afterwards")
-        with self._using(key):
+        with self.using(key):
             await self._remove(key)
         await self.commit(forget)
 
     async def drop_temporary(self, uid: str, name: str) -> None:
         """Remove a snapshot if it is temporary and nothing is using it."""
-        if name.startswith(TEMPORARY) and _copy_name(uid, name) not in self._busy:
-            await self.discard(_copy_name(uid, name))
+        if name.startswith(TEMPORARY) and copy_name(uid, name) not in self._busy:
+            await self.discard(copy_name(uid, name))
 
     # --- new data for a claim ------------------------------------------------------------------
 
@@ -232,7 +231,7 @@ class Snapshots:
     async def discard_unused(self, prefix: str) -> None:
         """Remove the paths that earlier attempts have left, as this one may need their room."""
         left = [key for key in self._noted if key.startswith(prefix) and key not in self._busy]
-        with self._using(*left):
+        with self.using(*left):
             for key in left:
                 await self.discard(key)
 
@@ -242,14 +241,14 @@ class Snapshots:
         again."""
         if path in self._busy:
             raise Conflict("another restore is fetching the volume", hint="wait until that ends")
-        with self._using(path):
+        with self.using(path):
             await self.note(path, RESTORE)
             yield
 
     @asynccontextmanager
     async def temporary(self, key: str) -> AsyncIterator[None]:
         """Remove a copy or a path at the end of the block, or else after a crash."""
-        with self._using(key):
+        with self.using(key):
             await self.note(key, "")
             try:
                 yield
@@ -300,7 +299,7 @@ class Snapshots:
         `finish` returns the commit that switches to the successors."""
         me = self._context.config.node_name
         snapshot = self._context.snapshot
-        async with self._holding(volumes, holds.Cause.REPLACEMENT) as stop:
+        async with self.holding(volumes, holds.Cause.REPLACEMENT) as stop:
             successors = []
             for volume in volumes:
                 home = self._volumes.beside(volume.path())
@@ -342,14 +341,14 @@ class Snapshots:
                     await changes.wait()
 
     @asynccontextmanager
-    async def _holding(
+    async def holding(
         self, volumes: Sequence[PersistentVolume], cause: holds.Cause
     ) -> AsyncIterator[Callable[[], Awaitable[None]]]:
         """Yield a function that stops the volumes' pods until the end of the block."""
 
         def hold() -> Sequence[Write]:
             """Return the writes that put the volumes on hold, which stops their pods."""
-            current = [self._current(volume) for volume in volumes]
+            current = [self.current(volume) for volume in volumes]
             for volume in current:
                 if volume.metadata.annotations.keys() & {HOLD, MOVE}:
                     raise Conflict(f"the volume {volume.metadata.name} is being moved")
@@ -363,12 +362,17 @@ class Snapshots:
 
         for volume in volumes:
             self.check_replaceable(volume)
-        with self._using(*(volume.claim_uid() for volume in volumes)):
+        with self.using(*(volume.claim_uid() for volume in volumes)):
             try:
                 yield stop
             finally:
                 with trio.CancelScope(shield=True), suppress(EdgekError):
                     await self._release(volumes)
+
+    def check_held(self, volumes: Sequence[PersistentVolume]) -> None:
+        """Raise Conflict if the volumes' pods are no longer kept stopped."""
+        if not all(_is_held(self.current(volume)) for volume in volumes):
+            raise Conflict("the hold on its pods was removed")
 
     async def _release(self, volumes: Sequence[PersistentVolume]) -> None:
         """End the holds that this class has put on the volumes, so that their pods start."""
@@ -381,7 +385,7 @@ class Snapshots:
 
         await self.commit(release)
 
-    def _current(self, volume: PersistentVolume) -> PersistentVolume:
+    def current(self, volume: PersistentVolume) -> PersistentVolume:
         """Return the newest version of a volume. Raises NotFound if it or its claim is gone."""
         current = self._context.snapshot.get(PersistentVolume, "", volume.metadata.name)
         if current is None or claims.claim_of(current, self._context.snapshot) is None:
@@ -424,13 +428,13 @@ class Snapshots:
         arriving = {volume.metadata.annotations.get(FROM_COPY) for volume in volumes}
         for key in list(self._noted):
             uid = self._noted.get(key)
-            if uid is None or key in self._busy or key in arriving or uid in live:
+            if uid is None or uid in live or key in arriving or self._is_in_use(key):
                 self._unwanted_since.pop(key, None)
                 continue
             waited_s = now - self._unwanted_since.setdefault(key, now)
             is_deleted = bool(uid) and self._context.store.tombstoned(uid)
             if is_deleted or waited_s >= (UNCLAIMED_S if uid else LINGER_S):
-                with self._using(key):
+                with self.using(key):
                     await self.discard(key, trash=bool(uid))
 
     async def discard(self, key: str, *, trash: bool = False) -> None:
@@ -480,13 +484,17 @@ class Snapshots:
             raise NotFound(f"the claim has no snapshot {name} on node {node}", hint=hint)
         return copy
 
-    def _is_kept(self, copy: Copy) -> bool:
+    def _is_in_use(self, key: str) -> bool:
+        """Return whether a command or an unfinished rewind needs a copy or a path."""
+        return key in self._busy or key in rewinds.copies_in_use(self._context.snapshot)
+
+    def is_kept(self, copy: Copy) -> bool:
         """Return whether a copy is a snapshot that is neither temporary nor still being taken."""
-        is_snapshot = copy.name.startswith(_copy_name(copy.claim_uid, ""))
+        is_snapshot = copy.name.startswith(copy_name(copy.claim_uid, ""))
         return is_snapshot and self._noted.get(copy.name) != ""
 
     @contextmanager
-    def _using(self, *keys: str) -> Iterator[None]:
+    def using(self, *keys: str) -> Iterator[None]:
         """Mark copies, paths or claim uids as in use during the block, so that `sweep` spares
         them."""
         self._busy += keys
@@ -503,7 +511,7 @@ def _is_held(volume: PersistentVolume) -> bool:
     return holds.of(volume).cause in (holds.Cause.REPLACEMENT, holds.Cause.SNAPSHOT)
 
 
-def _copy_name(uid: str, name: str) -> str:
+def copy_name(uid: str, name: str) -> str:
     """Return the name of the copy that holds a claim's snapshot."""
     return f"{SNAPSHOT_PREFIX}{uid}-{name}"
 

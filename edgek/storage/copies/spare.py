@@ -26,11 +26,17 @@ FREE_SHARE, FREE_BYTES = 0.2, 2 << 30  # With less than both free, no versions a
 
 
 def mirror(generation: int) -> None:
-    """Make the spare tree equal to a generation. This writes to no file, only to directories."""
-    ours = os.fsencode(f"{PLACE}/{generation}/")
-    theirs = os.fsencode(f"{TREE}/")
-    os.makedirs(theirs + listing.ROOT, exist_ok=True)
+    """Make the spare tree equal to a generation."""
     os.makedirs(VERSIONS, exist_ok=True)
+    link_tree(f"{PLACE}/{generation}", TREE, keeps_versions=True)
+
+
+def link_tree(generation: str, twin: str, *, keeps_versions: bool = False) -> None:
+    """Make `twin` a tree of hard links to a generation's files. This writes to no file, only to
+    directories. With `keeps_versions`, the large files that it displaces become spare versions."""
+    ours = os.fsencode(f"{generation}/")
+    theirs = os.fsencode(f"{twin}/")
+    os.makedirs(theirs + listing.ROOT, exist_ok=True)
     waiting = [listing.ROOT]
     while waiting:
         directory = waiting.pop()
@@ -38,7 +44,7 @@ def mirror(generation: int) -> None:
         present = _children(theirs, directory)
         for path, _ in present.items() - models.items():
             status = os.lstat(theirs + path)
-            if stat.S_ISREG(status.st_mode) and status.st_size >= LARGE:
+            if keeps_versions and stat.S_ISREG(status.st_mode) and status.st_size >= LARGE:
                 os.rename(theirs + path, _version(path))
             listing.delete(theirs + path)
         for path, inode in models.items() - present.items():

@@ -98,7 +98,7 @@ def activate(
         # A spare or an unfinished pass shares files with the copy, and must not outlive it.
         keep_only(place, copy["generation"])
         source = f"{place}/{copy['generation']}/data"
-        if keep or not os.path.samefile(home, directory):
+        if keep or not os.path.samefile(home, directory) or _is_shared_snapshot(name, source):
             draft = f"{home}/{on_disk.MARKER}/.draft-{volume}"
             duplicate(source, draft)
             source = draft
@@ -111,6 +111,11 @@ def activate(
     on_disk.sync(home)
     if not keep:
         _remove(place)
+
+
+def _is_shared_snapshot(name: str, data: str) -> bool:
+    """Return whether a copy is a snapshot with files that another snapshot has too."""
+    return name.startswith("snapshot-") and on_disk.shares_files(data)
 
 
 def duplicate(source: str, draft: str) -> None:

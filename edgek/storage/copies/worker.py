@@ -11,7 +11,16 @@ import os
 import sys
 from collections.abc import Callable
 
-from edgek.storage.copies import differences, host, in_place, open_files, receiver, sender, stored
+from edgek.storage.copies import (
+    differences,
+    host,
+    in_place,
+    open_files,
+    receiver,
+    rewind,
+    sender,
+    stored,
+)
 from edgek.storage.copies.wire import Failed, Wire
 
 # The jobs that change nothing, and answer in JSON on stdout.
@@ -21,6 +30,8 @@ QUERIES: dict[str, Callable[..., object]] = {
     "differing": differences.differing,
     "compare": differences.compare,
     "open_files": open_files.find,
+    "snapshot_cost": rewind.snapshot_cost,
+    "rewind_cost": rewind.rewind_cost,
 }
 
 
@@ -43,6 +54,10 @@ def main() -> None:
             in_place.check(**job)
         elif do == "put":
             in_place.put(**job)
+        elif do == "rewind":
+            rewind.rewind(wire, **job)
+        elif do == "duplicate":
+            stored.duplicate(**job)
         elif do in QUERIES:
             sys.stdout.write(json.dumps(QUERIES[do](**job)))
         elif do == "discard":
@@ -54,7 +69,7 @@ def main() -> None:
             place = f"{os.fsdecode(error.filename)!r}: " if error.filename else ""
             message = f"{place}{error.strerror or error}"
             hint = ""
-            is_denied = do in QUERIES and isinstance(error, PermissionError)
+            is_denied = do in (*QUERIES, "rewind") and isinstance(error, PermissionError)
         else:
             message, hint = error.args
             is_denied = isinstance(error, in_place.Denied)

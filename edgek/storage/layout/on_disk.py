@@ -239,6 +239,21 @@ def written_at(path: str) -> float:
     return newest
 
 
+def shares_files(path: str) -> bool:
+    """Return whether a file in a tree also has a name outside of that tree."""
+    unseen = dict[int, int]()  # the number of a file's names that the walk has not met, by inode
+    waiting = [path]
+    while waiting:
+        with os.scandir(waiting.pop()) as entries:
+            for entry in entries:
+                status = entry.stat(follow_symlinks=False)
+                if stat.S_ISDIR(status.st_mode):
+                    waiting.append(entry.path)
+                elif status.st_nlink > 1:
+                    unseen[status.st_ino] = unseen.get(status.st_ino, status.st_nlink) - 1
+    return any(unseen.values())
+
+
 def give(path: str, uid: int) -> None:
     """Make `uid` the owner of a directory that still has its first mode, unless another user has
     begun to fill it."""
@@ -412,6 +427,7 @@ VERBS: Mapping[str, Callable[..., Any]] = {
         has_files,
         write_entry,
         written_at,
+        shares_files,
     )
 }
 

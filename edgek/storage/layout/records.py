@@ -36,6 +36,7 @@ class Entry:
     time: float | None = None  # of its data: when it was copied, or last written
     folder: str = ""  # the path whose files it has, if a restore in place has replaced them
     kept: str = ""  # why it does not expire at present
+    left_out: tuple[str, ...] = ()  # the sub-folders that a former snapshot lacks
 
     @property
     def claim_uid(self) -> str:
@@ -105,6 +106,7 @@ def entry(directory: str, path: str, stored: Any) -> Entry:
         time=about.get("time", copy.get("taken_at")),
         folder=about.get("folder", ""),
         kind=kind,
+        left_out=tuple(copy.get("left_out", ())),
         epoch=copy.get("epoch", volume.epoch() if volume is not None else 0),
     )
 

@@ -127,6 +127,7 @@ async def send_volume(
     for _ in range(PASSES_AHEAD_MAX):
         began = trio.current_time()
         result = await save(source, parent)
+        local.check_not_rewound(volume)
         parent = str(result["snapshot"])
         if not (result["changed"] or result["unstable"]):
             return parent
@@ -136,6 +137,7 @@ async def send_volume(
     if is_short or not await _has_room(local, volume, source):
         async with freeze():
             result = await save(source, parent)
+        local.check_not_rewound(volume)
         if result["changed"]:
             raise outside_writer
         return str(result["snapshot"])

@@ -204,7 +204,12 @@ async def _snapshots_and_replicas_here(
         if stored.claim_uid == claim.metadata.uid:
             directory = str(await volumes.copies.path(stored.name)).rpartition(f"/{COPIES}/")[0]
             copy = KnownCopy(
-                kind=kind, name=name, node=me, time=stored.taken_at, epoch=stored.epoch
+                kind=kind,
+                name=name,
+                node=me,
+                time=stored.taken_at,
+                epoch=stored.epoch,
+                problem=_why_partial(stored.left_out),
             )
             copies.append(LocalCopy(copy, directory, stored.name))
     return copies
@@ -226,11 +231,22 @@ async def _trash_and_orphans_here(
                 epoch=entry.epoch if is_own else 0,
                 taken=entry.kind != VOLUME,
                 origin=(entry.claim_uid, entry.epoch),
+                problem=_why_partial(entry.left_out),
             )
             if not copy.time:
                 copy = await _dated(copy, str(entry.path), volumes)
             copies.append(LocalCopy(copy, str(entry.directory), entry=entry))
     return copies
+
+
+def _why_partial(left_out: Sequence[str]) -> str:
+    """Return why a snapshot without these sub-folders cannot replace a volume, or ""."""
+    if not left_out:
+        return ""
+    return (
+        f"it lacks {', '.join(left_out)}; use `edgek project restore`, or make a new claim of it "
+        "with `edgek volume clone` or `edgek volume undelete`"
+    )
 
 
 def _with_disk_problem(context: Context, local: LocalCopy) -> LocalCopy:

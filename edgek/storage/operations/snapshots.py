@@ -66,7 +66,9 @@ async def _own_items(context: Context, namespace: str, name: str) -> Items:
 def _described(name: str, copy: Copy) -> Document:
     """Return a snapshot as an item of the API's answer."""
     taken_at = times.from_epoch(copy.taken_at).strftime("%Y-%m-%dT%H:%M:%SZ")
-    about = {"name": name, "node": copy.node, "takenAt": taken_at}
+    about: dict[str, object] = {"name": name, "node": copy.node, "takenAt": taken_at}
+    if copy.left_out:
+        about["leftOut"] = list(copy.left_out)
     return {**about, "atomic": copy.atomic, "sizeBytes": copy.size_bytes}
 
 
@@ -132,6 +134,13 @@ class Snapshot:
         """Replace the volume's data with the snapshot's, and say where the former data is."""
         snapshots = self.volumes.snapshots
         async with snapshots.opened(self.volume.claim_uid(), self.name) as copy:
+            if copy.left_out:
+                key = self.volume.claim_key()
+                project = key.namespace if key else "PROJECT"
+                raise BadRequest(
+                    f"the snapshot {self.name} lacks {', '.join(copy.left_out)}",
+                    hint=f"`edgek project restore {project} {self.name}` leaves that as it is",
+                )
             fill = partial(self.volumes.copies.activate, copy.name, keep=True, trashes=True)
             await self.reporter.working("Restoring", partial(snapshots.replace, self.volume, fill))
         return {**_described(self.name, copy), **replaced(self.context, self.volume)}

@@ -19,6 +19,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import BUILT_IN, StorageClass
+from edgek.api.pod import Pod
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage.folders import why_unfinished
@@ -33,7 +34,7 @@ from edgek.storage.volumes.state import VolumeState
 from edgek.storage.volumes.trash import Trash
 
 STOPPED_POLL_S = 0.05
-_BUSY = {pv.HOLD, pv.DISCARD, pv.STOPPED, pv.INTO_FOLDER}
+_BUSY = {pv.HOLD, pv.DISCARD, pv.STOPPED, pv.INTO_FOLDER, pv.REWINDING}
 
 
 class Directories:
@@ -53,6 +54,7 @@ class Directories:
         self.shrunk: set[str] = set()  # volumes that are measured at the next check
         self.used_late: dict[str, bool] = {}  # whether pods ran on it when word of a switch came
         self.stopped_untold: set[str] = set()  # Their pods were stopped, and no record says so yet.
+        self.stopped_for_point: dict[str, Callable[[Pod], bool]] = {}  # selects pods, by project
         self.recheck: Callable[[], None] = lambda: None  # wakes the monitor
         self._writers: dict[trio.CancelScope, str] = {}  # the volume's name for each `writing`
 
@@ -81,6 +83,17 @@ class Directories:
             self.recheck()
         self.touched.add(name)
         return Path(path)
+
+    def check_not_rewound(self, volume: PersistentVolume) -> None:
+        """Raise Unavailable if a rewind is changing the volume's files, or has changed them since
+        this version of the volume. A copy that was made meanwhile may mix two states."""
+        latest = self._context.snapshot.get(PersistentVolume, "", volume.key.name) or volume
+        marks = latest.metadata.annotations
+        is_rewound = marks.get(pv.REWOUND) != volume.metadata.annotations.get(pv.REWOUND)
+        is_rewinding = pv.REWINDING in marks or pv.REWINDING in volume.metadata.annotations
+        if is_rewound or is_rewinding:
+            hint = "try again when that has ended"
+            raise Unavailable(f"the volume {volume.key.name} is being restored", hint=hint)
 
     @contextmanager
     def writing(self, volume: PersistentVolume) -> Iterator[None]:

@@ -80,6 +80,11 @@ class Disks:
         async with self._walks:
             return float(await self._ask("written_at", path, {}, WALK_TIMEOUT_S))
 
+    async def shares_files(self, path: Path) -> bool:
+        """Return whether a file in a tree also has a name outside of that tree."""
+        async with self._walks:
+            return bool(await self._ask("shares_files", str(path), {}, WALK_TIMEOUT_S))
+
     async def size(self, path: Path, *, background: bool) -> int | None:
         """Return the bytes in a tree, or None if they could not be counted."""
         async with self._background if background else self._walks:

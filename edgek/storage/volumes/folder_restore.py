@@ -74,6 +74,39 @@ class FolderRestore:
             await self._snapshots.note(_copy_name(folder), "")
             await self._copy(folder)
 
+    async def rewound_scope(self, volume: PersistentVolume, directory: str) -> Scope:
+        """Return what a rewind replaces in a volume whose files are in `directory`. That is all of
+        it, unless it is a folder or has left one. Only files that exist now are spared."""
+        snapshot = self._context.snapshot
+        claim = claims.claim_of(volume, snapshot)
+        if claim is None or not (volume.is_folder() or folders.left_by(volume, snapshot)):
+            return Scope([""])
+        parts = folders.rewound_parts(volume, claim, snapshot)
+        if volume.is_folder() and volume.only():
+            parts = [volume.only()]
+        pattern = spared_files.pattern(claim, snapshot)
+        own = await self._find(pattern, directory) if pattern else []
+        return spared_files.rewound(parts, own, folders.written_paths(claim, snapshot))
+
+    async def spared_note(self, path: str, folder: str, source: str, scope: Scope) -> str:
+        """Name the spared files that differ from those in `source`, or return "". The owner knows
+        the `folder` as `path`."""
+        if not scope.spared:
+            return ""
+        differing = await self._copies.query(
+            f"compare {path}", "differing", folder=folder, source=source, names=scope.spared
+        )
+        names = listed(shortened(differing))
+        note = f"The project's own files in {path} were not restored, and these differ: {names}."
+        return note if names else ""
+
+    async def writable_disk(self, volume: PersistentVolume) -> checks.Inspection:
+        """Inspect a volume's disk. Raises Unavailable if that is unusable or not mounted."""
+        if not volume.is_folder():
+            return await self._volumes.inspect_directory(directory_of(volume), shared=False)
+        used = volume if volume.metadata.uid in self._volumes.state.static else None
+        return await self._check_disk(volume, volume.path(), used)
+
     async def carry_over(self, volume: PersistentVolume, new: PersistentVolume) -> PersistentVolume:
         """Copy into the rewound volume `new` the present files that a rewind must keep, for a
         volume that is away from its folder. Return `new` with a note of the files that differed."""
@@ -82,12 +115,7 @@ class FolderRestore:
         if claim is None or volume.is_folder() or not folders.left_by(volume, snapshot):
             return new
         present = await self._volumes.data_of(volume)
-        pattern = spared_files.pattern(claim, snapshot)
-        scope = spared_files.rewound(
-            folders.rewound_parts(volume, claim, snapshot),
-            await self._find(pattern, present) if pattern else [],
-            folders.written_paths(claim, snapshot),
-        )
+        scope = await self.rewound_scope(volume, present)
         if scope.parts == [""] and not scope.spared:
             return new
         what = "keep the project's own files"
@@ -324,7 +352,7 @@ class FolderRestore:
         pattern = spared_files.pattern(claim, snapshot) if claim else spared_files.USUAL_NAMES
         if not pattern:
             return Scope(parts)
-        with _advising_grant(volume, path):
+        with advising_grant(volume, path):
             own = await self._find(pattern, await self._volumes.as_pods_see(path), source)
         if not is_rewind:
             return Scope(parts, own)
@@ -339,14 +367,10 @@ class FolderRestore:
         folder = await self._volumes.as_pods_see(path)
         query = partial(self._copies.query, f"compare {path}", folder=folder, source=source)
         if scope.spared:
-            names = listed(shortened(await query("differing", names=scope.spared)))
-            note = (
-                f"The project's own files in {path} were not restored, and these differ: {names}."
-            )
-            return Findings(note=note if names else "")
+            return Findings(note=await self.spared_note(path, folder, source, scope))
         if saved is None or folders.is_rewind(volume):
             return Findings()
-        with _advising_grant(volume, path):
+        with advising_grant(volume, path):
             differences: Differences = await query(
                 "compare", part=saved.only(), since=folder_restore.left_at(saved), own=scope.own
             )
@@ -367,8 +391,8 @@ class FolderRestore:
 
     async def _check_disk(
         self, volume: PersistentVolume, path: str, used: PersistentVolume | None
-    ) -> None:
-        """Raise Unavailable if the folder's disk is unusable, read-only or not mounted."""
+    ) -> checks.Inspection:
+        """Inspect the folder's disk. Raises Unavailable if it is unusable, read-only or absent."""
         volumes = self._volumes
         grant = _grant_hint(volume, path)
         try:
@@ -384,6 +408,7 @@ class FolderRestore:
             raise Unavailable(problem)
         if point is not None and not mounts.is_mounted(inspection.tables.host, point):
             raise Unavailable(f"the disk of {path} is not mounted at {point}", hint="mount it")
+        return inspection
 
     async def _check_files(
         self,
@@ -396,7 +421,7 @@ class FolderRestore:
         unsaved: Sequence[str] = (),
     ) -> None:
         """Raise Unavailable unless the files of `source` can safely be put into the folder."""
-        with _advising_grant(volume, path):
+        with advising_grant(volume, path):
             await self._copies.run(
                 f"restore into {Path(path, *scope.parts) if len(scope.parts) == 1 else path}",
                 "check",
@@ -450,12 +475,14 @@ def _grant_hint(volume: PersistentVolume, path: str) -> str:
 
 
 @contextmanager
-def _advising_grant(volume: PersistentVolume, path: str) -> Iterator[None]:
+def advising_grant(volume: PersistentVolume, path: str) -> Iterator[None]:
     """Name the grant in the failure of a worker that was denied access."""
     try:
         yield
     except EdgekError as error:
-        hint = _grant_hint(volume, path) if isinstance(error, PathDenied) else error.hint
+        is_in_folder = volume.is_folder() or pv.INTO_FOLDER in volume.metadata.annotations
+        lacks_grant = is_in_folder and isinstance(error, PathDenied)
+        hint = _grant_hint(volume, path) if lacks_grant else error.hint
         raise Unavailable(error.message, hint=hint) from error
 
 

@@ -22,7 +22,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import put_status
-from edgek.controllers.storage import folders, move_checks, stops, superseded, switch
+from edgek.controllers.storage import folders, move_checks, rewinds, stops, superseded, switch
 from edgek.controllers.storage import move as steps
 from edgek.controllers.storage.move import Move
 from edgek.controllers.storage.problems import is_removed
@@ -106,7 +106,9 @@ class Mover:
         One task at a time sends a volume, or gives it back to its pods.
         """
         name = volume.metadata.name
-        if pv.FROM_COPY in volume.metadata.annotations:
+        if pv.REWINDING in volume.metadata.annotations:
+            self._start([name], partial(self._rewind, volume))
+        elif pv.FROM_COPY in volume.metadata.annotations:
             if not (pv.INTO_FOLDER in volume.metadata.annotations and _is_being_deleted(volume)):
                 self._start([name], partial(self._receive, volume))
         elif self._disposal(name):
@@ -349,6 +351,25 @@ class Mover:
         self._incoming.pop(copy, None)
         await self._report([name], None, None)
         self._event(volume, "Normal", "Moved", f"Moved to node {self._me}")
+
+    async def _rewind(self, volume: PersistentVolume) -> None:
+        """Write a restore point's files into the volume, and let its pods start."""
+        names = [volume.key.name]
+
+        async def show(progress: Progress) -> None:
+            """Put the progress into the volume's status."""
+            facts = {"doneBytes": str(progress.done_bytes), "totalBytes": str(progress.total_bytes)}
+            await self._report(names, steps.PROGRESS, _progress_text(progress, None), **facts)
+
+        try:
+            await self._volumes.points.write(volume, show)
+        except EdgekError as error:
+            await self._report(names, steps.PROBLEM, with_hint(error))
+            raise
+        await self._report(names, None, None)
+        await self._commit(lambda: [w for v in self._named(names) for w in rewinds.end(v)])
+        if note := volume.metadata.annotations.get(pv.PLACED):
+            self._event(volume, "Normal", "FilesDiffered", note)
 
     def _expect(self, move: Move, volume: PersistentVolume) -> None:
         """Record that a move will send a copy here, so that an abandoned copy is removed.

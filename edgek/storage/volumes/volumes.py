@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,10 +15,12 @@ from edgek.errors import BadRequest, Conflict, NotFound, Unavailable
 from edgek.storage.layout import records
 from edgek.storage.layout.checks import Inspection
 from edgek.storage.layout.records import Entry
+from edgek.storage.volumes import room
 from edgek.storage.volumes.directories import Directories, directory_of
 
 if TYPE_CHECKING:
     from edgek.storage.copies.node import NodeCopies
+    from edgek.storage.copies.points import Points
     from edgek.storage.copies.snapshots import Snapshots
     from edgek.storage.volumes.folder_restore import FolderRestore
 
@@ -51,6 +53,13 @@ class NodeVolumes(Directories):
 
         return FolderRestore(self._context, self, self.copies, self.snapshots)
 
+    @cached_property
+    def points(self) -> Points:
+        """Return the part that takes and restores restore points. It is built on first use."""
+        from edgek.storage.copies.points import Points
+
+        return Points(self._context, self, self.copies, self.snapshots, self.folder_restore)
+
     async def trash(self) -> list[Entry]:
         """List the trash, oldest first. Disks that are missing are left out."""
         entries = [e for listing in await self._listings() for e in self.bin.entries(listing)]
@@ -73,18 +82,26 @@ class NodeVolumes(Directories):
             entry = await self._entry(directory, entry_name, volume.is_shared())
             # Without a uid, no tombstone can apply to it.
             unborn = evolve(volume, metadata=evolve(volume.metadata, uid=None))
-            await self.disks.change(
-                "restore",
-                directory,
-                entry=entry.name,
-                trashed=entry.seconds_left is not None,
-                name=name,
-                record=records.record(unborn, entry.claim),
-            )
+            record = records.record(unborn, entry.claim)
+            place = partial(self.disks.change, "restore", directory, name=name, record=record)
+            trashed = entry.seconds_left is not None
+            if entry.kind == records.SNAPSHOT and await self.disks.shares_files(entry.path):
+                async with self.snapshots.staging(directory) as staged:
+                    await self._duplicate(entry, staged)
+                    await place(entry=str(staged.relative_to(directory)), trashed=False)
+                await self.disks.change("expire", directory, entry=entry.name, trashed=trashed)
+            else:
+                await place(entry=entry.name, trashed=trashed)
             self.bin.forget(entry)
         self.problems.pop(name, None)
         self.recheck()
         return Path(directory, name)
+
+    async def _duplicate(self, entry: Entry, draft: Path) -> None:
+        """Copy a former snapshot, so that pods cannot change the files that it shares."""
+        what = f"copy {entry.name}, which shares files with other snapshots"
+        await room.require(self, str(entry.directory), entry.path, what)
+        await self.copies.run(what, "duplicate", source=str(entry.path), draft=str(draft))
 
     async def purge(self, directory: str, name: str) -> None:
         """Remove an entry of the trash or an orphan. It needs no free space, and has freed the

@@ -14,7 +14,7 @@ from typing import Any
 import trio
 
 from edgek.runtime.exec.nsexec import STDERR, STDOUT
-from edgek.storage.copies import differences, in_place, stored, wire
+from edgek.storage.copies import differences, in_place, rewind, stored, wire
 from edgek.storage.copies.wire import Failed
 from edgek.storage.copies.worker import QUERIES
 from edgek.storage.layout import on_disk
@@ -56,6 +56,12 @@ def _compare(folder: str, source: str, **_: Any) -> differences.Differences:
     )
 
 
+def _cost(folder: str) -> rewind.Cost:
+    """As the estimates of `rewind.py`, for a volume whose one file always changes."""
+    size = len(read(folder)) * WRITE_BYTES
+    return rewind.Cost(written_bytes=size, size_bytes=size, growth_bytes=size, open_bytes=0)
+
+
 class _Worker:
     """A process, as its `Session` shows it."""
 
@@ -89,6 +95,11 @@ class _Worker:
                 await (self._send if do == "send" else self._take)(**job)
             elif do == "put":
                 await self._put(**job)
+            elif do == "rewind":
+                await self._put(job["folder"], [], f"{job['target']}/data")
+                self._say("done")
+            elif do in ("snapshot_cost", "rewind_cost"):
+                self._stdout.send_nowait(json.dumps(_cost(job["folder"])).encode())
             elif do in QUERIES:
                 answer = _compare(**job) if do == "compare" else QUERIES[do](**job)
                 self._stdout.send_nowait(json.dumps(answer).encode())
@@ -130,7 +141,7 @@ class _Worker:
             await drive.work()
         data.overwritten(drive.real(folder))
 
-    async def _send(self, source: str) -> None:
+    async def _send(self, source: str, **_: Any) -> None:
         while (await self._hear())["do"] == "list":
             os.stat(source)
             self._drive.world.data.check_whole(self._drive.real(source), "a copy")

@@ -1,0 +1,89 @@
+"""The record of a volume that is rewound in place to a restore point. The functions are pure.
+
+One commit gives the volume its next epoch, REWINDING and FROM_COPY. Its pods then wait as for any
+data that is being put in place, until its node has written the files and removed both annotations.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.cache.snapshot import Snapshot
+from edgek.classes import asdict, frozen
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage import switch
+from edgek.store.api import Write
+
+
+@frozen(kw_only=True)
+class Rewind:
+    """What a node must write into a volume. Paths are relative to the volume."""
+
+    name: str  # of the restore point
+    target: str  # the copy that is restored
+    saved: str  # the copy with the files that are replaced, or "" if they are discarded
+    parts: Sequence[str]  # these three as in `projects.spared_files.Scope`
+    own: Sequence[str]
+    spared: Sequence[str]
+    left_out: Sequence[str]  # the sub-folders that stay as they are
+    note: str  # see `pv.PLACED`
+
+
+def of(volume: PersistentVolume) -> Rewind | None:
+    """Return the volume's unfinished rewind, or None if it has no readable record of one."""
+    try:
+        plan = Rewind(**json.loads(volume.metadata.annotations[pv.REWINDING]))
+    except (KeyError, TypeError, ValueError):
+        return None
+    lists = (plan.parts, plan.own, plan.spared, plan.left_out)
+    if not all(isinstance(paths, list) for paths in lists):
+        return None
+    texts = [plan.name, plan.target, plan.saved, plan.note]
+    texts += (path for paths in lists for path in paths)
+    return plan if all(isinstance(text, str) for text in texts) else None
+
+
+def copies_in_use(snapshot: Snapshot) -> set[str]:
+    """Return the copies that unfinished rewinds need."""
+    plans = filter(None, map(of, snapshot.list(PersistentVolume)))
+    return {copy for plan in plans for copy in (plan.target, plan.saved)}
+
+
+def last_target(volume: PersistentVolume) -> str:
+    """Return the restore point with which the volume's epoch began, or ""."""
+    epoch, _, name = volume.metadata.annotations.get(pv.REWOUND, "").partition(" ")
+    return name if epoch == str(volume.epoch()) else ""
+
+
+def successor(
+    volume: PersistentVolume, plan: Rewind, snapshot: Snapshot, now: float
+) -> PersistentVolume:
+    """Return the volume as `switch.switch` must store it to begin a rewind."""
+    epoch = switch.next_epoch(volume, snapshot)
+    marks = {
+        **switch.ENDS_WITH_SWITCH,
+        pv.EPOCH: str(epoch),
+        pv.FROM_COPY: pv.IN_DIRECTORY,
+        pv.REWINDING: json.dumps(asdict(plan)),
+        pv.REWOUND: f"{epoch} {plan.name}",
+        pv.REPLACED: str(int(now)),
+        pv.PLACED: plan.note or None,
+    }
+    marked: PersistentVolume = with_annotations(volume, marks)
+    return marked
+
+
+def end(volume: PersistentVolume) -> tuple[Write, ...]:
+    """Return the commit that lets pods use a volume whose files have been written."""
+    return edit(volume, with_annotations(volume, {pv.REWINDING: None, pv.FROM_COPY: None}))
+
+
+def give_up(volume: PersistentVolume) -> str:
+    """Return the advice on how to abandon a rewind that cannot end."""
+    return (
+        "to give it up and leave the files half restored, stop the project and run "
+        f"`edgek annotate pv {volume.key.name} {pv.REWINDING}-`"
+    )

@@ -1,0 +1,74 @@
+"""Copies several volumes so that all their last passes fall into one pause."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+
+import trio
+
+from edgek.errors import first_of
+from edgek.storage.copies.interface import Pause
+
+
+class LastPasses:
+    """Holds back the last passes of several transfers, until `run` lets them all go."""
+
+    def __init__(self, count: int) -> None:
+        self._ahead = count  # the transfers that are still copying ahead
+        self._unfinished = count
+        self._first_ready_at = float("inf")
+        self.ready = trio.Event()
+        self._may_run = trio.Event()
+        self._finished = trio.Event()
+        self._may_commit = trio.Event()
+
+    def waited_s(self) -> float:
+        """Return for how long the quickest transfer has been ready for its last pass."""
+        return trio.current_time() - self._first_ready_at
+
+    async def run(self) -> None:
+        """Let the last passes run, and wait for their end. A cancellation does not stop them."""
+        self._may_run.set()
+        await self._finished.wait()
+
+    def release(self) -> None:
+        """Let the transfers complete their copies."""
+        self._may_run.set()
+        self._may_commit.set()
+
+    @asynccontextmanager
+    async def pause(self) -> AsyncIterator[None]:
+        """Serve as the pause of one transfer."""
+        self._first_ready_at = min(self._first_ready_at, trio.current_time())
+        self._ahead -= 1
+        if not self._ahead:
+            self.ready.set()
+        await self._may_run.wait()
+        yield
+        self._unfinished -= 1
+        if not self._unfinished:
+            self._finished.set()
+        await self._may_commit.wait()
+
+
+async def copy(
+    transfers: Sequence[Callable[[Pause], Awaitable[None]]],
+    pause: Callable[[LastPasses], Awaitable[bool]],
+) -> bool:
+    """Run the transfers, and call `pause` once all have copied ahead. Return its answer, which
+    says whether it kept the volumes still while it ran the last passes.
+
+    The copies are completed in either case, so that another round has little left to do.
+    """
+    passes = LastPasses(len(transfers))
+    try:
+        async with trio.open_nursery() as nursery:
+            for transfer in transfers:
+                nursery.start_soon(transfer, passes.pause)
+            await passes.ready.wait()
+            was_still = await pause(passes)
+            passes.release()
+    except ExceptionGroup as errors:
+        raise first_of(errors) from None
+    return was_still
