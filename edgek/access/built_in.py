@@ -35,7 +35,8 @@ _READ_ONLY = {
     "batch": "cronjobs/status jobs/status",
     "cert-manager.io": "certificates/status issuers/status",
     "discovery.k8s.io": "endpointslices",
-    "edgek.dev": "autoscalers/status loops notifiers notifiers/status status volumereplicas/status",
+    "edgek.dev": "autoscalers/status loops notifiers notifiers/status projecthistories "
+    "restorepoints status volumereplicas/status",
     "gateway.networking.k8s.io": "backendtlspolicies/status gateways/status httproutes/status",
     "metallb.io": "ipaddresspools l2advertisements",
     "metrics.k8s.io": "nodes pods",
@@ -46,6 +47,7 @@ _EDIT_ONLY = {
     "": "persistentvolumeclaims/files pods/attach pods/ephemeralcontainers pods/eviction pods/exec "
     "pods/portforward pods/proxy secrets serviceaccounts/token services/proxy",
 }
+_DELETE_ONLY = {"edgek.dev": "restorepoints"}  # for `edit`; only the agent writes them
 _ADMIN_ONLY = {GROUP: "rolebindings roles", "authorization.k8s.io": "localsubjectaccessreviews"}
 
 
@@ -72,7 +74,11 @@ ROLES = {
         _role("admin", rules_for(READ + WRITE, _ADMIN_ONLY)),
         _role("cluster-admin", (EVERYTHING, PolicyRule(verbs=("*",), non_resource_urls=("*",)))),
         _role(
-            "edit", rules_for(WRITE, _APPLICATIONS) + rules_for(READ + WRITE, _EDIT_ONLY), "admin"
+            "edit",
+            rules_for(WRITE, _APPLICATIONS)
+            + rules_for(READ + WRITE, _EDIT_ONLY)
+            + rules_for(("delete", "deletecollection"), _DELETE_ONLY),
+            "admin",
         ),
         _role("view", rules_for(READ, _APPLICATIONS) + rules_for(READ, _READ_ONLY), "edit"),
     )

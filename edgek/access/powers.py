@@ -20,6 +20,7 @@ from edgek.api.kinds.controllerrevision import ControllerRevision, RevisionTempl
 from edgek.api.kinds.issuer import Issuer
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory, RestorePoint, WorkloadVersion
 from edgek.api.kinds.service import NETWORKS, held_addresses, requested_addresses, sharing_key
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.volumereplica import VolumeReplica
@@ -27,6 +28,7 @@ from edgek.api.kinds.workloadpolicy import APPLY, RESTORE, WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
 from edgek.api.podspec import references, sysctls
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.podspec.validation_security import (
     BASELINE_CAPABILITIES,
     DOCKER_CAPABILITIES,
@@ -34,7 +36,7 @@ from edgek.api.podspec.validation_security import (
 )
 from edgek.api.registry import KINDS
 from edgek.api.selectors import matches
-from edgek.api.updates import update_of
+from edgek.api.updates import merged, update_of
 from edgek.api.workload import WORKLOADS
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
@@ -56,6 +58,9 @@ def refuse(key: ObjectKey, rights: Rights, new: Object | None = None) -> None:
 
 def of_object(obj: Object, rights: Rights) -> Powers:
     namespace, snapshot = obj.key.namespace, rights.snapshot
+    if isinstance(obj, RestorePoint | ProjectHistory):
+        yield from _of_versions("spec.workloads", obj.spec.workloads, namespace, rights)
+        return
     if (pod := _pod_of(obj)) is not None:
         spec = pod.spec
         template = KINDS.of(type(obj)).template.replace("job_template", "jobTemplate")
@@ -69,6 +74,8 @@ def of_object(obj: Object, rights: Rights) -> Powers:
         for recorded, which in zip(update.templates(), ("last good", "pending"), strict=False):
             for path, reason in _of_template(recorded, namespace, rights):
                 yield "spec.template", f"its {which} template has {path}: {reason}"
+    if COMPOSE_PROJECT in obj.metadata.labels:
+        yield from _of_remembered(obj.key, rights)
     if isinstance(obj, StatefulSet):
         for index, claim in enumerate(obj.spec.volume_claim_templates):
             at, stem = (
@@ -286,6 +293,24 @@ def _of_template(old: PodTemplateSpec | RevisionTemplate, namespace: str, rights
     yield from _of_pod(old.spec, namespace, rights)
     yield from _of_volumes(old.spec, namespace, rights)
     yield from _of_lan(old.metadata.labels, namespace, rights.snapshot)
+
+
+def _of_versions(
+    at: str, versions: Iterable[WorkloadVersion], namespace: str, rights: Rights
+) -> Powers:
+    """Yield the powers of the templates that a restore point or a project's history keeps."""
+    for version in versions:
+        update = merged(version.records)
+        for template in (version.template, *(update.templates() if update else ())):
+            for path, reason in _of_template(template, namespace, rights):
+                yield at, f"the saved template of {version.name} has {path}: {reason}"
+
+
+def _of_remembered(key: ObjectKey, rights: Rights) -> Powers:
+    """Yield the powers of the template that a new Compose service takes up from the history."""
+    if history := rights.snapshot.get(ProjectHistory, key.namespace, HISTORY):
+        own = (entry for entry in history.spec.workloads if entry.key_in(key.namespace) == key)
+        yield from _of_versions("metadata.name", own, key.namespace, rights)
 
 
 def _of_history(sts: StatefulSet, rights: Rights) -> Powers:

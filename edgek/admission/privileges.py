@@ -42,6 +42,7 @@ RESERVED = {
     "Member": "it is a part of the cluster",
     "Notifier": "it makes the agent send the cluster's state to any URL",
     "PersistentVolume": "it gives access to the host's files",
+    "ProjectHistory": "it keeps undone images off a project's data",
     "RuntimeClass": "it chooses a program on the host",
     "StorageClass": "it gives access to the host's files",
     "User": "it is a credential",

@@ -10,7 +10,7 @@ from __future__ import annotations
 import trio
 from attrs import evolve
 
-from edgek.admission import chain, feature_level, records, service_addresses
+from edgek.admission import chain, feature_level, records, restore_points, service_addresses
 from edgek.admission.request import Request, View, field_errors
 from edgek.api import levels, project_record
 from edgek.api.cluster import Member
@@ -21,7 +21,7 @@ from edgek.config import Config
 from edgek.errors import EdgekError
 
 # A Job's records say that it has finished, so they stay.
-_SKIPPED = (chain.resource_quota, records.keep, chain.collect_warnings)
+_SKIPPED = (chain.resource_quota, records.keep, restore_points.protect, chain.collect_warnings)
 # These refusals pass when the cluster changes, so they end the restore before it has any effect.
 _FATAL = (feature_level.check, chain.namespace_lifecycle)
 _ADVISORY = {

@@ -28,6 +28,7 @@ SECTIONS = {
         "autoscale": ("objects.autoscale:autoscale", "Scale a workload by its cpu or memory use"),
         "rollout": ("objects.rollout:rollout", "Follow, undo, restart or pause a rollout"),
         "update": ("objects.update:update", "List newer images, or update to them safely"),
+        "project": ("projects.group:project", "List projects, or restore their data and versions"),
         "sync": ("objects.sync:sync", "Fetch and apply a GitSource's repository now"),
         "explain": ("manifests.explain:explain", "Show the documentation of a kind or a field"),
         "api-resources": ("inspect.api_resources:api_resources", "List the kinds of the API"),

@@ -181,6 +181,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.native.rebalance import serve
         case "updates":
             from edgek.server.native.updates import serve
+        case "project":
+            from edgek.server.native.projects import serve
         case "devices":
             from edgek.server.native.devices import serve
         case "data":

@@ -183,6 +183,7 @@ RULES: dict[str, Rule] = {
     "images": _images,
     "devices": _devices,
     "data": _for_each_object,
+    "project": _for_each_object,
     "updates": _for_each_object,
     "volumes": _volumes,
     "backup": _administrator,

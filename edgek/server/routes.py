@@ -12,6 +12,7 @@
     /apis/edgek.dev/v1/{edit,drain}/...                 the dashboard's editor, and its drain
     /apis/edgek.dev/v1/rebalance                        one step of `edgek rebalance`
     /apis/edgek.dev/v1/updates[/check|/take]            the newer images of workloads
+    /apis/edgek.dev/v1/projects/...                     projects and their restore points
     /apis/edgek.dev/v1/data                             the places where workloads keep data
     /apis/edgek.dev/v1/images                           this node's images
     /apis/edgek.dev/v1/volumes/...                      the files, status and trash of volumes
@@ -157,6 +158,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
         case ("dashboard", "projects"):
             _allow(method, ("GET",))
             return Route("projects")
+        case ("projects", *_):
+            _allow(method, ("GET", "POST", "DELETE"))
+            return Route("project", rest=rest)
         case ("images",) if path == IMAGES:
             _allow(method, ("GET", "HEAD", "POST", "DELETE"))
         case ("rebalance",) | ("notify" | "drain", *_) | ("updates", "check" | "take"):

@@ -35,7 +35,18 @@ GONE = ObjectKey("ConfigMap", "default", "gone")
 TWICE = ObjectKey("ConfigMap", "default", "twice")
 HELD = ObjectKey("ConfigMap", "default", "held")
 EVENT = ObjectKey("Event", "default", "web.1")
-KINDS = ("Deployment", "Pod", "Service", "ConfigMap", "Event", "Node", "Notifier", "WorkloadPolicy")
+KINDS = (
+    "Deployment",
+    "Pod",
+    "Service",
+    "ConfigMap",
+    "Event",
+    "Node",
+    "Notifier",
+    "WorkloadPolicy",
+    "RestorePoint",
+    "ProjectHistory",
+)
 
 
 def highest_level() -> int:
@@ -80,8 +91,26 @@ def build() -> MemoryStore:
     store.commit_now([Create(ObjectKey("Notifier", "default", "level-3"), {"spec": selective})])
     waiver = {"targets": {"selector": {}}, "unprotected": ["/mnt/media"]}
     store.commit_now([Create(ObjectKey("WorkloadPolicy", "default", "level-4"), {"spec": waiver})])
+    _add_restore_point(store)
     _add_conflict(store)
     return store
+
+
+def _add_restore_point(store: MemoryStore) -> None:
+    image = {"image": "web:1", "digests": ["sha256:" + "1" * 64]}
+    template = {"spec": {"containers": [{"name": "web", "image": "web:1"}]}}
+    workloads = [{"kind": "Deployment", "name": "web", "template": template, "images": [image]}]
+    point = {
+        "takenAt": "2026-09-21T14:13:20Z",
+        "reason": "BeforeUpdate",
+        "claims": [{"name": "data", "uid": "claim-1", "node": "n1", "leftOut": ["media"]}],
+        "workloads": workloads,
+        "nextImages": [{"image": "web:2"}],
+        "lacks": ["/mnt/media"],
+    }
+    history = ObjectKey("ProjectHistory", "default", "history")
+    store.commit_now([Create(history, {"spec": {"workloads": workloads}})])
+    store.commit_now([Create(ObjectKey("RestorePoint", "default", "level-5"), {"spec": point})])
 
 
 def _add_conflict(store: MemoryStore) -> None:

@@ -12,7 +12,7 @@ from edgek.cache.index import Index, Table
 from edgek.cli.client import kinds
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
-from edgek.projects.project import Project
+from edgek.projects.project import Project, T
 
 
 def named(client: Client, name: str) -> Project:
@@ -48,7 +48,15 @@ class _RemoteIndex(Index):
     def __init__(self, client: Client, namespace: str) -> None:
         super().__init__(classes=())
         self._client = client
+        self._namespace = namespace
         self._tables = _Tables(client, namespace)
+
+    def get(self, cls: type[T], namespace: str, name: str) -> T | None:
+        """Return one object, which is fetched if it is in another namespace."""
+        if namespace in ("", self._namespace):
+            return super().get(cls, namespace, name)
+        obj = self.find(ObjectKey(cls.KIND, namespace, name))
+        return obj if isinstance(obj, cls) else None
 
     def find(self, key: ObjectKey) -> Object | None:
         """Fetch one object. It may be in another namespace, as a project's record is."""

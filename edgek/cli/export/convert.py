@@ -13,7 +13,7 @@ from edgek.cli.export import autoscalers
 from edgek.cli.export.manifests import annotations_of, containers, labels_of, manifest_of, pod_of
 from edgek.document import Doc
 
-NEVER_APPLIED = ("Event", "Node", "Member", "ControllerRevision")
+NEVER_APPLIED = ("Event", "Node", "Member", "ControllerRevision", "RestorePoint", "ProjectHistory")
 # Each kind comes after those that it needs, and kinds that are not listed take the place of "".
 # Quotas follow the objects that they count, so that an exceeded one refuses nothing.
 _ORDER = (

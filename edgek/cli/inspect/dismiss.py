@@ -52,11 +52,11 @@ def dismiss(args: tuple[str, ...], everything: bool, namespace: str) -> None:
             continue
         if target.kind.resource != "persistentvolumeclaim":
             _patch(client, path)
-        elif everything and _losses(client.get(path)):
+        elif everything and lost_spans(client.get(path)):
             output.write(f"{target} has lost writes; to accept that, dismiss it by name\n")
             continue
         else:
-            for span in _accept_losses(client, path):
+            for span in accept_losses(client, path):
                 output.write(f"accepted the loss of any writes {span}\n")
             if FOLDER in (client.get(path)["metadata"].get("annotations") or {}):
                 output.write(
@@ -67,20 +67,22 @@ def dismiss(args: tuple[str, ...], everything: bool, namespace: str) -> None:
         output.write("nothing oscillates\n")
 
 
-def _accept_losses(client: Client, path: str) -> list[str]:
-    """Return exactly what was dismissed, as a loss may have arrived since the user last looked."""
+def accept_losses(client: Client, path: str, *, dry_run: bool = False) -> list[str]:
+    """Dismiss a claim's losses, and return their spans: one may be newer than the user knows."""
+    query = "?dryRun=All" if dry_run else ""
     for left in reversed(range(TRIES_MAX)):
         claim = client.get(path)
         try:
-            _patch(client, path, resourceVersion=claim["metadata"]["resourceVersion"])
+            _patch(client, path + query, resourceVersion=claim["metadata"]["resourceVersion"])
             break
         except Failure as failure:
             if failure.reason != "Conflict" or not left:
                 raise
-    return _losses(claim)
+    return lost_spans(claim)
 
 
-def _losses(claim: dict[str, Any]) -> list[str]:
+def lost_spans(claim: dict[str, Any]) -> list[str]:
+    """Return the span of time of each of the claim's losses, as a phrase."""
     spans = []
     for name, text in (claim["metadata"].get("annotations") or {}).items():
         if name.startswith(LOSS_PREFIX):

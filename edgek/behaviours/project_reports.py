@@ -1,0 +1,253 @@
+"""What `edgek project` says about projects, points and requests. The functions are pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from edgek.admission import host_names
+from edgek.api import groups, offers
+from edgek.api.core import Service
+from edgek.api.kinds.httproute import HTTPRoute
+from edgek.api.kinds.ingress import Ingress
+from edgek.api.kinds.ingressroute import IngressRoute
+from edgek.api.kinds.persistentvolume import PLACED
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint
+from edgek.api.kinds.service import held_addresses
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
+from edgek.api.podspec import hostports
+from edgek.api.podspec import state as podstate
+from edgek.api.point_requests import DONE, PointRequest, open_requests, requests_of
+from edgek.api.registry import KINDS
+from edgek.api.updates import as_run
+from edgek.behaviours.registry import behaviour_of, settled
+from edgek.cache import update_marks
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.storage import losses
+from edgek.document import Doc
+from edgek.explain.settled import SETTLED, UNSETTLED, at_rest, summarise
+from edgek.projects import state
+from edgek.projects.project import Project, every_project, updatable
+from edgek.updates import coverage, history, last_update, restore_plan, versions
+from edgek.updates.point_requests import RequestState
+
+DOWN = "Down"  # the state of a project that has data or a history, and no workload
+_ROUTES: tuple[type[host_names.Named], ...] = (Ingress, HTTPRoute, IngressRoute)
+
+
+def names(snapshot: Snapshot) -> list[str]:
+    """Return the names of all projects, those that are down included."""
+    kept = (*snapshot.list(ProjectHistory), *snapshot.list(PersistentVolumeClaim))
+    running = {project.name for project in every_project(snapshot)}
+    return sorted(running | {obj.key.namespace for obj in kept})
+
+
+def overview(project: Project, now: float) -> Doc:
+    """Return a project's line in `edgek project list`."""
+    snapshot = project.snapshot
+    workloads = project.workloads()
+    states = [state.of_workload(workload, project.pods(workload)) for workload in workloads]
+    claims = snapshot.list(PersistentVolumeClaim, project.name)
+    pods = list(filter(podstate.is_active, snapshot.list(Pod, project.name)))
+    volumes = (update_marks.volume_named(project.name, c.key.name, snapshot.find) for c in claims)
+    nodes = {pod.spec.node_name for pod in pods} | {volume.node() for volume in volumes if volume}
+    verdicts = ((obj.key, settled(obj, snapshot, now)) for obj in (*workloads, *claims))
+    points = points_of(project)
+    return {
+        "name": project.name,
+        "state": state.of_project(states) if states else DOWN,
+        "settled": summarise(verdicts).state,
+        "nodes": sorted(filter(None, nodes)),
+        "addresses": list(dict.fromkeys(_addresses(project, pods))),
+        "newerImages": list(_newer_images(project)),
+        "points": len(points),
+        "lastPoint": _taken_at(points[-1]) if points else None,
+        "rewound": any(loss.is_rollback() for claim in claims for loss in losses.of(claim)),
+    }
+
+
+def _addresses(project: Project, pods: Iterable[Pod]) -> Iterator[str]:
+    """Yield the project's host names, load balancers' addresses and published ports."""
+    for cls in _ROUTES:
+        for route in project.snapshot.list(cls, project.name):
+            yield from (name for _, name in host_names.names_of(route, project.snapshot) if name)
+    for service in project.snapshot.list(Service, project.name):
+        for address in held_addresses(service):
+            yield from (_endpoint(address, port.port) for port in service.spec.ports)
+    for pod in pods:
+        for port in hostports.host_ports(pod):
+            is_any = port.address == hostports.ANY
+            yield _endpoint((pod.status.host_ip or "") if is_any else port.address, port.port)
+
+
+def _endpoint(address: str, port: int) -> str:
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+
+
+def _newer_images(project: Project) -> Iterator[Doc]:
+    for workload in updatable(project.snapshot, project.name):
+        for name, offer in offers.of(workload).items():
+            image = ImageVersion(image=name, digests=(offer.digest,), version=offer.version)
+            yield {"workload": _title(workload.key), **_image_item(image)}
+
+
+def points_of(project: Project) -> list[RestorePoint]:
+    """Return the project's points, oldest first, except those whose claims are all gone."""
+    uids = {c.metadata.uid for c in project.snapshot.list(PersistentVolumeClaim, project.name)}
+    return [
+        point
+        for point in sorted(project.snapshot.list(RestorePoint, project.name), key=_taken_at)
+        if not point.spec.claims or any(claim.uid in uids for claim in point.spec.claims)
+    ]
+
+
+def history_of(project: Project) -> Doc:
+    """Return the answer of `edgek project history`."""
+    points = points_of(project)
+    before_update = last_update.point_before(points, project.snapshot)
+    restore = open_request(project, groups.RESTORE)
+    return {
+        "project": project.name,
+        "items": [_point_item(point, project.snapshot) for point in points],
+        "beforeUpdate": before_update.key.name if before_update else "",
+        "restoring": restore.target if restore else "",
+    }
+
+
+def _point_item(point: RestorePoint, snapshot: Snapshot) -> Doc:
+    spec = point.spec
+    nodes = sorted({claim.node for claim in spec.claims})
+    sub_folders = [f"{claim.name}/{path}" for claim in spec.claims for path in claim.left_out]
+    return {
+        "name": point.key.name,
+        "takenAt": _taken_at(point),
+        "reason": spec.reason,
+        "versions": [
+            {"workload": _title(workload.key_in(point.key.namespace)), **_image_item(image)}
+            for workload in spec.workloads
+            for image in workload.images
+        ],
+        "nextImages": list(map(_image_item, spec.next_images)),
+        "claims": [claim.name for claim in spec.claims],
+        "nodes": nodes,
+        "spansHosts": len(nodes) > 1,
+        "sizeBytes": _total([claim.size_bytes for claim in spec.claims]),
+        "writtenBytes": _total([claim.written_bytes for claim in spec.claims]),
+        "lacks": [*spec.lacks, *sub_folders],
+        "problem": restore_plan.of(point, snapshot).refusal,
+    }
+
+
+def snapshot_plan(project: Project) -> Doc:
+    """Say what a point would have and lack if it were taken now."""
+    covered = coverage.of(project.name, project.snapshot)
+    sub_folders = [f"{claim.name}/{path}" for claim in covered.claims for path in claim.left_out]
+    return {
+        "project": project.name,
+        "claims": [claim.name for claim in covered.claims],
+        "lacks": [*(lack.sentence() for lack in covered.lacks), *sub_folders],
+    }
+
+
+def described_plan(project: Project, point: RestorePoint, plan: restore_plan.Plan) -> Doc:
+    """Say what a restore would rewind, and which request has already restored that point."""
+    snapshot = project.snapshot
+    item = _point_item(point, snapshot)
+    claims = snapshot.list(PersistentVolumeClaim, project.name)
+    folders = {claim.key.name: claim.folder() for claim in claims}
+    kept = (f"{place} is not in the point, and keeps its present data" for place in item["lacks"])
+    own = history.of(project.name, snapshot)
+    done = [r for r in requests_of(own) if r.target and r.outcome == DONE] if own else []
+    return {
+        "project": project.name,
+        "point": item,
+        "claims": [{"name": name, "folder": folders[name]} for name in plan.claims],
+        "changes": list(_changes(point, plan, snapshot)),
+        "notes": [*plan.notes, *kept],
+        "doneRequest": done[-1].id if done and done[-1].target == point.key.name else "",
+    }
+
+
+def _changes(point: RestorePoint, plan: restore_plan.Plan, snapshot: Snapshot) -> Iterator[Doc]:
+    """Yield the present and the earlier images of each workload that a restore changes."""
+    present = versions.present(point.key.namespace, snapshot)
+    for earlier in point.spec.workloads:
+        key = earlier.key_in(point.key.namespace)
+        if key not in present:
+            continue
+        has_images = all(history.is_among(image, present[key].images) for image in earlier.images)
+        if key in plan.workloads or not has_images:
+            yield {
+                "workload": _title(key),
+                "from": list(map(_image_item, present[key].images)),
+                "to": list(map(_image_item, earlier.images)),
+            }
+
+
+def open_request(project: Project, purpose: str) -> PointRequest | None:
+    """Return the project's oldest open request with this purpose, if there is one."""
+    own = history.of(project.name, project.snapshot)
+    requests = open_requests(own) if own else []
+    return next((request for request in requests if request.purpose == purpose), None)
+
+
+def request_item(project: Project, progress: RequestState, now: float) -> Doc:
+    """Say how far a request is. After a restore, add what it spared and what is not ready yet."""
+    request = progress.request
+    is_restored = request.purpose == groups.RESTORE and request.outcome == DONE
+    return {
+        "request": request.id,
+        "phase": progress.phase,
+        "awaited": progress.awaited,
+        "copiedBytes": progress.copied_bytes,
+        "outcome": request.outcome,
+        "point": request.point,
+        "problem": request.problem,
+        "remedy": request.remedy or progress.remedy,
+        "notes": list(_spared_notes(project, request.target)) if is_restored else [],
+        "unready": list(_unready(project, now)) if is_restored else [],
+    }
+
+
+def _spared_notes(project: Project, target: str) -> Iterator[str]:
+    """Yield the nodes' notes on the differing files that the restore of a point has spared."""
+    point = project.snapshot.get(RestorePoint, project.name, target)
+    for claim in point.spec.claims if point else ():
+        volume = update_marks.volume_named(project.name, claim.name, project.snapshot.find)
+        if volume and PLACED in volume.metadata.annotations:
+            yield volume.metadata.annotations[PLACED]
+
+
+def _unready(project: Project, now: float) -> Iterator[Doc]:
+    """Yield the services that lack ready pods of the template that they are to run."""
+    for workload in updatable(project.snapshot, project.name):
+        judge = behaviour_of(KINDS.of(type(workload))).settled or at_rest
+        verdict = judge(as_run(workload), project.snapshot, now)
+        pods = filter(podstate.is_active, project.pods(workload))
+        serving = [pod for pod in pods if podstate.is_ready(pod) or podstate.is_completed(pod)]
+        if len(serving) < workload.desired():
+            yield {
+                "workload": _title(workload.key),
+                "reason": "its pods are starting" if verdict.state == SETTLED else verdict.reason,
+                "failing": verdict.state == UNSETTLED,
+            }
+
+
+def _image_item(image: ImageVersion) -> Doc:
+    digest = next(iter((*image.digests, *image.ids)), "")
+    return {"image": image.image, "version": image.version or "", "digest": digest}
+
+
+def _title(key: ObjectKey) -> str:
+    return f"{key.kind.lower()}/{key.name}"
+
+
+def _taken_at(point: RestorePoint) -> str:
+    return times.epoch_to_wire(times.to_epoch(point.spec.taken_at) if point.spec.taken_at else 0)
+
+
+def _total(sizes: list[int | None]) -> int | None:
+    """Return the sum of the sizes, or None if one is unknown."""
+    return None if None in sizes else sum(filter(None, sizes))

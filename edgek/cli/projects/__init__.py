@@ -1,0 +1,1 @@
+"""`edgek project`: the commands for a whole project and its restore points."""

@@ -1,0 +1,159 @@
+"""`edgek project list` and `edgek project history`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+import click
+
+from edgek.cli import options
+from edgek.cli.client.http import Client
+from edgek.cli.cluster import common as cluster
+from edgek.cli.output import formats as output
+from edgek.cli.projects import agent, common, local_time, naming
+from edgek.document import Doc
+from edgek.printers.ages import human
+from edgek.util.humanize import binary_size
+
+_COPIES = ("lastSnapshot", "lastReplica", "lastBackup")
+_PROJECTS = ("PROJECT", "STATE", "HOST", "ADDRESSES", "NEWER IMAGES", "POINT", "REPLICA", "BACKUP")
+_POINTS = ("POINT", "TAKEN", "WHY", "VERSIONS", "HOST", "SIZE", "WRITTEN")
+_SNAPSHOTS = ("CLAIM", "SNAPSHOT", "TAKEN", "HOST", "SIZE")
+
+
+@click.command("list")
+@naming.namespace_option
+@cluster.form_option
+def list_(namespace: str | None, form: str) -> None:
+    """List the projects, with their newer images and last copies.
+
+    The last columns have the age of the newest restore point, and the ages of the replica and the
+    off-site backup. Of a project's places with data, the one with the oldest copy counts.
+    """
+    client = Client()
+    items = [item for item in agent.projects(client) if namespace in (None, item["name"])]
+    report = agent.get_if_allowed(client, "data", namespace or "")
+    for warning in report.get("warnings", ()):
+        click.echo(f"Warning: {warning}", err=True)
+    for item in items:
+        places = [place for place in report.get("items", ()) if place["namespace"] == item["name"]]
+        item.update(_last_copies(places))
+    if form != "text":
+        cluster.show({"items": items}, form)
+    elif items:
+        output.write(output.table([_PROJECTS, *map(_project_row, items)]))
+    else:
+        click.echo("No projects found.", err=True)
+
+
+def _last_copies(places: Sequence[Doc]) -> Doc:
+    """Return the time of each kind of copy that all places have, and the kinds that only some have.
+
+    Places that are waived or read-only do not count."""
+    counted = [place for place in places if not (place["waived"] or place["readOnly"])]
+    copies: Doc = {"partial": []}
+    for key in _COPIES:
+        times = [place[key] for place in counted if place[key]]
+        is_whole = len(times) == len(counted)
+        copies[key] = min(times, default=None) if is_whole else None
+        if times and not is_whole:
+            copies["partial"].append(key)
+    copies["lastBackupKnown"] = all(place["lastBackupKnown"] for place in counted)
+    return copies
+
+
+def _project_row(item: Doc) -> tuple[str, ...]:
+    def age(key: str) -> str:
+        if not item[key]:
+            return "partial" if key in item["partial"] else "none"
+        return human(max(0, int(time.time() - datetime.fromisoformat(item[key]).timestamp())))
+
+    states = [item["state"]]
+    if item["rewound"]:
+        states.append("Rewound")
+    elif item["settled"] != "Settled":
+        states.append(item["settled"])
+    return (
+        item["name"],
+        ",".join(states),
+        ",".join(item["nodes"]) or "-",
+        ",".join(item["addresses"]) or "-",
+        common.versions(item["newerImages"]) or "-",
+        age("lastPoint"),
+        age("lastReplica"),
+        age("lastBackup") if item["lastBackupKnown"] or item["lastBackup"] else "unknown",
+    )
+
+
+@click.command(epilog=options.examples("edgek project history blog"))
+@naming.project_argument
+@cluster.form_option
+def history(name: str | None, namespace: str | None, form: str) -> None:
+    """List a project's restore points, oldest first.
+
+    SIZE is that of a point's files, and WRITTEN is the part that no earlier point had. The
+    snapshots of single claims follow.
+    """
+    client = Client()
+    project = naming.project(client, name, namespace)
+    answer = agent.history(client, project)
+    listing = agent.get_if_allowed(client, "volumes/snapshots", project)
+    for silent in listing.get("silent", ()):
+        click.echo(f"Warning: node {silent['node']} is left out: {silent['message']}", err=True)
+    claims_of = {point["name"]: point["claims"] for point in answer["items"]}
+    singles = [
+        s for s in listing.get("items", ()) if s["claim"] not in claims_of.get(s["name"], ())
+    ]
+    answer["snapshots"] = sorted(singles, key=lambda snapshot: snapshot["takenAt"])
+    if form != "text":
+        cluster.show(answer, form)
+    else:
+        common.say([*_point_lines(answer), *_snapshot_lines(answer)])
+
+
+def _point_lines(answer: Doc) -> Iterator[str]:
+    project = answer["project"]
+    if not answer["items"]:
+        yield f"{project} has no restore point. To take one, run: edgek project snapshot {project}"
+        return
+    yield from output.table([_POINTS, *map(_point_row, answer["items"])]).splitlines()
+    for point in answer["items"]:
+        yield from common.cautions(point)
+        if point["problem"]:
+            yield f"{point['name']} cannot be restored now: {point['problem']}."
+    if answer["restoring"]:
+        yield f"A restore to {answer['restoring']} is under way."
+    elif answer["beforeUpdate"]:
+        yield f"`edgek project restore {project} --before-update` goes to {answer['beforeUpdate']}."
+
+
+def _point_row(point: Doc) -> tuple[str, ...]:
+    next_versions = common.versions(point["nextImages"])
+    return (
+        point["name"],
+        local_time.show(point["takenAt"]),
+        f"before {next_versions}" if next_versions else common.reason(point),
+        common.versions(point["versions"]) or "-",
+        ",".join(point["nodes"]) or "-",
+        _size(point["sizeBytes"]),
+        _size(point["writtenBytes"]),
+    )
+
+
+def _snapshot_lines(answer: Doc) -> Iterator[str]:
+    if not answer["snapshots"]:
+        return
+    rows = [
+        (s["claim"], s["name"], local_time.show(s["takenAt"]), s["node"], _size(s["sizeBytes"]))
+        for s in answer["snapshots"]
+    ]
+    yield ""
+    yield from output.table([_SNAPSHOTS, *rows]).splitlines()
+    yield "Each of these has one claim's data, and no version. To put that data back, run:"
+    yield f"  edgek volume restore {answer['project']}/CLAIM SNAPSHOT"
+
+
+def _size(size: int | None) -> str:
+    return "-" if size is None else binary_size(size)

@@ -1,0 +1,133 @@
+"""Finds the project that a command line means: by its name, or by the current folder."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+import click
+
+from edgek.cli.client import destination
+from edgek.cli.client.http import Client
+from edgek.cli.failure import Failure
+from edgek.cli.projects import agent
+from edgek.cli.projects.own_files import read_text
+from edgek.compose.names import files_in
+from edgek.document import Doc
+
+F = TypeVar("F", bound=Callable[..., Any])
+_NAME_IT = "name the project; `edgek project list` lists them"
+_IN_ENV_FILE = re.compile(r"^(?:export +)?COMPOSE_PROJECT_NAME *= *[\"']?([^\"'#\n]+)", re.M)
+_IN_COMPOSE_FILE = re.compile(r"^name *: *[\"']?([^\"'#\n]+)", re.M)
+
+
+class Named(NamedTuple):
+    project: str
+    points: Sequence[str]
+
+
+def namespace_option(command: F) -> F:
+    return click.option(
+        "-n",
+        "--namespace",
+        metavar="NAME",
+        default=None,
+        shell_complete=complete_projects,
+        help="Another way to name the project.",
+    )(command)
+
+
+def project_argument(command: F) -> F:
+    argument = click.argument(
+        "name", metavar="[PROJECT]", required=False, shell_complete=complete_projects
+    )
+    return argument(namespace_option(command))
+
+
+def project(client: Client, name: str | None, namespace: str | None) -> str:
+    """Return the project that was named, or else that of the current folder. Raises Failure."""
+    given = {word for word in (name, namespace) if word is not None}
+    if "" in given or len(given) > 1:  # An unset shell variable must not choose another project.
+        raise Failure("expected one name for the project", "give either PROJECT or -n PROJECT")
+    if given:
+        return given.pop()
+    if from_variable := os.environ.get("COMPOSE_PROJECT_NAME"):
+        return _namespace_for(from_variable)
+    implied = of_folder(Path.cwd(), agent.projects(client))
+    implied = implied or os.environ.get("EDGEK_NAMESPACE") or destination.namespace("")
+    if not implied:
+        raise Failure(f"{Path.cwd()} is not in a project's folder", _NAME_IT)
+    return implied
+
+
+def project_and_points(client: Client, words: Sequence[str], namespace: str | None) -> Named:
+    """Split the arguments `[PROJECT] POINT...`. Raises Failure."""
+    if not words:
+        return Named(project(client, None, namespace), ())
+    if words[0] not in (item["name"] for item in agent.projects(client)):
+        with suppress(Failure):  # Without an implied project, the first word must be one.
+            return Named(project(client, None, namespace), words)
+    return Named(project(client, words[0], namespace), words[1:])
+
+
+def of_folder(start: Path, projects: Sequence[Doc]) -> str:
+    """Return the project of the nearest folder from `start` upwards, or "". Raises Failure.
+
+    The folder of a project's last apply counts before any file, which a pod may have written."""
+    folders = {item["name"]: item["folder"] for item in projects}
+    for folder in (start, *start.parents):
+        applied = sorted(name for name in folders if folders[name] == str(folder))
+        if len(applied) > 1:
+            raise Failure(f"{folder} is the folder of {' and '.join(applied)}", _NAME_IT)
+        if applied:
+            return str(applied[0])
+        name = _name_in_files(folder)
+        if folders.get(name):
+            raise Failure(f"{name} was applied from {folders[name]}, not from {folder}", _NAME_IT)
+        if name:
+            return name
+    return ""
+
+
+def _name_in_files(folder: Path) -> str:
+    """Return the name of a folder's Compose project, or "" if the folder has no Compose file.
+
+    The files are searched and not parsed, because a restore must work while they are broken."""
+    files = files_in(os.listdir(folder)) if os.access(folder, os.R_OK) else []
+    if not files:
+        return ""
+    names = [folder.name]
+    for file in files:
+        names += _IN_COMPOSE_FILE.findall(read_text(folder / file) or "")
+    names += _IN_ENV_FILE.findall(read_text(folder / ".env") or "")
+    if "$" in names[-1]:
+        raise Failure(f"the name of the project in {folder} depends on a variable", _NAME_IT)
+    return _namespace_for(names[-1])
+
+
+def _namespace_for(compose_name: str) -> str:
+    from edgek.compose.draft import dns_name
+
+    return dns_name(re.sub("[^a-z0-9_-]", "", compose_name.lower()).lstrip("_-"))
+
+
+def complete_projects(_ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
+    with suppress(Failure):
+        names = (item["name"] for item in agent.projects(Client()))
+        return [name for name in names if name.startswith(incomplete)]
+    return []
+
+
+def complete_points(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Complete the arguments `[PROJECT] POINT...`."""
+    typed = ctx.params.get(str(param.name)) or ()
+    names = [] if typed else complete_projects(ctx, param, incomplete)
+    with suppress(Failure):
+        client = Client()
+        named = project_and_points(client, typed, ctx.params.get("namespace"))
+        names += (point["name"] for point in agent.history(client, named.project)["items"])
+    return [name for name in names if name.startswith(incomplete) and name not in typed]

@@ -1,0 +1,117 @@
+"""`edgek project snapshot`, `delete-point` and `dismiss`."""
+
+from __future__ import annotations
+
+import click
+
+from edgek.cli import options
+from edgek.cli.client import kinds
+from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline
+from edgek.cli.cluster import common as cluster
+from edgek.cli.failure import Failure
+from edgek.cli.inspect.dismiss import accept_losses, lost_spans
+from edgek.cli.projects import agent, common, naming
+from edgek.util.humanize import binary_size
+
+
+@click.command(epilog=options.examples("edgek project snapshot blog"))
+@naming.project_argument
+@common.dry_run_option
+@options.timeout_option("0")
+@cluster.form_option
+def snapshot(
+    name: str | None, namespace: str | None, dry_run: bool, timeout_s: float, form: str
+) -> None:
+    """Take a restore point now.
+
+    The project's containers are frozen for the last part of the copy. The point stays until you
+    delete it.
+    """
+    client = Client()
+    project = naming.project(client, name, namespace)
+    answer = agent.call(client, "POST", project, "snapshot", dryRun="All")
+    if dry_run:
+        lines = [f"A restore point of {project} would have {', '.join(answer['claims'])}."]
+        lines += (f"It would lack {place}." for place in answer["lacks"])
+    else:
+        request = agent.call(client, "POST", project, "snapshot")["request"]
+        hint = f"`edgek project history {project}` lists the point when it is whole"
+        state = agent.follow(client, project, request, Deadline(timeout_s), hint)
+        point = common.find_point(agent.history(client, project), state["point"])
+        answer = {"project": project, "point": point}
+        size = binary_size(point["sizeBytes"] or 0)
+        lines = [
+            f"Took the restore point {point['name']} of {project} ({size}).",
+            *common.cautions(point),
+            f"To go back to it, run: edgek project restore {project} {point['name']}",
+        ]
+    if form == "text":
+        common.say(lines)
+    else:
+        cluster.show(answer, form)
+
+
+@click.command("delete-point")
+@click.argument(
+    "words", metavar="[PROJECT] POINT...", nargs=-1, shell_complete=naming.complete_points
+)
+@naming.namespace_option
+@common.yes_option
+@common.dry_run_option
+@cluster.form_option
+def delete_point(
+    words: tuple[str, ...], namespace: str | None, yes: bool, dry_run: bool, form: str
+) -> None:
+    """Delete restore points. Their data does not go to the trash."""
+    client = Client()
+    project, names = naming.project_and_points(client, words, namespace)
+    history = agent.history(client, project)
+    if not names:
+        raise Failure("specify which points", f"`edgek project history {project}` lists them")
+    points = [common.find_point(history, name) for name in dict.fromkeys(names)]
+    paths = {name: kinds.find("RestorePoint").path(project, name) for name in names}
+    for path in paths.values():
+        client.request("DELETE", f"{path}?dryRun=All").body()
+    for point in points:
+        common.say([f"This deletes {common.title(point)}, for good."], form)
+        if point["name"] == history["beforeUpdate"]:
+            common.say(["It is the way back from the last update."], form)
+    if dry_run:
+        common.say(["Nothing was changed (dry run)."], form)
+    else:
+        common.confirm(yes=yes)
+        for name, path in paths.items():
+            client.request("DELETE", path).body()
+            common.say([f"restorepoint/{name} deleted"], form)
+    if form != "text":
+        cluster.show({"project": project, "items": points}, form)
+
+
+@click.command(epilog=options.examples("edgek project dismiss blog"))
+@naming.project_argument
+@common.dry_run_option
+@cluster.form_option
+def dismiss(name: str | None, namespace: str | None, dry_run: bool, form: str) -> None:
+    """Accept that a project lacks the writes that were rewound.
+
+    `edgek status` no longer reports them, and the point that has them may give way to newer ones.
+    """
+    client = Client()
+    project = naming.project(client, name, namespace)
+    agent.history(client, project)  # It fails if there is no such project.
+    kind = kinds.find("PersistentVolumeClaim")
+    claims = filter(lost_spans, client.get(kind.path(project))["items"])
+    names = [claim["metadata"]["name"] for claim in claims]
+    spans = {name: accept_losses(client, kind.path(project, name), dry_run=True) for name in names}
+    if not dry_run:
+        spans = {name: accept_losses(client, kind.path(project, name)) for name in names}
+    if form != "text":
+        items = [{"claim": name, "losses": spans[name]} for name in names]
+        cluster.show({"project": project, "items": items}, form)
+    elif names:
+        verb = "would accept" if dry_run else "accepted"
+        for claim in names:
+            common.say(f"{claim}: {verb} the loss of any writes {span}" for span in spans[claim])
+    else:
+        common.say([f"{project} lacks no writes, so there is nothing to dismiss."])

@@ -1,0 +1,226 @@
+"""`edgek project restore`: chooses a point, asks, follows the restore, and says how to undo it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+
+import click
+
+from edgek.cli import options
+from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline
+from edgek.cli.cluster import common as cluster
+from edgek.cli.failure import Failure
+from edgek.cli.output.causes import one_line
+from edgek.cli.output.live import Live
+from edgek.cli.projects import agent, common, local_time, naming, own_files
+from edgek.document import Doc
+
+FAILING_S = 120.0  # A service may fail for a while, until the database beside it has started.
+DIFFERENCES_MAX = 12  # lines in the text
+
+
+@click.command(
+    epilog=options.examples("""
+edgek project restore blog --before-update
+edgek project restore blog --at "yesterday 18:00"
+edgek project restore blog POINT --dry-run
+""")
+)
+@click.argument(
+    "words", metavar="[PROJECT] [POINT]", nargs=-1, shell_complete=naming.complete_points
+)
+@click.option("--before-update", is_flag=True, help="The point before the last change of version.")
+@click.option("--at", metavar="TIME", help="The newest point up to this local time.")
+@click.option(
+    "--discard-present",
+    is_flag=True,
+    help="Do not save the present data first. The restore then cannot be undone.",
+)
+@click.option("--cancel", is_flag=True, help="Give up a restore that has not replaced data yet.")
+@naming.namespace_option
+@common.yes_option
+@common.dry_run_option
+@options.timeout_option("0")
+@cluster.form_option
+def restore(
+    *,
+    words: tuple[str, ...],
+    before_update: bool,
+    at: str | None,
+    discard_present: bool,
+    cancel: bool,
+    namespace: str | None,
+    yes: bool,
+    dry_run: bool,
+    timeout_s: float,
+    form: str,
+) -> None:
+    """Put a project's data and versions back to a restore point.
+
+    It stops the project, saves the present as another point, and returns when the services are
+    ready. Your Compose and env files stay as they are. After an interruption, run it again.
+    """
+    client = Client()
+    flags = [before_update, at is not None, cancel]
+    project, names = _arguments(client, words, namespace, flags.count(True))
+    if cancel:
+        _cancel(client, project, form, dry_run=dry_run)
+        return
+    history = agent.history(client, project)
+    if at is not None:
+        moment = local_time.parse(at, datetime.now(UTC))
+        common.say([f'"{at}" is {local_time.show(moment)}.'], form)
+        point = _point_at(history, moment)
+    else:
+        point = common.find_point(history, names[0] if names else _before_update(history))
+    query = {"point": point["name"], "discard": "true" if discard_present else ""}
+    plan = agent.call(client, "POST", project, "restore", dryRun="All", **query)
+    # Whoever repeats --before-update wants the update undone, and not to lose the writes since.
+    is_repeated = before_update and bool(plan["doneRequest"]) and not plan["request"]
+    request = plan["doneRequest"] if is_repeated else plan["request"]
+    if is_repeated:
+        again = f"To rewind its data once more, run: {_command(project, point['name'])}"
+        common.say([f"The last update of {project} is already undone.", again], form)
+    elif request:
+        common.say([f"The restore of {project} to {point['name']} is already under way."], form)
+    else:
+        common.say(_plan_lines(plan, discards=discard_present), form)
+    if dry_run:
+        common.say(["Nothing was changed (dry run)."], form)
+        if form != "text":
+            cluster.show(plan, form)
+        return
+    if not request:
+        common.confirm(yes=yes)
+        request = agent.call(client, "POST", project, "restore", **query)["request"]
+    result = {"project": project, "point": point, "alreadyRestored": is_repeated}
+    _finish(client, result, request, Deadline(timeout_s), form)
+
+
+def _arguments(
+    client: Client, words: Sequence[str], namespace: str | None, flag_count: int
+) -> naming.Named:
+    """Return the project, and the point unless a flag stands for it. Raises Failure."""
+    if len(words) + flag_count == 2 and words:
+        named = naming.Named(naming.project(client, words[0], namespace), words[1:])
+    else:
+        named = naming.project_and_points(client, words, namespace)
+    if len(named.points) + flag_count != 1:
+        hint = f"`edgek project history {named.project}` lists the points"
+        raise Failure("give exactly one of POINT, --before-update and --at TIME", hint)
+    return named
+
+
+def _before_update(history: Doc) -> str:
+    """Return the name of the point before the last change of version. Raises Failure."""
+    project = history["project"]
+    if not history["beforeUpdate"]:
+        hint = f"`edgek project history {project}` lists its other points and snapshots"
+        raise Failure(f"{project} has no restore point from before an update", hint)
+    return str(history["beforeUpdate"])
+
+
+def _point_at(history: Doc, moment: datetime) -> Doc:
+    """Return the newest point that was taken up to a moment. Raises Failure."""
+    points: list[Doc] = history["items"]
+    for point in reversed(points):
+        if datetime.fromisoformat(point["takenAt"]) <= moment:
+            return point
+    project = history["project"]
+    hint = f"`edgek project history {project}` lists its points and snapshots"
+    raise Failure(f"{project} has no restore point that is so old", hint)
+
+
+def _plan_lines(plan: Doc, *, discards: bool) -> Iterator[str]:
+    point = plan["point"]
+    yield f"This stops {plan['project']} and puts it back to {common.title(point)}:"
+    for claim in plan["claims"]:
+        yield f"  {claim['folder'] or claim['name']}: everything written since then is rewound"
+    for change in plan["changes"]:
+        before = common.versions(change["from"])
+        after = common.versions(change["to"])
+        text = "its settings of then" if before == after else f"{before} -> {after}"
+        yield f"  {change['workload']}: {text}"
+    yield from (f"  {note}" for note in plan["notes"])
+    if discards:
+        yield "The present data is NOT saved. What was written since then is lost for good."
+    else:
+        yield "The present is saved as a restore point first, so you can undo this."
+
+
+def _cancel(client: Client, project: str, form: str, *, dry_run: bool) -> None:
+    """Withdraw the project's open restore, and wait until the agent has given it up."""
+    answer = agent.call(client, "DELETE", project, "restore", dryRun="All" if dry_run else "")
+    if not dry_run:
+        states = agent.states(client, project, answer["request"], Deadline(0))
+        if next(state for state in states if state["outcome"])["outcome"] == "Done":
+            hint = f"`edgek project history {project}` lists the point that undoes it"
+            raise Failure("it was too late to cancel, and the restore is done", hint)
+    common.say([f"The restore of {project} {'would be' if dry_run else 'is'} cancelled."], form)
+    if form != "text":
+        cluster.show(answer, form)
+
+
+def _finish(client: Client, result: Doc, request: str, deadline: Deadline, form: str) -> None:
+    """Wait for the restore and for the services, and print the result. Raises Failure."""
+    project = result["project"]
+    name = result["point"]["name"]
+    hint = f"to follow it, run this again; to give it up: {_command(project, '--cancel')}"
+    state = agent.follow(client, project, request, deadline, hint)
+    result = {
+        **result,
+        "undoPoint": state["point"],
+        "undoCommand": _command(project, state["point"]) if state["point"] else "",
+        "notes": state["notes"],
+        "differences": own_files.differences(client, project, name),
+    }
+    try:
+        _await_services(client, project, request, deadline)
+    finally:  # The way back matters most if the services do not start.
+        if form == "text":
+            common.say(_result_lines(result))
+        else:
+            cluster.show(result, form)
+
+
+def _await_services(client: Client, project: str, request: str, deadline: Deadline) -> None:
+    """Wait until the services that are meant to run are ready. Raises Failure."""
+    live = Live()
+    patience = Deadline(FAILING_S)
+    unready = list[Doc]()
+    try:
+        for state in agent.states(client, project, request, deadline):
+            unready = state["unready"]
+            if not unready:
+                return
+            if not any(service["failing"] for service in unready):
+                patience = Deadline(FAILING_S)
+            elif not patience.left_s:
+                break
+            live.show([f"{project}: waiting for {service['workload']}" for service in unready])
+    finally:
+        live.clear()
+    reasons = "".join(f"\n  {s['workload']}: {one_line(s['reason'])}" for s in unready)
+    raise Failure(f"{project} is restored, but it is not ready{reasons}", "see: edgek status")
+
+
+def _result_lines(result: Doc) -> Iterator[str]:
+    project = result["project"]
+    differences = result["differences"]
+    if not result["alreadyRestored"]:
+        yield f"{project} is back at {local_time.show(result['point']['takenAt'])}."
+    yield from result["notes"]
+    if differences:
+        yield "Your files were not changed. These lines differ from the restored version:"
+        yield from (f"  {line}" for line in differences[:DIFFERENCES_MAX])
+    if len(differences) > DIFFERENCES_MAX:
+        yield f"  and {len(differences) - DIFFERENCES_MAX} more"
+    yield f"To keep this, run: edgek project dismiss {project}"
+    if result["undoCommand"]:
+        yield f"To undo this, run: {result['undoCommand']}"
+
+
+def _command(project: str, argument: str) -> str:
+    return f"edgek project restore {project} {argument}"

@@ -1,0 +1,174 @@
+"""The routes of `edgek project`, below /apis/edgek.dev/v1/projects. Any member serves them.
+
+GET                                           the projects that the client may see
+GET    /NAME/history                          the restore points
+POST   /NAME/snapshot[?dryRun=]               asks for a point, and answers with the request's id
+POST   /NAME/restore?point=[&discard=&dryRun=]  the same for a restore, with what it rewinds
+DELETE /NAME/restore[?dryRun=]                withdraws the open restore
+GET    /NAME/requests/ID                      how far a request is
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+
+from edgek.access import project_rights
+from edgek.api import groups, levels
+from edgek.api.cluster import Member
+from edgek.api.core import Namespace
+from edgek.api.kinds.restorepoint import LEVEL, ProjectHistory, RestorePoint
+from edgek.api.meta import ObjectKey
+from edgek.behaviours import project_reports as reports
+from edgek.document import Doc
+from edgek.errors import Conflict, NotFound, Unavailable, UnknownRoute
+from edgek.projects.project import Project
+from edgek.server.context import Context, dry_run
+from edgek.server.http.messages import Reply, Request
+from edgek.server.native.insight import DATA_KINDS, caught_up
+from edgek.server.routes import Route
+from edgek.storage.operations.context import is_administrator
+from edgek.store.api import Write
+from edgek.updates import history, point_requests, restore_plan, versions
+
+# A client sees a project if it may list these kinds there.
+_SHOWN_KINDS = (RestorePoint.KIND, "Deployment", "Service", *DATA_KINDS)
+
+
+async def serve(context: Context, route: Route, request: Request) -> Reply:
+    await caught_up(context)
+    match request.method, *route.rest:
+        case ("GET",):
+            answer = _list(context)
+        case ("GET", name, "history"):
+            answer = reports.history_of(_project(context, name))
+        case ("POST", name, "snapshot"):
+            answer = await _snapshot(context, _project(context, name), request)
+        case ("POST", name, "restore"):
+            answer = await _restore(context, _project(context, name), request)
+        case ("DELETE", name, "restore"):
+            answer = await _cancel(context, _project(context, name), request)
+        case ("GET", name, "requests", request_id):
+            answer = _request_state(context, _project(context, name), request_id)
+        case _:
+            raise UnknownRoute()
+    return Reply.json(answer)
+
+
+def _list(context: Context) -> Doc:
+    """Return the visible projects. Only an administrator gets the folders of their last applies."""
+    items = []
+    for name in reports.names(context.cache.snapshot):
+        if all(context.may("list", ObjectKey(kind, name, "")) for kind in _SHOWN_KINDS):
+            project = Project(name, context.cache.snapshot)
+            record = project.own_files() if is_administrator(context) else None
+            folder = record.folder if record and record.by_administrator else ""
+            items.append({**reports.overview(project, context.now()), "folder": folder})
+    return {"items": items}
+
+
+def _project(context: Context, name: str) -> Project:
+    """Return the named project. Raises Forbidden or NotFound."""
+    for kind in _SHOWN_KINDS:
+        context.require("list", ObjectKey(kind, name, ""))
+    snapshot = context.cache.snapshot
+    if snapshot.get(Namespace, "", name) is None and name not in reports.names(snapshot):
+        raise NotFound(f'there is no project "{name}"', hint="`edgek project list` lists them")
+    return Project(name, snapshot)
+
+
+async def _snapshot(context: Context, project: Project, request: Request) -> Doc:
+    project_rights.require_snapshot(project.name, context.rights)
+    _require_usable(context, project)
+    plan = reports.snapshot_plan(project)
+    if not plan["claims"]:
+        hint = f"`edgek data -n {project.name}` lists where it keeps data"
+        raise Conflict(f"{project.name} has no data that a restore point can hold", hint=hint)
+    if dry_run(request):
+        return plan
+    request_id = secrets.token_hex(6)
+    own = await _history(context, project)
+    await _commit(context, point_requests.ask_snapshot(own, request_id, context.now()))
+    return {**plan, "request": request_id}
+
+
+async def _restore(context: Context, project: Project, request: Request) -> Doc:
+    """Ask for a restore. If the same one is open already, answer with that request."""
+    name = request.query.get("point")
+    discards = request.query.flag("discard")
+    point = project.snapshot.get(RestorePoint, project.name, name)
+    if point is None or point not in reports.points_of(project):
+        hint = f"`edgek project history {project.name}` lists them"
+        raise NotFound(f'the project {project.name} has no restore point "{name}"', hint=hint)
+    project_rights.require_restore(point, context.rights)
+    _require_usable(context, project)
+    plan = restore_plan.of(point, project.snapshot)
+    answer = reports.described_plan(project, point, plan)
+    if under_way := reports.open_request(project, groups.RESTORE):
+        if under_way.target == name and (under_way.discards or not discards):
+            return {**answer, "request": under_way.id}
+        command = f"edgek project restore {project.name}"
+        hint = f"follow it with `{command} {under_way.target}`, or run `{command} --cancel`"
+        raise Conflict(f"a restore to {under_way.target} is under way", hint=hint)
+    if plan.refusal:
+        raise Conflict(f"nothing was changed: {plan.refusal}", hint=plan.remedy)
+    if dry_run(request):
+        return {**answer, "request": ""}
+    request_id = secrets.token_hex(6)
+    own = await _history(context, project)
+    writes = point_requests.ask_restore(own, request_id, context.now(), name, discards=discards)
+    await _commit(context, writes)
+    return {**answer, "request": request_id}
+
+
+async def _cancel(context: Context, project: Project, request: Request) -> Doc:
+    project_rights.require_snapshot(project.name, context.rights)
+    under_way = reports.open_request(project, groups.RESTORE)
+    if under_way is None:
+        raise Conflict(f"no restore of {project.name} is under way")
+    if _request_state(context, project, under_way.id)["phase"] == groups.REVERTING:
+        hint = f"follow it with `edgek project restore {project.name} {under_way.target}`"
+        raise Conflict("it is too late to cancel: the data is being replaced", hint=hint)
+    if not dry_run(request):
+        own = await _history(context, project)
+        await _commit(context, point_requests.cancel(own, under_way.id))
+    return {"project": project.name, "request": under_way.id}
+
+
+def _request_state(context: Context, project: Project, request_id: str) -> Doc:
+    progress = point_requests.state_of(project.name, request_id, project.snapshot)
+    if progress is None:
+        hint = f"`edgek project history {project.name}` shows what was done"
+        raise NotFound(f"{project.name} no longer has that request", hint=hint)
+    return reports.request_item(project, progress, context.now())
+
+
+def _require_usable(context: Context, project: Project) -> None:
+    """Raise an error unless this host knows the present state, and the project can have points."""
+    snapshot = project.snapshot
+    me = context.config.node_name
+    lacks_members = context.config.joined and snapshot.get(Member, "", me) is None
+    if snapshot.presence.behind or lacks_members:
+        raise Unavailable("this host is catching up with the others", hint="try again in a moment")
+    if older := levels.lacking(LEVEL, snapshot.list(Member), me):
+        hint = f"upgrade edgek on {', '.join(older)}; until then, use `edgek volume snapshot`"
+        raise Conflict(f"restore points need feature level {LEVEL} on every member", hint=hint)
+    namespace = snapshot.get(Namespace, "", project.name)
+    if namespace and namespace.metadata.deletion_timestamp:
+        raise Conflict(f"the namespace {project.name} is being deleted")
+
+
+async def _history(context: Context, project: Project) -> ProjectHistory:
+    """Return the project's history, and create it first if there is none."""
+    await _commit(context, versions.begin(project.name, context.cache.snapshot))
+    own = history.of(project.name, context.cache.snapshot)
+    if own is None:
+        raise Conflict(f"the history of {project.name} was just deleted", hint="try again")
+    return own
+
+
+async def _commit(context: Context, writes: Sequence[Write]) -> None:
+    """Commit the writes, and wait until the cache shows them."""
+    if writes:
+        await context.store.commit(writes)
+        await context.cache.wait_revision(context.store.revision())
