@@ -26,6 +26,7 @@ from edgek.admission import (
 from edgek.admission.request import Denied, NamespaceNotFound, Request, Tally, View, field_errors
 from edgek.admission.reserved import ENSURED
 from edgek.api.codec import unstructure
+from edgek.api.decisions import ACCEPT, EXTEND
 from edgek.api.kinds.limitrange import DEFAULTED, LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
@@ -166,6 +167,16 @@ def undo_images(request: Request) -> Request:
     return undo.record_images(request)
 
 
+def record_decision(request: Request) -> Request:
+    """Turns a request to accept or extend an update into a record."""
+    stated = request.doc["metadata"].get("annotations") or ()
+    if request.delete or request.by_controller or not (ACCEPT in stated or EXTEND in stated):
+        return request
+    from edgek.admission import decisions
+
+    return decisions.record(request)
+
+
 def limit_range(request: Request) -> Request:
     """Applies the namespace's LimitRanges to a pod or a claim."""
     key = request.key
@@ -214,6 +225,7 @@ STEPS: tuple[Step, ...] = (
     home.record,
     undo_with_data,
     undo_images,
+    record_decision,
     autoscaled.keep_scale,
     autoscaled.warn_of_undoing,
     one_pod_on_lan,

@@ -16,6 +16,7 @@ from typing import Any
 import orjson
 
 from edgek.api.cluster import Member
+from edgek.api.decisions import ACCEPT, EXTEND
 from edgek.api.kinds.ingress_annotations import RESTRICTING
 from edgek.api.kinds.service import ALIASES, NETWORKS, SOURCE_RANGES
 from edgek.api.podspec import hostports, options, sysctls
@@ -81,6 +82,7 @@ KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
 # in pod templates.
 ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
     "Autoscaler": {"autoscaling.keda.sh/paused": 3},
+    **{kind: {ACCEPT: 5, EXTEND: 5} for kind in ("DaemonSet", "Deployment", "StatefulSet")},
     "GatewayClass": {"edgek.dev/serve": 4},
     "HorizontalPodAutoscaler": {"autoscaling.keda.sh/paused": 3},
     "Ingress": dict.fromkeys(RESTRICTING, 3),

@@ -1,13 +1,14 @@
 """Reports the faults of this node's pods while their template is on probation.
 
 Only a pod's own node judges it. It has the log and the clock of the pod's times, and a dead host
-reports nothing. `updates/probation.py` decides what follows.
+reports nothing. Each report causes a rollback, so `updates/rewinds.py` limits what is reported.
 """
 
 from __future__ import annotations
 
 import math
 import re
+from typing import NamedTuple
 
 from edgek.api.core import Node
 from edgek.api.machinery import times
@@ -25,13 +26,21 @@ from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import DONE, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.explain import findings, remedies, services
-from edgek.updates import port_check, probation
+from edgek.explain.settled import Settled
+from edgek.updates import blame, port_check, probation, rewinds
 
 # Together they fit into an Event and into a line of a Notifier's message.
 FAULT_CHARS_MAX, LOG_CHARS_MAX, LOG_LINES_MAX = 300, 500, 10
-LISTENS_S = 5.0  # A server without a probe is ready before it listens.
-OTHERS_S = 2.0  # between two looks at the members of its group that a workload needs
+OTHERS_S = 1.0  # between two looks at the members of its group that a workload needs
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+
+
+class _Fault(NamedTuple):
+    left_s: float  # until the pod has failed
+    text: str
+
+
+NO_FAULT = _Fault(math.inf, "")
 
 
 def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Result:
@@ -41,27 +50,40 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
     update, rule = update_of(workload), probation.rule_of(workload, snapshot)
     if not (update and rule and update.is_open and update.good):
         return Result(edit(workload, with_annotations(workload, {key: None})))
-    told = workload.metadata.annotations.get(key, "").startswith(f"{update.number} ")
-    if told or not _is_judged(workload, update):
+    if not _is_judged(workload, update):
         return DONE
-    deadline_s, waits_s, own_since = probation.deadline_s(workload, rule), [], 0.0
-    if update.group:
-        from edgek.updates.group_pods import ready_since
-
-        patient = now < max(update.since, snapshot.presence.changed) + 2 * deadline_s
-        if (found := ready_since(workload, snapshot, patient)) is None:
-            return Result(requeue_after_s=OTHERS_S)
-        own_since = found
-    for pod in probation.pods_of(as_run(workload), snapshot)[0]:
+    attempt = rewinds.attempt_of(workload, snapshot)
+    if attempt and rewinds.why_off(attempt, snapshot, now):
+        withdrawn = edit(workload, with_annotations(workload, {key: None}))
+        return Result((*rewinds.keep_off(attempt, snapshot, now), *withdrawn))
+    if workload.metadata.annotations.get(key, "").startswith(f"{update.number} "):
+        return DONE
+    needs_exits = attempt is not None and rewinds.needs_exits(attempt, snapshot)
+    deadline_s = math.inf if needs_exits else probation.deadline_s(workload, rule, snapshot)
+    patient = now < max(update.since, snapshot.presence.changed) + 2 * deadline_s
+    own = blame.own_since(workload, snapshot, patient=patient)
+    if own is None:
+        return Result(requeue_after_s=OTHERS_S)
+    waits_s = []
+    for pod in probation.pods_of(as_run(workload), snapshot).new:
         if pod.spec.node_name != me or not podstate.is_active(pod):
             continue
-        closed = port_check.fault(workload, pod)
-        left_s, fault = _fault(pod, closed, update.since, own_since, deadline_s, snapshot, now)
-        if left_s == 0:
-            text = f"on node {me}, {_plain(fault)[:FAULT_CHARS_MAX]}{_log_end(pod, host)}"
+        verdict = settled(pod, snapshot, now)
+        fault = NO_FAULT
+        if _can_be_blamed(pod, verdict, snapshot):
+            closed = port_check.fault(workload, pod, snapshot)
+            since = max(update.since, own.deadline)
+            fault = _missed_deadline(pod, verdict, closed, since, deadline_s, snapshot, now)
+            failure = _exits(pod, verdict, own, snapshot, now)
+            if not (failure or needs_exits):
+                failure = _flapping(pod, verdict, own)
+            if failure:
+                fault = _Fault(0.0, failure)
+        if fault.left_s == 0:
+            text = f"on node {me}, {_plain(fault.text)[:FAULT_CHARS_MAX]}{_log_end(pod, host)}"
             marked = with_annotations(workload, {key: f"{update.number} {text}"})
             return Result(edit(workload, marked))
-        waits_s.append(min(left_s, probation.RECHECK_S))
+        waits_s.append(min(fault.left_s, probation.RECHECK_S))
     return Result(requeue_after_s=min(waits_s, default=None))
 
 
@@ -71,49 +93,76 @@ def _is_judged(workload: Workload, update: Update) -> bool:
     return probation.is_current(update, workload)
 
 
-def _fault(
+def _can_be_blamed(pod: Pod, verdict: Settled, snapshot: Snapshot) -> bool:
+    """Return whether the pod's trouble would be its template's, not its host's or a registry's."""
+    statuses = podstate.container_statuses(pod)
+    is_hindered = verdict.causes or verdict.topic or any(map(_is_held_up, statuses))
+    return _host_works(pod, snapshot) and (any(map(_can_never_start, statuses)) or not is_hindered)
+
+
+def _began_before(pod: Pod, moment: float) -> bool:
+    """Return whether runs of the pod's containers have ended, and all began before `moment`."""
+    statuses = podstate.container_statuses(pod)
+    ends = filter(None, (c.state.terminated or c.last_state.terminated for c in statuses))
+    starts = [times.to_epoch(end.started_at) for end in ends if end.started_at]
+    return bool(starts) and max(starts) < moment
+
+
+def _exits(pod: Pod, verdict: Settled, own: blame.Since, snapshot: Snapshot, now: float) -> str:
+    """Describe the exits with which the pod has failed, or return ""."""
+    if _began_before(pod, own.anything):
+        return ""
+    if failed := services.failure(pod, snapshot, now):
+        return failed.reason
+    if _began_before(pod, own.crashes):
+        return ""
+    for finding in verdict.findings:
+        if _has_crashed_twice(pod, finding, snapshot):
+            return findings.evidence(finding)
+    for slow in filter(_crashes_slowly, podstate.container_statuses(pod)):
+        return f"container {slow.name} restarted {slow.restart_count} times, {last_exit(slow)}"
+    return ""
+
+
+def _flapping(pod: Pod, verdict: Settled, own: blame.Since) -> str:
+    """Describe how the pod keeps losing its readiness, or return ""."""
+    if _began_before(pod, own.crashes):
+        return ""
+    for finding in verdict.findings:
+        if finding.type == "ReadinessFlapping" and finding.since >= own.anything:
+            return findings.evidence(finding)
+    return ""
+
+
+def _missed_deadline(
     pod: Pod,
+    verdict: Settled,
     closed: str,
     since: float,
-    own_since: float,
     deadline_s: float,
     snapshot: Snapshot,
     now: float,
-) -> tuple[float, str]:
-    """Return the seconds until the pod has failed by its template's fault, and that fault.
-    `closed` says that it has no health check, and that its published ports do not answer. A run
-    that began before `own_since` may have ended because another member of its group was down."""
-    verdict, statuses = settled(pod, snapshot, now), podstate.container_statuses(pod)
+) -> _Fault:
+    """Return when and how the pod misses its deadline. `closed` is the fault of its ports."""
+    statuses = podstate.container_statuses(pod)
     stuck = any(map(_can_never_start, statuses))
-    if not _host_works(pod, snapshot) or (
-        not stuck and (verdict.causes or verdict.topic or any(map(_is_held_up, statuses)))
-    ):
-        return math.inf, ""
-    if failed := services.failure(pod, snapshot, now):
-        return 0.0, failed.reason
-    ends = filter(None, (c.state.terminated or c.last_state.terminated for c in statuses))
-    runs = [times.to_epoch(end.started_at) for end in ends if end.started_at]
-    is_excused = bool(runs) and max(runs) < own_since + LISTENS_S
-    for finding in () if is_excused else verdict.findings:
-        if finding.type == "ReadinessFlapping" or _has_crashed_twice(pod, finding, snapshot):
-            return 0.0, findings.evidence(finding)
-    if not is_excused and (slow := next(filter(_crashes_slowly, statuses), None)) is not None:
-        return 0.0, f"container {slow.name} restarted {slow.restart_count} times, {last_exit(slow)}"
+    if not any(c.state.running or c.state.terminated for c in statuses):
+        closed = ""  # It may still wait for a migration.
     unready = [c.name for c in statuses if c.state.running and not c.ready]
     waits = filter(None, (c.state.waiting for c in statuses))
     hooks = [wait.fact("since") for wait in waits if wait.fact("cause") == "PostStartHook"]
     if not closed and (podstate.is_ready(pod) or not (stuck or unready or hooks)):
-        return math.inf, ""
+        return NO_FAULT
     ready = podstate.ready_condition(pod)
     moments = [c.state.running.started_at for c in statuses if c.state.running]
     moments += map(times.from_wire, hooks)
     moments.append(ready.last_transition_time if ready else None)
-    since = max(since, own_since, snapshot.presence.changed, snapshot.presence.clock_set)
+    since = max(since, snapshot.presence.changed, snapshot.presence.clock_set)
     since = max([since, *map(times.to_epoch, filter(None, moments))])
     what = f"container {unready[0]} runs, but is not ready" if unready else closed
     what = verdict.reason if stuck or hooks else what
     left_s = deadline_s - (now - since)  # A clock that was set back blames nothing.
-    return max(0.0, left_s), f"a pod missed its deadline of {deadline_s:.0f}s: {what}"
+    return _Fault(max(0.0, left_s), f"a pod missed its deadline of {deadline_s:.0f}s: {what}")
 
 
 def _host_works(pod: Pod, snapshot: Snapshot) -> bool:

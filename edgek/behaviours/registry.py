@@ -222,7 +222,7 @@ def explain(obj: Object, snapshot: Snapshot, now: float) -> tuple[str, ...]:
     if isinstance(obj, Workload) and (update := update_of(obj)):
         from edgek.explain import rollback
 
-        lines = (*rollback.lines(obj, update, snapshot), *lines)
+        lines = (*rollback.lines(obj, update, snapshot, now), *lines)
         if update.group:
             from edgek.explain import groups
 

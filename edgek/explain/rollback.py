@@ -8,6 +8,7 @@ from attrs import evolve
 
 from edgek.api import digests
 from edgek.api.advice import command
+from edgek.api.kinds.workloadpolicy import PolicyRollback
 from edgek.api.machinery import times
 from edgek.api.podspec import references
 from edgek.api.podspec import state as podstate
@@ -18,8 +19,9 @@ from edgek.cache import update_marks
 from edgek.cache.node_liveness import away_since
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.workloads import snapshots
+from edgek.explain import open_updates
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
-from edgek.updates import probation, saved_config
+from edgek.updates import probation, rewinds, saved_config
 
 
 def verdict(
@@ -48,7 +50,10 @@ def verdict(
             remedy=f"{correction}, or try this one again: {retry}",
             warnings=running.warnings,
             topic=f"rollback {update.number} of {workload.key}",
+            is_rolled_back=True,
         )
+    if attempt := rewinds.attempt_of(workload, snapshot):
+        return open_updates.verdict(workload, attempt, running, snapshot, now)
     is_tried = update.is_open and update.good and probation.to_update(workload)
     if running.state == SETTLED and is_tried:
         reason = f"{running.reason}; the new template is on probation"
@@ -111,7 +116,20 @@ def _restores(workload: Workload, update: Update, snapshot: Snapshot) -> Iterato
             yield f"the claim {claim} gets the data of its snapshot {owed.name} before a pod starts"
 
 
-def lines(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[str]:
+def _what_rolls_back(
+    workload: Workload, rule: PolicyRollback, snapshot: Snapshot, now: float
+) -> str:
+    """Describe the failures of a pod that would roll the open update back."""
+    if attempt := rewinds.attempt_of(workload, snapshot):
+        if why_off := rewinds.why_off(attempt, snapshot, now):
+            return f"no failure rolls it back, because {why_off}"
+        if rewinds.needs_exits(attempt, snapshot):
+            return "it is rolled back only if one crashes"
+    deadline_s = probation.deadline_s(workload, rule, snapshot)
+    return f"it is rolled back if one crashes, flaps or is not ready after {deadline_s:.0f}s"
+
+
+def lines(workload: Workload, update: Update, snapshot: Snapshot, now: float) -> Iterator[str]:
     yield from _restores(workload, update, snapshot)
     yield from _saved(workload, update, snapshot)
     at, rule = times.epoch_to_wire(update.since), probation.rule_of(workload, snapshot)
@@ -128,8 +146,7 @@ def lines(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[st
     else:
         yield (
             f"its template is on probation until its pods have been ready for {rule.probation}; "
-            "it is rolled back if one crashes, flaps or is not ready after "
-            f"{probation.deadline_s(workload, rule):.0f}s"
+            f"{_what_rolls_back(workload, rule, snapshot, now)}"
         )
         if probation.under(rule, update).data:
             yield "its claims get a snapshot before the new pods start, which a rollback restores"

@@ -62,6 +62,7 @@ class Settled:
     topic: str = field(default="", kw_only=True)
     # The object that is missing or unusable. All roots that lack the same one are one cause.
     about: ObjectKey | None = field(default=None, kw_only=True)
+    is_rolled_back: bool = field(default=False, kw_only=True)  # So waiting for it is in vain.
 
 
 @frozen

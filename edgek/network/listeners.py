@@ -47,12 +47,28 @@ def listening(but: Container[int] = ()) -> frozenset[tuple[int, int]]:
 def tcp_listeners(net: Path) -> tuple[set[int], set[int]]:
     """Return the TCP ports that are open to others, and those open on loopback addresses, in the
     network namespace of a /proc/PID/net. Raises OSError if the process is gone."""
-    six = net / "tcp6"  # It is absent without IPv6.
-    tables = (six.read_text() if six.exists() else "", (net / "tcp").read_text())
+    tables = _tcp_tables(net)
     return (
         {port for table in tables for port in ports(table, TCP)},
         {port for table in tables for port in ports(table, TCP, loopback=True)},
     )
+
+
+def tcp_inodes(net: Path) -> dict[int, set[int]]:
+    """Return the inodes of the TCP sockets that are open to others in the network namespace of a
+    /proc/PID/net, by port. Raises OSError if the process is gone."""
+    inodes: dict[int, set[int]] = {}
+    for table in _tcp_tables(net):
+        for listener in _read(table, TCP):
+            if not is_loopback(listener.address):
+                inodes.setdefault(listener.port, set()).add(listener.inode)
+    return inodes
+
+
+def _tcp_tables(net: Path) -> list[str]:
+    """Read the tables of TCP sockets for both address families."""
+    six = net / "tcp6"  # It is absent without IPv6.
+    return [six.read_text() if six.exists() else "", (net / "tcp").read_text()]
 
 
 def ports(table: str, protocol: int, *, loopback: bool = False) -> Iterator[int]:

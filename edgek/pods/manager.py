@@ -632,13 +632,14 @@ class _PodManager:
             ):
                 await changes.wait()
         from edgek.images import superseded
-        from edgek.pods.updates import kept, pinned
+        from edgek.pods.updates import kept, pinned, ports
 
         def states() -> Iterator[PodState]:
             return (worker.state for worker in self._pods.workers.values())
 
         self._kept_images = lambda: (*kept.in_use(deps.snapshot), *superseded.in_use(deps.snapshot))
         self._nursery.start_soon(pinned.run, deps, self._collector, states)
+        self._nursery.start_soon(ports.run, deps, self._pods.workers)
         await kept.run(deps, states)
 
     def _images_in_use(self) -> Iterator[str]:

@@ -31,6 +31,7 @@ from edgek.api.kinds.pod import (
     DEVICES_ATTACHED,
     DEVICES_CURRENT,
     HEALTHY,
+    LISTENING,
     PORTS_FREE,
     PORTS_OPEN,
     UNKEPT_PATHS,
@@ -124,6 +125,7 @@ class PodWorker:
         self._exits = ExitWatcher(state, context, deps, probes)
         self.eviction = Eviction(state, context)
         self.ports = PortWatch(state, deps.snapshot)
+        self.listening: Condition | None = None  # set by `pods/updates/ports.py`
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
         self.no_port = ""  # `port_refusal` at the last pass
         self.left = False  # it belongs to a cluster that this host left: treat it as deleted
@@ -626,6 +628,7 @@ class PodWorker:
             evicted,
             leased,
             self.ports.found,
+            self.listening,
             self.no_port,
             self.devices.message,
             self.devices.late,
@@ -651,6 +654,7 @@ class PodWorker:
         now = status(evolve(state.pod, status=known), state.observed, status_inputs)
         ports = self.ports.found.condition() if self.ports.found is not None else None
         now = _with_condition(self._with_limits(now), PORTS_OPEN, ports)
+        now = _with_condition(now, LISTENING, self.listening)
         taken = Condition(type=PORTS_FREE, status="False", reason="InUse", message=self.no_port)
         now = _with_condition(now, PORTS_FREE, taken if self.no_port else None)
         now = _with_condition(now, DEVICES_ATTACHED, self.devices.condition())

@@ -104,6 +104,7 @@ class Image:
     gpus: str = ""  # its variable NVIDIA_VISIBLE_DEVICES
     volumes: tuple[str, ...] = ()  # the paths of its VOLUMEs
     health: str | None = ""  # its HEALTHCHECK as JSON; None: it may have one that Podman omits
+    ports: tuple[int, ...] = ()  # the TCP ports of its EXPOSE
 
 
 @frozen(kw_only=True)

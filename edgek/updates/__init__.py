@@ -38,7 +38,9 @@ controller.py     puts this package in front of a workload's controller
 restarts.py       makes a new template when a ConfigMap or Secret changes
 saved_config.py   copies of a template's ConfigMaps and Secrets, for a rollback
 probation.py      when a template passes; the states of a workload outside a group
-port_check.py     judges a service without a health check by its published ports
+port_check.py     judges a service without a health check by its ports
+blame.py          since when a member's failures are its own
+rewinds.py        which failures may rewind a project by themselves
 steps.py          the snapshots and restores of a workload outside a group
 groups.py         a group's members, claims and attempt
 group_waits.py    what an attempt waits for
@@ -46,7 +48,7 @@ group_state.py    the summary of an attempt that users see
 coverage.py       what a project's next restore point covers and lacks
 group_leader.py   takes a group from phase to phase
 leader_choice.py  which node does that
-group_pods.py     whether a member's pod may run, and when a failure is the member's own
+group_pods.py     whether a member's pod may run
 group_undo.py     reopens a passed update for `edgek rollout undo --with-data`
 migrations.py     the Jobs that run again with a member's new image
 """

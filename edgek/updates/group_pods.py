@@ -14,13 +14,10 @@ from edgek.api.groups import (
     WAITING,
 )
 from edgek.api.kinds.job import Job
-from edgek.api.machinery import times
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
-from edgek.api.podspec import state as podstate
 from edgek.api.updates import as_run, group_of, update_of
 from edgek.api.workload import Workload
-from edgek.cache.node_liveness import away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
 from edgek.updates import group_state, groups, migrations, probation
 
@@ -72,36 +69,3 @@ def _why_job_waits(job: Job, snapshot: Snapshot) -> str:
             if not state.is_over or is_undone:
                 return "it runs when its group is updated, after the snapshots"
     return ""
-
-
-def ready_since(workload: Workload, snapshot: Snapshot, patient: bool) -> float | None:
-    """Return since when a failure of the member is its own, or None while what it needs is down.
-
-    It needs the members in its `depends_on`. Without any, it may need each member that has a claim
-    and no `depends_on`. Two such members could wait for each other for ever, so one that is not
-    ready delays the result only if `patient` is true."""
-    group = group_of(workload)
-    attempt = groups.recorded(workload.key.namespace, group.policy, snapshot) if group else None
-    if attempt is None:
-        return 0.0
-    part = next((p for p in attempt.parts if p.workload.key == workload.key), None)
-    if part is None:
-        return 0.0
-    needed = attempt.dependencies(part) or [
-        other
-        for other in attempt.parts
-        if other is not part and probation.has_claims(other.workload)
-        if not attempt.dependencies(other) and not other.awaits("completed")
-    ]
-    since = [0.0]
-    for other in (p for p in needed if p.uid in attempt.group.judged):
-        pods = other.pods(snapshot)
-        is_away = any(
-            away_since(p, snapshot.presence) or is_unsure(p, snapshot.presence) for p in pods
-        )
-        if is_away or (patient and not other.is_up(snapshot)):
-            return None
-        ready = (podstate.ready_condition(pod) for pod in pods if podstate.is_ready(pod))
-        moments = (c.last_transition_time for c in ready if c and c.last_transition_time)
-        since += map(times.to_epoch, moments)
-    return max(since)

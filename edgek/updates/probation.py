@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from attrs import evolve
 
+from edgek.api import decisions
 from edgek.api.apps import TEMPLATE_HASH, Deployment, ReplicaSet
 from edgek.api.kinds.controllerrevision import REVISION_HASH, ControllerRevision
 from edgek.api.kinds.statefulset import ON_DELETE, StatefulSet
@@ -38,7 +39,7 @@ from edgek.api.updates import (
     update_of,
     wanted,
 )
-from edgek.api.workload import Workload
+from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
@@ -113,8 +114,35 @@ def is_current(update: Update, workload: Workload) -> bool:
     return not retried and update.revision == template_hash(wanted(workload))
 
 
-def deadline_s(workload: Workload, rule: PolicyRollback) -> float:
-    """Return the seconds that the new pods have to become ready."""
+def deadline_s(workload: Workload, rule: PolicyRollback, snapshot: Snapshot) -> float:
+    """Return the seconds that the new pods have to become ready, with a person's extensions."""
+    update = update_of(workload)
+    number = update.number if update else 0
+    members = _members(workload, snapshot)
+    added_s = sum(decisions.extension_s(member.metadata.annotations, number) for member in members)
+    return _stated_deadline_s(workload, rule) + added_s
+
+
+def is_accepted(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether a person has accepted the workload's last update, on any member."""
+    update = update_of(workload)
+    members = _members(workload, snapshot)
+    accepted = {member.metadata.annotations.get(decisions.ACCEPTED) for member in members}
+    return update is not None and str(update.number) in accepted
+
+
+def _members(workload: Workload, snapshot: Snapshot) -> list[Workload]:
+    """Return the members of the workload's last attempt, or else the workload alone."""
+    group = group_of(workload)
+    if not (group and group.members):
+        return [workload]
+    kinds = (cls for cls in WORKLOADS.values() if cls.REVISIONED)
+    beside = (other for cls in kinds for other in snapshot.list(cls, workload.key.namespace))
+    return [other for other in beside if other.metadata.uid in group.members]
+
+
+def _stated_deadline_s(workload: Workload, rule: PolicyRollback) -> float:
+    """Return the deadline of the rule, or else that of the workload."""
     if rule.deadline is not None:
         return rule.deadline.seconds
     return progress.deadline_s(workload) if isinstance(workload, Deployment) else DEADLINE_S
@@ -253,9 +281,12 @@ def passes_in_s(
         return podstate.is_active(pod) and away_since(pod, snapshot.presence) is None
 
     started = [pod for pod in new if counts(pod) and pod.status.phase == podstate.RUNNING]
+    # Outside a group, the claims get their snapshot only before the first new pod starts.
+    if (started or update.group or not update.data) and is_accepted(workload, snapshot):
+        return 0.0
     if not started or not all(podstate.is_available(pod, 0, now) for pod in started):
         return math.inf
-    if any(port_check.fault(workload, pod) for pod in started):
+    if any(port_check.fault(workload, pod, snapshot) for pod in started):
         return math.inf
     if any(is_unsure(pod, snapshot.presence) for pod in started):
         return BACK_S
@@ -264,7 +295,7 @@ def passes_in_s(
     if len(started) < to_update(workload) or len(list(filter(counts, old))) > held_back:
         needed_s += math.ceil(max(DEADLINE_S, rule.deadline.seconds if rule.deadline else 0))
     waits_s = (podstate.available_in_s(pod, needed_s, now) or 0.0 for pod in started)
-    begun = (update.since, snapshot.presence.clock_set)
+    begun = (update.since, snapshot.presence.clock_set, *map(port_check.listens_since, started))
     return max(*(times.left_s(since, needed_s, now) for since in begun), *waits_s)
 
 

@@ -27,6 +27,8 @@ LIMITS_ENFORCED = "edgek.dev/LimitsEnforced"
 PORTS_FREE = "edgek.dev/PortsFree"  # Only False: one of its host ports is in use.
 # A ready pod has it only while a port that it publishes, or that its Services need, is closed.
 PORTS_OPEN = "edgek.dev/PortsOpen"
+# Only on probation: whether a service without a health check listens where its old version did.
+LISTENING = "edgek.dev/Listening"
 # On a restored workload: a line for each host folder that its backup lacked.
 RESTORED_WITHOUT = "edgek.dev/restored-without"
 HEALTHY = "edgek.dev/Healthy"  # Only False: Docker would call a container unhealthy.

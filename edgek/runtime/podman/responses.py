@@ -110,7 +110,9 @@ def image(found: Any) -> Image | None:
     gpus = env.get("NVIDIA_VISIBLE_DEVICES", "")
     volumes = tuple(config.get("Volumes") or ())
     id, health = str(found["Id"]), _health(found)
-    return Image(id, stop_signal(stop), size, user, architecture, gpus, volumes, health)
+    exposed = (str(port).removesuffix("/tcp") for port in config.get("ExposedPorts") or ())
+    ports = tuple(int(port) for port in exposed if port.isdecimal() and len(port) <= 5)
+    return Image(id, stop_signal(stop), size, user, architecture, gpus, volumes, health, ports)
 
 
 def _health(found: Any) -> str | None:

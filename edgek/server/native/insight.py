@@ -178,6 +178,7 @@ def _entry(key: ObjectKey, verdict: Settled, now: float) -> dict[str, Any]:
     optional = {
         "findings": [_finding(finding, now) for finding in verdict.findings],
         "remedy": verdict.remedy,
+        "rolledBack": verdict.is_rolled_back,
         "warnings": [{"text": it.text, "remedy": it.remedy} for it in verdict.warnings],
     }
     return {

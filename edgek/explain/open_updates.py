@@ -1,0 +1,85 @@
+"""The verdict on a member during a probation, in a project that has a history."""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from edgek.api.advice import command
+from edgek.api.machinery import times
+from edgek.api.pod import Pod
+from edgek.api.podspec import state as podstate
+from edgek.api.updates import as_run
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
+from edgek.updates import port_check, probation, rewinds
+from edgek.updates.groups import Attempt
+
+EARLY_S = 30.0  # A port that is missing for this long is Unsettled, unless a person set a deadline.
+READY_S = 3.0  # Without a health check, even a program that exits at once is ready for a moment.
+
+
+def verdict(
+    workload: Workload, attempt: Attempt, running: Settled, snapshot: Snapshot, now: float
+) -> Settled:
+    """Return the member's verdict. `running` is the one that it would have without the update."""
+    pods = list(filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot).new))
+    if not pods or workload.metadata.uid not in attempt.group.judged:
+        return running
+    why_off = rewinds.why_off(attempt, snapshot, now)
+    is_left_alone = bool(why_off) or rewinds.needs_exits(attempt, snapshot)
+    faults = (port_check.fault(workload, pod, snapshot) for pod in pods if podstate.is_ready(pod))
+    closed = next(filter(None, faults), "")
+    since_s = max(0.0, now - attempt.since)
+    if not closed and running.state == SETTLED:
+        return _ready(pods, evolve(running, since_s=since_s), now, settles=is_left_alone)
+    if not closed and (running.state == SETTLING or running.causes or not is_left_alone):
+        return running
+    if running.state != UNSETTLED or not is_left_alone:
+        starting = Settled(SETTLING, f"the update is on probation: {closed}", since_s)
+        if not is_left_alone:
+            return starting
+        started = max(attempt.since, *map(_ready_at, pods))
+        left_s = times.left_s(started, _patience_s(workload, attempt, snapshot), now)
+        if left_s:
+            return evolve(starting, changes_in_s=left_s)
+    reason = f"it does not work since the update: {closed or running.reason}"
+    if why_off:
+        reason += f"; nothing is rewound, because {why_off}"
+    remedy = _remedy(workload, attempt)
+    return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic=f"update {attempt.number}")
+
+
+def _ready(pods: list[Pod], running: Settled, now: float, *, settles: bool) -> Settled:
+    """Return the verdict on a member that works. It `settles` unless a rule asks for more."""
+    ready = evolve(running, reason=f"{running.reason}; the new template is on probation")
+    if not settles:
+        return evolve(ready, state=SETTLING)
+    left_s = times.left_s(max(map(_ready_at, pods)), READY_S, now)
+    return evolve(ready, state=SETTLING, changes_in_s=left_s) if left_s else ready
+
+
+def _ready_at(pod: Pod) -> float:
+    """Return when the pod's readiness last changed, or 0."""
+    ready = podstate.ready_condition(pod)
+    moment = ready.last_transition_time if ready else None
+    return times.to_epoch(moment) if moment else 0.0
+
+
+def _patience_s(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> float:
+    """Return for how long a port may be missing before the member is Unsettled."""
+    rule = probation.rule_of(workload, snapshot) or attempt.group.rule()
+    deadline_s = probation.deadline_s(workload, rule, snapshot)
+    return EARLY_S if deadline_s == probation.DEADLINE_S else deadline_s
+
+
+def _remedy(workload: Workload, attempt: Attempt) -> str:
+    """Return a person's choices about an update that does not work and is not rolled back."""
+    back = f"edgek project restore {attempt.namespace} --before-update"
+    if not attempt.group.claims:
+        changed = [part.workload for part in attempt.changed()] or [workload]
+        back = command("rollout undo", changed[0].key)
+    return (
+        f"to go back, run `{back}`; if it is still starting (see `{command('logs', workload.key)}`)"
+        f", it passes by itself; to keep it as it is, run `{command('rollout accept', workload.key)}`"
+    )
