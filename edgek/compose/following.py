@@ -5,16 +5,20 @@ Source: "Container selection" in Watchtower's documentation.
 
 from __future__ import annotations
 
+import math
+
 from edgek.api.kinds.workloadpolicy import APPLY, PIN, RESTORE, TELL
 from edgek.api.machinery.fields import did_you_mean
 from edgek.api.offers import SPARED
+from edgek.compose import forms
 from edgek.compose.draft import Draft, Node, Unit
 from edgek.document import Doc
 
 ENABLE = "com.centurylinklabs.watchtower.enable"
 MONITOR_ONLY = "com.centurylinklabs.watchtower.monitor-only"
 PROBATION = "1m"
-_KEYS = ("follow", "schedule", "timeZone", "minAge", "probation")
+DEADLINE_S_MAX = 7 * 86400
+_KEYS = ("follow", "schedule", "timeZone", "minAge", "probation", "deadline")
 _FOLLOW = {"false": PIN, "tell": TELL, "apply": APPLY}  # The most cautious one is first.
 
 
@@ -53,6 +57,8 @@ def _policy_fields(draft: Draft, unit: Unit) -> Doc:
     updates, annotate its workload with the reason."""
     own = _update_settings(draft, unit.node["x-edgek"]["update"])
     given = _update_settings(draft, draft.root["x-edgek"]["update"]) | own
+    if "deadline" in given:
+        _set_deadline(draft, unit, given.pop("deadline"))
     follow = _FOLLOW.get(str(given["follow"].value).lower()) if "follow" in given else None
     if given and follow is None:
         at = given.get("follow", next(iter(given.values())))
@@ -76,6 +82,21 @@ def _policy_fields(draft: Draft, unit: Unit) -> Doc:
         if key != "follow" and key in given:
             draft.put(rollback if key == "probation" else images, key, given[key])
     return {"images": images, "rollback": rollback}
+
+
+def _set_deadline(draft: Draft, unit: Unit, at: Node) -> None:
+    """Give the service's Deployment this progress deadline, which a probation uses. Of the services
+    in one pod, the slowest decides."""
+    try:
+        seconds = math.ceil(forms.seconds(at.value))
+    except ValueError:
+        seconds = 0
+    if not 0 < seconds <= DEADLINE_S_MAX:
+        draft.refuse(at, "expected a duration between 1s and 168h, such as 30m")
+    elif unit.workload["kind"] == "Deployment":
+        spec = unit.workload["spec"]
+        longest = max(seconds, spec.get("progressDeadlineSeconds", 0))
+        draft.put(spec, "progressDeadlineSeconds", at, longest)
 
 
 def _update_settings(draft: Draft, at: Node) -> dict[str, Node]:

@@ -99,6 +99,11 @@ def _add_service(draft: Draft, unit: Unit) -> None:
     names += [link.partition(":")[2] for link in links if link.partition(":")[0] == unit.key]
     networks = draft.units[unit.owner].node["networks"].value or ()
     spec = {"clusterIP": "None", "publishNotReadyAddresses": True, "selector": dict(unit.selector)}
+    for at in service["expose"].each():  # A probation checks them. Of a range, the first will do.
+        numbers, _, protocol = at.value.partition("/")
+        port = int(numbers.partition("-")[0])
+        if port and protocol in ("", "tcp"):
+            draft.append(spec, "ports", at, {"name": f"port-{port}", "port": port})
     metadata = draft.add("v1", "Service", unit.name, service, unit.name, spec=spec)["metadata"]
     lists = {
         ALIASES: {name.lower() for name in names if name} - {unit.name},

@@ -28,7 +28,8 @@ def verdict(
         return running
     why_off = rewinds.why_off(attempt, snapshot, now)
     is_left_alone = bool(why_off) or rewinds.needs_exits(attempt, snapshot)
-    faults = (port_check.fault(workload, pod, snapshot) for pod in pods if podstate.is_ready(pod))
+    available = (pod for pod in pods if podstate.is_available(pod, 0, now))
+    faults = (port_check.fault(workload, pod, snapshot) for pod in available)
     closed = next(filter(None, faults), "")
     since_s = max(0.0, now - attempt.since)
     if not closed and running.state == SETTLED:
@@ -79,7 +80,9 @@ def _remedy(workload: Workload, attempt: Attempt) -> str:
     if not attempt.group.claims:
         changed = [part.workload for part in attempt.changed()] or [workload]
         back = command("rollout undo", changed[0].key)
+    logs = command("logs", workload.key)
+    accept = command("rollout accept", workload.key)
     return (
-        f"to go back, run `{back}`; if it is still starting (see `{command('logs', workload.key)}`)"
-        f", it passes by itself; to keep it as it is, run `{command('rollout accept', workload.key)}`"
+        f"to go back, run `{back}`; if it is still starting (see `{logs}`), it passes by itself; "
+        f"to keep it as it is, run `{accept}`"
     )

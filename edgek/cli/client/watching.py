@@ -21,6 +21,9 @@ class Deadline:
         self.whole_s = timeout_s
         self._end = time.monotonic() + (timeout_s or FOREVER_S)
 
+    def extend(self, by_s: float) -> None:
+        self._end += by_s
+
     @property
     def left_s(self) -> float:
         return max(0.0, self._end - time.monotonic())

@@ -8,16 +8,19 @@ from __future__ import annotations
 import json
 import sys
 import threading
+import time
 from collections.abc import Callable
 
 from edgek.cli import options
 from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline
 from edgek.cli.failure import Failure
 from edgek.cli.output.causes import Entry, cause_lines, named
 from edgek.cli.output.live import Live, ago
 
 PATH = "/apis/edgek.dev/v1/status?watch=true&level=true"
 UNSETTLED_EXIT = 3
+RETRY_S = 4.0  # Within this time, a changed ConfigMap or Secret begins another update.
 Key = tuple[str, str, str]  # kind, namespace, name
 
 
@@ -28,20 +31,26 @@ def wait_settled(
     level: Callable[[], None] = lambda: None,
     *,
     fail_fast: bool = False,
+    fail_on_rollback: bool = False,
 ) -> list[str]:
     """Return the lines of their warnings once the objects in `keys`, or all, have settled.
 
     `level` is called once the manifests folder is processed. Raises Failure with the causes at the
-    timeout, and with `fail_fast` as soon as something is Unsettled."""
+    timeout, and with `fail_fast` as soon as something is Unsettled. With `fail_on_rollback`, it
+    also does so as soon as the update of one of `keys` is rolled back."""
     live, shows = Live(), options.on_terminal(sys.stderr)
     causes: list[Entry] = []
     state, expired = "", threading.Event()
     timer = _Timer(client, timeout_s, expired)
+    grace = Deadline(RETRY_S)
     try:
         for number, line in enumerate(client.stream(PATH).lines()):
             if not number:
                 level()
-            state, causes = _verdict(json.loads(line), keys)
+            status = json.loads(line)
+            state, causes = _verdict(status, keys)
+            if keys and fail_on_rollback and _rolled_back(status, keys):
+                _fail_if_rolled_back(keys, grace)
             if state == "Settled":
                 return cause_lines([cause for cause in causes if cause["state"] == "Warning"])
             if fail_fast and state == "Unsettled":
@@ -62,6 +71,22 @@ def wait_settled(
     if fail_fast and state == "Unsettled":
         raise Failure(f"Unsettled{lines}", hint, code=UNSETTLED_EXIT)
     raise Failure(f"not settled after {ago(timeout_s)}{lines}", hint, reason="Timeout")
+
+
+def _rolled_back(status: Entry, keys: set[Key]) -> list[Entry]:
+    """Return the entries of the workloads in `keys` whose update is rolled back."""
+    entries = (entry for entry in status["unsettled"] if entry.get("rolledBack"))
+    return [e for e in entries if (e["kind"], e["namespace"], e["name"]) in keys]
+
+
+def _fail_if_rolled_back(keys: set[Key], grace: Deadline) -> None:
+    """Raise Failure if a workload is rolled back once the apply has had time to retry it."""
+    time.sleep(grace.left_s)
+    client = Client()
+    status = client.get(PATH.partition("?")[0])
+    client.close()
+    for entry in _rolled_back(status, keys):
+        raise Failure(f"{named(entry)}: {entry['reason']}", entry.get("remedy", ""))
 
 
 def _verdict(status: Entry, keys: set[Key] | None) -> tuple[str, list[Entry]]:

@@ -80,5 +80,5 @@ def apply(
         from edgek.cli.inspect.settling import wait_settled
 
         keys = {(done["kind"], done["namespace"], done["name"]) for done in outcomes}
-        warnings = wait_settled(client, timeout_s, keys)
+        warnings = wait_settled(client, timeout_s, keys, fail_on_rollback=True)
         sys.stderr.writelines(f"{line}\n" for line in ("Settled", *warnings))

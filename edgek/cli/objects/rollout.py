@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import click
@@ -20,7 +20,14 @@ from edgek.cli.client.selection import chosen
 from edgek.cli.client.targets import Target
 from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.failure import Failure
-from edgek.cli.objects.rollout_progress import READERS, RETRY, ROLLED_BACK, progress, update_of
+from edgek.cli.objects.rollout_progress import (
+    READERS,
+    RETRY,
+    ROLLED_BACK,
+    is_on_probation,
+    progress,
+    update_of,
+)
 from edgek.cli.output import formats as output
 from edgek.document import Doc
 from edgek.util import revisions
@@ -78,7 +85,11 @@ def rollout() -> None:
 @options.namespace_option
 @options.timeout_option("10m")
 def status(args: tuple[str, ...], watch: bool, namespace: str, timeout_s: float) -> None:
-    """Wait for a rollout and its probation. The exit code is 1 if it fails or times out."""
+    """Wait for a rollout and its probation. The exit code is 1 if it fails or times out.
+
+    During a probation it shows the new version's log. In a terminal, the keys a, e and u accept,
+    extend and undo the update.
+    """
     target, shown = targets.one(args), ""
     if target.kind.name not in READERS:
         _follow_settling(target, namespace, timeout_s, watch=watch)
@@ -94,10 +105,93 @@ def status(args: tuple[str, ...], watch: bool, namespace: str, timeout_s: float)
             output.write(line + "\n")
         return done or not watch
 
-    if not until(Client(), target.kind, namespace, target.name, test, Deadline(timeout_s)):
+    if not _follow(target, namespace, test, Deadline(timeout_s)):
         failure = timed_out(f"the rollout of {target}")
         failure.hint = f"find out why: edgek why {target.at(namespace)}"
         raise failure
+
+
+def _follow(
+    target: Target, namespace: str, test: Callable[[Doc | None], bool], deadline: Deadline
+) -> bool:
+    """Return True once `test` accepts the workload, or False at the deadline."""
+    client = Client()
+    is_done = False
+
+    def is_done_or_tried(doc: Doc | None) -> bool:
+        nonlocal is_done
+        is_done = test(doc)
+        return is_done or bool(doc and is_on_probation(doc))
+
+    if not until(client, target.kind, namespace, target.name, is_done_or_tried, deadline):
+        return False
+    return is_done or _follow_probation(client, target, namespace, test, deadline)
+
+
+def _follow_probation(
+    client: Client, target: Target, namespace: str, test: Callable[[Doc], bool], deadline: Deadline
+) -> bool:
+    """Go on as `_follow`, and show the log, the person's choices and an Unsettled verdict."""
+    from edgek.cli.objects.probation_wait import ProbationWait
+
+    wait = ProbationWait(client, namespace, deadline, undo_open)
+    while deadline.left_s:
+        wait.pause([target])
+        if test(client.get(target.kind.path(namespace, target.name))):
+            return True
+    return False
+
+
+def undo_open(target: Target, doc: Doc) -> None:
+    """Undo the open update that `doc` shows, with its data. Raises Abort if the person says no."""
+    update = update_of(doc)
+    group = update.group if update else None
+    if not (group and group.claims):  # Otherwise `undo` asks, and says what is rewound.
+        if update and group and update.new is None:
+            raise Failure(f"{target} has no new template to undo")
+        click.confirm(f"Undo the update of {target}?", abort=True, err=True)
+    click.get_current_context().invoke(
+        undo,
+        args=(str(target),),
+        to_revision=0,
+        with_data=bool(group.claims if group else update and update.data),
+        namespace=doc["metadata"]["namespace"],
+    )
+
+
+@rollout.command(epilog=options.examples("edgek rollout accept deploy/web -n blog"))
+@_object_argument
+@options.namespace_option
+def accept(args: tuple[str, ...], namespace: str) -> None:
+    """End a probation now, and keep the update."""
+    from edgek.cli.objects import decisions
+
+    target = _with_history(args)
+    client = Client()
+    doc = client.get(target.kind.path(namespace, target.name))
+    output.write(decisions.accept(client, target, doc) + "\n")
+
+
+@rollout.command(epilog=options.examples("edgek rollout extend deploy/web -n blog --by 1h"))
+@_object_argument
+@click.option(
+    "--by",
+    "by_s",
+    metavar="TIME",
+    default="10m",
+    show_default=True,
+    callback=options.duration,
+    help="How much more time.",
+)
+@options.namespace_option
+def extend(args: tuple[str, ...], by_s: float, namespace: str) -> None:
+    """Give an update more time to become ready."""
+    from edgek.cli.objects import decisions
+
+    target = _with_history(args)
+    client = Client()
+    doc = client.get(target.kind.path(namespace, target.name))
+    output.write(decisions.extend(client, target, doc, by_s) + "\n")
 
 
 def _follow_settling(target: Target, namespace: str, timeout_s: float, *, watch: bool) -> None:

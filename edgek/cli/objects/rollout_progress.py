@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from edgek.api.decisions import extension_s
 from edgek.cli.client.targets import namespace_flag
 from edgek.cli.failure import Failure
 from edgek.document import Doc
@@ -24,6 +25,12 @@ def update_of(doc: Doc) -> Update | None:
     from edgek.api.updates import merged
 
     return merged(annotations)
+
+
+def is_on_probation(doc: Doc) -> bool:
+    """Return whether the workload has an open update that could be rolled back."""
+    update = update_of(doc)
+    return bool(update and update.is_open and update.good)
 
 
 def progress(doc: Doc) -> tuple[bool, str]:
@@ -47,9 +54,11 @@ def progress(doc: Doc) -> tuple[bool, str]:
             f"{kind.lower()} {name} was rolled back: {update.fault}",
             f"correct its template or configuration, or try this one again: {again}",
         )
+    if update and update.is_open and extension_s(doc["metadata"]["annotations"], update.number):
+        status = {**status, "conditions": ()}  # Its progress deadline no longer counts.
     done, line = READERS.get(kind, _deployment)(name, at, spec, status)
     has_pods = status.get("updatedReplicas") or status.get("updatedNumberScheduled")
-    if done and has_pods and update is not None and update.is_open and update.good:
+    if done and has_pods and is_on_probation(doc):
         return False, f"{name}: waiting for the new template to pass its probation"
     return done, line
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from urllib.parse import urlencode
 
@@ -15,10 +14,11 @@ from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline, timed_out
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
+from edgek.cli.objects.probation_wait import ProbationWait
+from edgek.cli.objects.rollout import undo_open
 from edgek.cli.output import formats as output
 from edgek.document import Doc
 
-POLL_S = 1.0
 _HEAD = ("NAMESPACE", "WORKLOAD", "IMAGE", "RUNNING", "OFFERED", "AGE", "SIZE", "STATE")
 _COLUMNS = ("image", "running", "offered", "age", "size")
 Ask = Callable[..., list[Doc]]
@@ -49,6 +49,7 @@ def update(
     """List the workloads whose tags name a newer image. With names, -n or --all, update them.
 
     An update is on probation. If it fails, it is undone with its data, and the exit code is 1. The
+    wait shows its log, and the keys a, e and u accept, extend and undo it. The
     timeout counts for each project. See `edgek help image-updates`.
     """
     source = click.get_current_context().get_parameter_source("namespace")
@@ -78,14 +79,18 @@ def update(
             ask("/take", where)
             say(f"would update {', '.join(_at(it) for it in due if it['namespace'] == where)}")
         else:
-            faults += _take(lambda verb, at=where: ask(verb, at), say, Deadline(timeout_s))
+            deadline = Deadline(timeout_s)
+            wait = ProbationWait(client, where, deadline, undo_open)
+            faults += _take(lambda verb, at=where: ask(verb, at), say, deadline, wait)
     if form != "text":
         cluster.show({"items": ask() if due and not dry_run else items}, form)
     if faults:
         raise Failure("; ".join(faults))
 
 
-def _take(ask: Ask, say: Callable[[str], None], deadline: Deadline) -> list[str]:
+def _take(
+    ask: Ask, say: Callable[[str], None], deadline: Deadline, wait: ProbationWait
+) -> list[str]:
     """Follow what is under way in a namespace, and take its offers. Return what has failed."""
     items, followed, said = ask(""), set[str](), dict[str, str]()
     has_taken = False
@@ -101,7 +106,7 @@ def _take(ask: Ask, say: Callable[[str], None], deadline: Deadline) -> list[str]
             raise timed_out(f"the update of {_at(busy[0])}, which goes on")
         offered = {_at(it) for it in items if it["state"] == "Offered"}
         if busy:
-            time.sleep(POLL_S)
+            wait.pause([targets.one((_name(it),)) for it in busy])
             items = ask("")
         elif offered and not has_taken:
             try:

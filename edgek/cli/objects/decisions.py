@@ -1,0 +1,46 @@
+"""Sends a person's decision to accept an open update, or to extend its deadline."""
+
+from __future__ import annotations
+
+import json
+import math
+
+from edgek.api.decisions import ACCEPT, EXTEND
+from edgek.cli.client.http import Client
+from edgek.cli.client.targets import Target
+from edgek.cli.failure import Failure
+from edgek.cli.objects.rollout_progress import update_of
+from edgek.cli.output.live import ago
+from edgek.document import Doc
+
+
+def accept(client: Client, target: Target, doc: Doc) -> str:
+    """End the probation of the update that `doc` shows, and return a line that says so."""
+    _ask(client, target, doc, ACCEPT, str(_open_number(target, doc)))
+    return f"the update of {target} is accepted, and is not rolled back any more"
+
+
+def extend(client: Client, target: Target, doc: Doc, by_s: float) -> str:
+    """Move the deadline of the update that `doc` shows, and return a line that says so."""
+    _ask(client, target, doc, EXTEND, f"{_open_number(target, doc)} {math.ceil(by_s)}")
+    return f"the update of {target} has {ago(by_s)} more to become ready"
+
+
+def _open_number(target: Target, doc: Doc) -> int:
+    """Return the number of the workload's open attempt. Raises Failure if it has none."""
+    update = update_of(doc)
+    if update is None or not update.is_open:
+        hint = f"see: edgek why {target.at(doc['metadata']['namespace'])}"
+        raise Failure(f"{target} has no update on probation", hint)
+    return update.number
+
+
+def _ask(client: Client, target: Target, doc: Doc, annotation: str, value: str) -> None:
+    """Send the request. An older agent would only store it, which a dry run shows."""
+    path = target.kind.path(doc["metadata"]["namespace"], target.name)
+    patch = json.dumps({"metadata": {"annotations": {annotation: value}}}).encode()
+    kind = "application/merge-patch+json"
+    tried = client.request("PATCH", f"{path}?dryRun=All", patch, kind=kind).json()
+    if annotation in tried["metadata"]["annotations"]:
+        raise Failure("this agent cannot accept or extend an update", "upgrade edgek on every host")
+    client.request("PATCH", path, patch, kind=kind)
