@@ -1,7 +1,7 @@
 """Reports the faults of this node's pods while their template is on probation.
 
 Only a pod's own node judges it. It has the log and the clock of the pod's times, and a dead host
-reports nothing. Each report causes a rollback, so `updates/rewinds.py` limits what is reported.
+reports nothing. A report causes a rollback, so `updates/rewind_limits.py` can forbid it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from edgek.controllers.runtime.types import DONE, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.explain import findings, remedies, services
 from edgek.explain.settled import Settled
-from edgek.updates import blame, port_check, probation, rewinds
+from edgek.updates import blame, port_check, probation, rewind_limits
 
 # Together they fit into an Event and into a line of a Notifier's message.
 FAULT_CHARS_MAX, LOG_CHARS_MAX, LOG_LINES_MAX = 300, 500, 10
@@ -52,13 +52,13 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
         return Result(edit(workload, with_annotations(workload, {key: None})))
     if not _is_judged(workload, update):
         return DONE
-    attempt = rewinds.attempt_of(workload, snapshot)
-    if attempt and rewinds.why_off(attempt, snapshot, now):
+    attempt = rewind_limits.attempt_of(workload, snapshot)
+    if attempt and rewind_limits.why_off(attempt, snapshot, now):
         withdrawn = edit(workload, with_annotations(workload, {key: None}))
-        return Result((*rewinds.keep_off(attempt, snapshot, now), *withdrawn))
+        return Result((*rewind_limits.keep_off(attempt, snapshot, now), *withdrawn))
     if workload.metadata.annotations.get(key, "").startswith(f"{update.number} "):
         return DONE
-    needs_exits = attempt is not None and rewinds.needs_exits(attempt, snapshot)
+    needs_exits = attempt is not None and rewind_limits.needs_exits(attempt, snapshot)
     deadline_s = math.inf if needs_exits else probation.deadline_s(workload, rule, snapshot)
     patient = now < max(update.since, snapshot.presence.changed) + 2 * deadline_s
     own = blame.own_since(workload, snapshot, patient=patient)

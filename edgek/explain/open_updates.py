@@ -12,7 +12,7 @@ from edgek.api.updates import as_run
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
-from edgek.updates import port_check, probation, rewinds
+from edgek.updates import port_check, probation, rewind_limits
 from edgek.updates.groups import Attempt
 
 EARLY_S = 30.0  # A port that is missing for this long is Unsettled, unless a person set a deadline.
@@ -26,8 +26,8 @@ def verdict(
     pods = list(filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot).new))
     if not pods or workload.metadata.uid not in attempt.group.judged:
         return running
-    why_off = rewinds.why_off(attempt, snapshot, now)
-    is_left_alone = bool(why_off) or rewinds.needs_exits(attempt, snapshot)
+    why_off = rewind_limits.why_off(attempt, snapshot, now)
+    is_left_alone = bool(why_off) or rewind_limits.needs_exits(attempt, snapshot)
     available = (pod for pod in pods if podstate.is_available(pod, 0, now))
     faults = (port_check.fault(workload, pod, snapshot) for pod in available)
     closed = next(filter(None, faults), "")

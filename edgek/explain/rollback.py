@@ -21,7 +21,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.workloads import snapshots
 from edgek.explain import open_updates
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
-from edgek.updates import probation, rewinds, saved_config
+from edgek.updates import probation, rewind_limits, saved_config
 
 
 def verdict(
@@ -52,7 +52,7 @@ def verdict(
             topic=f"rollback {update.number} of {workload.key}",
             is_rolled_back=True,
         )
-    if attempt := rewinds.attempt_of(workload, snapshot):
+    if attempt := rewind_limits.attempt_of(workload, snapshot):
         return open_updates.verdict(workload, attempt, running, snapshot, now)
     is_tried = update.is_open and update.good and probation.to_update(workload)
     if running.state == SETTLED and is_tried:
@@ -120,10 +120,10 @@ def _what_rolls_back(
     workload: Workload, rule: PolicyRollback, snapshot: Snapshot, now: float
 ) -> str:
     """Describe the failures of a pod that would roll the open update back."""
-    if attempt := rewinds.attempt_of(workload, snapshot):
-        if why_off := rewinds.why_off(attempt, snapshot, now):
+    if attempt := rewind_limits.attempt_of(workload, snapshot):
+        if why_off := rewind_limits.why_off(attempt, snapshot, now):
             return f"no failure rolls it back, because {why_off}"
-        if rewinds.needs_exits(attempt, snapshot):
+        if rewind_limits.needs_exits(attempt, snapshot):
             return "it is rolled back only if one crashes"
     deadline_s = probation.deadline_s(workload, rule, snapshot)
     return f"it is rolled back if one crashes, flaps or is not ready after {deadline_s:.0f}s"

@@ -40,7 +40,7 @@ saved_config.py   copies of a template's ConfigMaps and Secrets, for a rollback
 probation.py      when a template passes; the states of a workload outside a group
 port_check.py     judges a service without a health check by its ports
 blame.py          since when a member's failures are its own
-rewinds.py        which failures may rewind a project by themselves
+rewind_limits.py  which failures may rewind a project by themselves
 steps.py          the snapshots and restores of a workload outside a group
 groups.py         a group's members, claims and attempt
 group_waits.py    what an attempt waits for

@@ -14,7 +14,7 @@ from edgek.api.updates import group_of
 from edgek.api.workload import Workload
 from edgek.cache.node_liveness import away_since, is_unsure
 from edgek.cache.snapshot import Snapshot
-from edgek.updates import groups, port_check, probation, rewinds
+from edgek.updates import groups, port_check, probation, rewind_limits
 from edgek.updates.groups import Attempt, Part
 
 SERVES_S = 5.0  # A server may be ready for this long before it answers.
@@ -38,7 +38,7 @@ def own_since(workload: Workload, snapshot: Snapshot, *, patient: bool) -> Since
     part = next((p for p in parts if p.workload.key == workload.key), None)
     if attempt is None or part is None:
         return Since()
-    has_history = rewinds.attempt_of(workload, snapshot) is not None
+    has_history = rewind_limits.attempt_of(workload, snapshot) is not None
     awaited = attempt.dependencies(part, "healthy") if has_history else []
     deadline = crashes = 0.0
     for other in _needed(attempt, part):

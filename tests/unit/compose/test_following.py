@@ -46,6 +46,20 @@ def test_a_service_is_spared_by_its_key_by_a_label_or_by_another_in_its_pod(tmp_
     assert not [warning for warning in warnings if "labels" in warning.message]
 
 
+def test_a_deadline_needs_no_policy_and_exposed_ports_reach_the_service(tmp_path):
+    text = """
+    x-edgek: {update: {deadline: 90s}}
+    services:
+      web: {image: a, expose: [80, 80/tcp, 53/udp, 9000-9100]}
+      db: {image: b, x-edgek: {update: {deadline: 2h}}}
+    """
+    docs = read(tmp_path, text)
+    assert docs["Deployment/web"]["spec"]["progressDeadlineSeconds"] == 90
+    assert docs["Deployment/db"]["spec"]["progressDeadlineSeconds"] == 7200
+    assert "rollback" not in policies(docs)["images"]
+    assert [port["port"] for port in docs["Service/web"]["spec"]["ports"]] == [80, 9000]
+
+
 @pytest.mark.parametrize(
     ("value", "words", "options"),
     [
@@ -53,6 +67,7 @@ def test_a_service_is_spared_by_its_key_by_a_label_or_by_another_in_its_pod(tmp_
         ("[apply]", "expected tell, apply or false", {}),
         ("{minAge: 1h}", "follow: tell", {}),
         ("{follow: tell, minage: 1h}", "minAge", {}),
+        *((f"{{deadline: {bad}}}", "a duration", {}) for bad in ("0", "30", "[1m]", "", "999h")),
         ("tell", "feature level 4", {"as_docker": False}),
     ],
 )

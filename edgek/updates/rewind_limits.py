@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import digests, records
+from edgek.api import records
 from edgek.api.groups import PROBATION
 from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
 from edgek.api.machinery import times
@@ -17,11 +17,12 @@ from edgek.api.podspec import state as podstate
 from edgek.api.updates import as_run, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.policies import CUT_OFF, policy_for
+from edgek.controllers.policies import CUT_OFF
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.store.api import Write
 from edgek.updates import groups, probation
 from edgek.updates.groups import Attempt
+from edgek.updates.history import is_edited_file
 
 # On a ProjectHistory: "POINT REASON", once no failure may rewind the project to that point.
 NO_REWIND = f"{records.PREFIX}no-rewind"
@@ -40,10 +41,7 @@ def attempt_of(workload: Workload, snapshot: Snapshot) -> Attempt | None:
 
 def needs_exits(attempt: Attempt, snapshot: Snapshot) -> bool:
     """Return whether only exits rewind: neither a policy nor `edgek update` has asked for more."""
-    return not any(
-        policy_for(part.workload, "rollback", snapshot) or digests.is_taken(part.workload)
-        for part in attempt.changed()
-    )
+    return all(is_edited_file(part.workload, snapshot) for part in attempt.changed())
 
 
 def why_off(attempt: Attempt, snapshot: Snapshot, now: float) -> str:
