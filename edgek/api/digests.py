@@ -53,6 +53,13 @@ class Digests:
         """Return whether the digest is an imported image's id, which no registry knows."""
         return digest in map(of_import, self.ids.values())
 
+    def text(self) -> str:
+        """Return the record as the value of an annotation."""
+        doc = asdict(self)
+        if not self.stand_ins:  # A release's record keeps its text.
+            del doc["stand_ins"]
+        return orjson.dumps(doc).decode()
+
 
 def of_import(image_id: str) -> str:
     """Return what a record has in place of the digest of an imported image."""
@@ -211,11 +218,8 @@ def is_taken(workload: Workload) -> bool:
 
 def with_record(workload: Workload, record: Digests, node: str) -> Workload:
     template = _hash(workload) if is_taken(workload) else record.template
-    doc = asdict(evolve(record, serial=record.serial + 1, template=template))
-    if not record.stand_ins:  # A release's record keeps its text.
-        del doc["stand_ins"]
-    text = orjson.dumps(doc)
-    own = {PREFIX + blake2b(node.encode(), digest_size=5).hexdigest(): text.decode()}
+    text = evolve(record, serial=record.serial + 1, template=template).text()
+    own = {PREFIX + blake2b(node.encode(), digest_size=5).hexdigest(): text}
     meta = evolve(workload.metadata, annotations={**workload.metadata.annotations, **own})
     return evolve(workload, metadata=meta)
 

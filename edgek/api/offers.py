@@ -69,7 +69,8 @@ def of(workload: Workload, *, failed: bool = False) -> Mapping[str, Offer]:
 def known(workload: Workload) -> Mapping[str, Offer]:
     """Return every entry, also those that were taken and those that only have a problem."""
     entries = _latest(workload)[1].items()
-    return {image: it for image, it in entries if image in digests.pullable(workload.template())}
+    tags = digests.pullable(digests.with_stand_ins(workload)) if entries else []
+    return {image: it for image, it in entries if image in tags}
 
 
 def text(workload: Workload, entries: Mapping[str, Offer]) -> str:

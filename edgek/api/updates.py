@@ -25,6 +25,7 @@ T = TypeVar("T", bound=Object)
 PREFIX = f"{records.PREFIX}update-"
 FAULT_PREFIX = f"{records.PREFIX}fault-"  # A pod's node reports "NUMBER TEXT" under it.
 RETRY = "edgek.dev/retry"  # the number of the rolled-back attempt to repeat
+RETRY_UNDONE = "undone"  # in place of that number: the undone images that the spec names
 CHANGE_CAUSE = "kubernetes.io/change-cause"
 PROBATION, ROLLED_BACK, PASSED, OFF = STATES = "Probation", "RolledBack", "Passed", "Off"
 

@@ -50,7 +50,7 @@ def item(
     runs = digests.run_by(as_run(workload).template(), record)
     failed = {i: d for i, d in digests.of(workload).items() if d not in runs.get(i, ())}
     images, notes = [], list[str]()
-    for image in digests.pullable(workload.template()):
+    for image in digests.pullable(digests.with_stand_ins(workload)):
         offer = known.get(image, offers.Offer())
         if problems is not None:
             offer = offer.with_problem(problems.get((key, image)))

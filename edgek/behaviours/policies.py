@@ -13,7 +13,9 @@ from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.networkpolicy import unused_rules
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.resourcequota import ResourceQuota
+from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory, RestorePoint
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.networkpolicy import NetworkPolicy
@@ -138,6 +140,23 @@ def _groups(host: Host) -> Controller:
     return Controller("groups", reconcile, dict.fromkeys(kinds, keys), local=True)
 
 
+def _histories() -> Controller:
+    """Return the controller that keeps each ProjectHistory up to date."""
+
+    def keys(obj: Object, snapshot: Snapshot) -> list[ObjectKey]:
+        """Return the key of the history of the object's project, if it has or had one."""
+        key = ObjectKey(ProjectHistory.KIND, obj.key.namespace, HISTORY)
+        return [key] if key == obj.key or snapshot.find(key) else []
+
+    def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
+        from edgek.updates import history_keeper
+
+        return history_keeper.reconcile(snapshot, key, now)
+
+    kinds = (ProjectHistory, RestorePoint, Deployment, PersistentVolumeClaim)
+    return Controller("histories", reconcile, dict.fromkeys(kinds, keys))
+
+
 def _rebalancing(host: Host) -> Controller:
     """It has one key, which names no object, so one node runs it for the whole cluster."""
 
@@ -156,7 +175,7 @@ def _rebalancing(host: Host) -> Controller:
 
 WORKLOAD_POLICY = Behaviour(
     kind=WorkloadPolicy,
-    controllers=lambda host: [_faults(host), _groups(host), _rebalancing(host)],
+    controllers=lambda host: [_faults(host), _groups(host), _histories(), _rebalancing(host)],
     settled=judged_by(of_policy),
     columns=(
         NAME,

@@ -18,6 +18,7 @@ from __future__ import annotations
 import math
 
 from edgek.api import digests
+from edgek.api.core import Secret
 from edgek.api.duration import Duration
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.workloadpolicy import RESTORE, PolicyRollback
@@ -28,7 +29,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.selectors import matches
-from edgek.api.updates import PROBATION, ROLLED_BACK, update_of
+from edgek.api.updates import PROBATION, ROLLED_BACK, update_of, wanted
 from edgek.api.workload import OnNodeLost, Workload, on_node_lost
 from edgek.cache import node_liveness
 from edgek.cache.claims import keeps_data_on_node
@@ -193,11 +194,20 @@ def takes_points(workload: Object, snapshot: Snapshot) -> bool:
     return is_service and snapshot.has(ProjectHistory, workload.key.namespace)
 
 
+def may_have_saved_values(workload: Object, snapshot: Snapshot) -> bool:
+    """Return whether the workload or its project's history may own copies of its configuration."""
+    owned = snapshot.owned(Secret, workload.metadata.uid or "")
+    return bool(owned) or takes_points(workload, snapshot)
+
+
 def rollback_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
     """Return the policy's rule, or else SAFE_UPDATE for an update of its images. That also covers
-    a later template while those images have not passed a probation."""
+    a later template while those images have not passed a probation, and an edited tag of a
+    service that takes restore points."""
     if policy := policy_for(workload, "rollback", snapshot):
         return policy.spec.rollback
+    if takes_points(workload, snapshot) and _wants_new_image(workload):
+        return SAFE_UPDATE
     if not digests.has_record(workload):
         return None
     update, record = update_of(workload), digests.record_of(workload)
@@ -205,6 +215,19 @@ def rollback_of(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None
     before, now = digests.run_by(good, record) if good else {}, digests.every(workload)
     is_unproven = any(before[image] != now[image] for image in before.keys() & now.keys())
     return SAFE_UPDATE if is_unproven or digests.is_taken(workload) else None
+
+
+def _wants_new_image(workload: Workload) -> bool:
+    """Return whether the wanted template has a tag or a digest that the good template lacks."""
+    update = update_of(workload)
+    if update is None or update.good is None:
+        return False
+    if digests.names_in(wanted(workload)) - digests.names_in(update.good):
+        return True
+    before = digests.run_by(update.good, digests.record_of(workload))
+    return any(
+        own[0] not in before.get(image, own) for image, own in digests.every(workload).items()
+    )
 
 
 def is_rebalanced(workload: Workload, snapshot: Snapshot) -> bool:

@@ -7,7 +7,7 @@ error that the caller retries, and never deletes the wrong object.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from attrs import evolve
 
@@ -30,7 +30,7 @@ from edgek.errors import Conflict, EdgekError, FieldError, Invalid, Unavailable
 from edgek.filedrop import core, records
 from edgek.filedrop.core import Applied, Elsewhere, Keyed
 from edgek.filedrop.reading import ERRORS_SHOWN_MAX, shown
-from edgek.store.api import Apply, Delete, Replace, Store, Write
+from edgek.store.api import Apply, Create, Delete, Replace, Store, Write
 from edgek.util.timeslice import TimeSlice
 
 log = logging.getLogger(__name__)
@@ -81,6 +81,7 @@ class Committer:
         going = self.deletes(deletes)
         writes = [*going, *admitted, self._record(applied)]
         writes += self.project_records(f"{shown(name)} on {self._node}", own_files)
+        writes += self.histories(writes) if own_files else []
         done = await gate.commit(self._store, self._cache, writes)
         now = dict(zip(keys, done[len(going) :], strict=False))
         complete = {key: uid or now[key].doc["metadata"]["uid"] for key, uid in objects.items()}
@@ -123,6 +124,14 @@ class Committer:
             log.warning("filedrop.warning file=%s %s", author, message)
 
         return Recorder(self._cache.snapshot, self._config, author, warn).writes(own_files)
+
+    def histories(self, applied: Sequence[Write]) -> list[Write]:
+        """Return the writes for the histories of the Compose projects that these writes apply."""
+        from edgek.updates import on_apply
+
+        added = on_apply.writes(applied, self._cache.snapshot, self._config, by_hand=False)
+        # The cache may not have the previous apply yet.
+        return [w for w in added if not (isinstance(w, Create) and self._store.get(w.key))]
 
     async def remove(self, before: Applied, removal: core.Delete) -> Applied | None:
         """Deletes a file's objects. Returns what remains of its record, if anything."""

@@ -132,6 +132,7 @@ class Applier:
         if only is None:  # A repair records nothing, since it may follow a mere upgrade.
             own_files = [evolve(record, folder="") for record in commit.own_files]
             writes += self._committer.project_records(before.file, own_files)
+            writes += self._committer.histories(writes) if own_files else []
         await gate.commit(self._store, self._cache, writes)
         if new:
             after = evolve(after, objects=objects | {k: self._uid(k) for k in new})

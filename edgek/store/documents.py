@@ -32,7 +32,8 @@ TIMESTAMPS_KEPT = 64  # cached, because every commit formats the current second
 RESTARTED = ["spec", "template", "metadata", "annotations", "kubectl.kubernetes.io/restartedAt"]
 OWNERS = "metadata.ownerReferences"  # payload keys that live in metadata on the wire
 GENERATE_NAME = "metadata.generateName"
-MACHINES = frozenset({"EndpointSlice", "Member", "Node"})  # kinds that users do not write
+# The kinds that users do not write.
+MACHINES = frozenset({"EndpointSlice", "Member", "Node", "ProjectHistory"})
 
 
 @frozen

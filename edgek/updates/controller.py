@@ -8,16 +8,19 @@ from attrs import evolve
 
 from edgek.api.cluster import Member
 from edgek.api.core import ConfigMap, Secret
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.restarts import is_concerned
-from edgek.api.updates import OFF, group_of, update_of, without_failed_digests
+from edgek.api.updates import OFF, PASSED, group_of, update_of, wanted
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.home import Gate
-from edgek.controllers.policies import policy_for, rollback_of
-from edgek.controllers.runtime.types import Controller, Result
+from edgek.controllers.policies import policy_for, rollback_of, takes_points
+from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import edit
+
+RETURNING_S = 0.5  # how often a service that was created again looks at its group
 
 
 def with_updates(controller: Controller, cls: type[Workload], node_name: str) -> Controller:
@@ -25,8 +28,14 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
     change of their records is committed alone, so it precedes all that the controller does."""
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
-        """Restart the workload if its configuration has changed, or else go on to `save`."""
+        """Give the workload its records from the history, or restart it if its configuration has
+        changed, or else go on to `save`."""
         workload = snapshot.get(cls, key.namespace, key.name)
+        if workload and _is_service(workload, snapshot):
+            from edgek.updates import services
+
+            if writes := services.take_up(workload, snapshot, now, node_name):
+                return Result(writes)
         if workload and (
             is_concerned(workload) or policy_for(workload, "restart_on_change", snapshot)
         ):
@@ -52,15 +61,19 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         workload = snapshot.get(cls, key.namespace, key.name)
         if workload is None or not _is_tracked(workload, snapshot):
             return controller.reconcile(snapshot, key, now)
-        from edgek.updates import probation
+        from edgek.updates import probation, undone
 
-        plain = without_failed_digests(workload, node_name)
+        if writes := undone.retry(workload, snapshot, node_name):
+            return Result(writes)
+        plain = undone.kept_off(workload, snapshot, node_name)
         if plain is not workload:
             return Result(edit(workload, plain, expected=True))
         step = _group_step(workload, snapshot, now, node_name)
         step = step or probation.step(workload, snapshot, now, node_name)
         if step.writes:
             return step
+        if _starts_with_update(workload, snapshot):
+            return Result(requeue_after_s=RETURNING_S)
         return Gate(True, step).plus(controller.reconcile(snapshot, key, now))
 
     def keys_beside(policy: Object, snapshot: Snapshot) -> list[ObjectKey]:
@@ -74,15 +87,38 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         own_watch = controller.watches.get(type(obj))
         return [*keys, *(own_watch(obj, snapshot) if own_watch else ())]
 
-    watches = {**controller.watches, WorkloadPolicy: keys_beside}
+    watches = {**controller.watches, WorkloadPolicy: keys_beside, ProjectHistory: keys_beside}
     watches |= dict.fromkeys((ConfigMap, Secret, Member), keys_concerned)
     return evolve(controller, reconcile=reconcile, watches=watches)
+
+
+def _is_service(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the workload takes restore points, and is not being deleted."""
+    return workload.metadata.deletion_timestamp is None and takes_points(workload, snapshot)
+
+
+def _starts_with_update(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether a service that was created again makes no pod until its group has switched.
+    The old versions start only if the update needs a person."""
+    if not takes_points(workload, snapshot):
+        return False
+    from edgek.updates import group_state, groups, history, services
+
+    if not services.is_returning(workload, snapshot):
+        return False
+    members = groups.workloads(workload.key.namespace, snapshot)
+    if any(history.entry_to_take_up(member, snapshot) for member in members):
+        return True
+    state = group_state.state_of(workload, snapshot)
+    return bool(state and state.phase in services.BEFORE_SWITCH and not state.remedy)
 
 
 def _may_save(workload: Workload, snapshot: Snapshot) -> bool:
     """Return whether the workload may have copies of its configuration to save or remove."""
     if workload.metadata.deletion_timestamp is not None:
         return False
+    if takes_points(workload, snapshot):
+        return True
     ruled = any(p.spec.rollback for p in snapshot.list(WorkloadPolicy, workload.key.namespace))
     is_asked = ruled and policy_for(workload, "together", snapshot)
     return bool(is_asked or snapshot.owned(Secret, workload.metadata.uid or ""))
@@ -90,11 +126,22 @@ def _may_save(workload: Workload, snapshot: Snapshot) -> bool:
 
 def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result | None:
     """Return the workload's step as a member of a group, or None if it updates by itself."""
-    if not (group_of(workload) or policy_for(workload, "together", snapshot)):
+    group = group_of(workload)
+    if takes_points(workload, snapshot):
+        from edgek.updates import services
+
+        if services.is_plain_edit(workload, snapshot) and not (group and group.is_led):
+            return Result(services.record_good(workload, wanted(workload), now, me))
+    elif not (group or policy_for(workload, "together", snapshot)):
         return None
     from edgek.updates.group_leader import member_step
 
-    return member_step(workload, snapshot, now, me)
+    step = member_step(workload, snapshot, now, me)
+    if step is None and takes_points(workload, snapshot) and not rollback_of(workload, snapshot):
+        update = update_of(workload)
+        if update and update.state == PASSED:
+            return DONE  # It keeps its good template, although it has no rule.
+    return step
 
 
 def _is_tracked(workload: Workload, snapshot: Snapshot) -> bool:

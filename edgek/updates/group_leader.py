@@ -49,7 +49,7 @@ from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import delete
 from edgek.controllers.workloads import next_images
 from edgek.store.api import Write
-from edgek.updates import group_undo, group_waits, groups, migrations, probation
+from edgek.updates import group_undo, group_waits, groups, migrations, probation, waiting_edits
 from edgek.updates.groups import Attempt, Part
 from edgek.updates.leader_choice import leading_node
 
@@ -128,6 +128,10 @@ class Leader:
         group = self.group
         snapshot = self.snapshot
         plan = groups.planned(attempt.namespace, group.policy, snapshot)
+        if plan:
+            needs_person = any(wait.remedy for wait in self.waits)
+            if edited := waiting_edits.let_pass(plan, attempt, snapshot, is_stuck=needs_person):
+                return self._begin(edited)
         is_stuck = group.phase == STOPPING and any(wait.remedy for wait in self.waits)
         if plan is None or group.phase == WAITING or is_stuck or _aim(plan) != _aim(attempt):
             return self._begin(plan)

@@ -30,7 +30,6 @@ from edgek.api.updates import (
     update_of,
     wanted,
     with_template,
-    without_failed_digests,
 )
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache import update_marks
@@ -41,7 +40,10 @@ from edgek.controllers.policies import policy_for, rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.storage import places
 from edgek.controllers.workloads import deployment, history
-from edgek.updates import probation
+from edgek.updates import probation, services, undone
+from edgek.updates.history import entry_to_take_up, takes_points
+
+COMPOSE_POLICY = "images"  # the name of the policy that makes a Compose project a group
 
 
 class _Record(NamedTuple):
@@ -86,7 +88,10 @@ class Part:
         return [pod for pod in pods if not podstate.is_terminal(pod)]
 
     def is_up(self, snapshot: Snapshot) -> bool:
-        """Return whether the member has active pods, and all of them are available."""
+        """Return whether the member has active pods, and all of them are available. A service that
+        was created again counts as up until its first pod, which waits for the update."""
+        if services.is_returning(self.workload, snapshot):
+            return True
         pods = list(filter(podstate.is_active, self.pods(snapshot)))
         return bool(pods) and all(podstate.is_available(pod, 0, 0) for pod in pods)
 
@@ -172,7 +177,7 @@ def recorded(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     ]
     if not records:
         return None
-    _, last, group = max(records, key=lambda record: record.update.progress())
+    _, last, group = max(records, key=lambda r: (r.update.progress(), r.update.since))
     parts = [
         Part(member, u.revision, u.good, u.new or u.good, u.fault)
         for member, u, _ in records
@@ -186,7 +191,7 @@ def recorded(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
 def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     """Return the attempt that the members ask for, or None if none with a rule has changed."""
     members = [w for w in workloads(namespace, snapshot) if policy_of(w, snapshot) == policy]
-    if any(without_failed_digests(member, "") is not member for member in members):
+    if any(_is_record_due(member, snapshot) for member in members):
         return None  # That member's controller writes first.
     parts, cause = asked_of(members, snapshot)
     rules = (rollback_of(part.workload, snapshot) for part in parts if part.changes)
@@ -214,6 +219,13 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     return evolve(attempt, group=evolve(group, claims=tuple(every.volumes(snapshot))))
 
 
+def _is_record_due(member: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the member's controller has yet to apply the project's history to it."""
+    if entry_to_take_up(member, snapshot) or undone.retry(member, snapshot, ""):
+        return True
+    return undone.kept_off(member, snapshot, "") is not member
+
+
 def only_moves_data(attempt: Attempt, snapshot: Snapshot) -> bool:
     """Return whether no image changes, and a member leaves a place that could not be restored, as
     when a folder becomes a claim. That needs no snapshot, and the old pod would spoil one."""
@@ -233,15 +245,17 @@ def asked_of(members: Sequence[Workload], snapshot: Snapshot) -> tuple[list[Part
 
     A retry, or a new image for the member that failed, tries every rolled-back template again. A
     person's edit tries the rolled-back edits again, but not the rolled-back image updates. A new
-    image for any other member tries nothing again."""
+    image for any other member tries nothing again, and only a retry releases an undone image."""
     parts = [part_of(workload, snapshot) for workload in members]
     due = [part for part in parts if not (part.fault or probation.is_same(part.good, part.new))]
     causes = sorted({group.cause for group in map(group_of, members) if group} - {""})
     edits = {part.uid for part in parts if not digests.is_taken(part.workload)}
     is_all = any(is_retried(p.workload) or p.uid in {*causes} - edits for p in due)
     again = edits if any(part.uid in edits for part in due) else ()
+    tried = {part.uid for part in parts if is_all or part.uid in again}
+    tried -= {part.uid for part in parts if undone.is_wanted(part.workload, snapshot)}
     parts = [
-        evolve(part, new=wanted(part.workload), fault="") if is_all or part.uid in again else part
+        evolve(part, new=wanted(part.workload), fault="") if part.uid in tried else part
         for part in parts
     ]
     is_left = any(part.fault for part in parts) or not (is_all or again)
@@ -257,8 +271,10 @@ def is_retried(workload: Workload) -> bool:
 def part_of(workload: Workload, snapshot: Snapshot) -> Part:
     """Return the workload as a member of an attempt, with its good and its new template."""
     update = update_of(workload)
-    new = wanted(workload)
+    new = wanted(undone.kept_off(workload, snapshot, ""))
     good = good_of(workload, snapshot) or new
+    if services.is_plain_edit(workload, snapshot):
+        good = new
     fault = update.fault if update and probation.is_current(update, workload) else ""
     return Part(workload, template_hash(new), good, good if fault else new, fault)
 
@@ -282,6 +298,8 @@ def good_of(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:
 def policy_of(workload: Workload, snapshot: Snapshot) -> str:
     """Return the name of the policy that puts the workload into a group, or ""."""
     policy = policy_for(workload, "together", snapshot)
+    if policy is None and takes_points(workload, snapshot):
+        return COMPOSE_POLICY  # It is created after the services, and deleted before them.
     return policy.key.name if policy and policy.spec.together else ""
 
 

@@ -14,7 +14,7 @@ from edgek.api.podspec import state as podstate
 from edgek.api.updates import OFF, PASSED, group_of, update_of, wanted
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.policies import policy_for, rollback_of
+from edgek.controllers.policies import policy_for, rollback_of, takes_points
 from edgek.updates.probation import identity, pods_of, stored_templates
 
 OLD_MAX = 10  # entries that no template needs any more: for an undo, and to remove their images
@@ -35,7 +35,8 @@ def noted(
     versions of the host's images, by id."""
     old = digests.record_of(workload)
     annotations = workload.metadata.annotations
-    if not (old.count or digests.FIRST in annotations or policy_for(workload, "images", snapshot)):
+    is_asked = policy_for(workload, "images", snapshot) or takes_points(workload, snapshot)
+    if not (old.count or digests.FIRST in annotations or is_asked):
         rest = {
             key: text for key, text in annotations.items() if not key.startswith(digests.PREFIX)
         }
@@ -66,7 +67,7 @@ def noted(
         if is_proven and key != image:  # The template may lose its restart, or its pull policy.
             taken[image] = digest
     new = evolve(old, first=first, taken=taken, ids=ids, proven=proven, versions=versions)
-    good = (update.good,) if update and update.good else ()
+    good = update.templates() if update else []
     templates = (wanted(workload), *good, *_restorable(workload, snapshot), pod, *current, *others)
     new = _pruned(new, {key for each in templates for key in digests.keys_of(each).values()})
     return workload if new == old else digests.with_record(workload, new, node)

@@ -13,6 +13,7 @@ from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.groups import REVERTING
 from edgek.api.kinds.job import Job
+from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.kinds.workloadpolicy import KEEP
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec import state as podstate
@@ -25,7 +26,7 @@ from edgek.controllers.runtime.writes import edit
 from edgek.controllers.workloads import snapshots
 from edgek.projects.project import Project, group_policy
 from edgek.store.api import Write
-from edgek.updates import group_state, migrations, probation
+from edgek.updates import group_state, history, migrations, probation
 
 LEVEL = 4
 
@@ -61,6 +62,9 @@ def take(
     for workload in workloads:
         offered = offers.of(workload, failed=named)
         due = {image: offer for image, offer in offered.items() if is_due(offer)}
+        undone = _undone(workload, due, snapshot)
+        if not named:
+            due = {image: offer for image, offer in due.items() if image not in undone}
         if not due:
             continue
         if refusal := _why_wait(workload, snapshot):
@@ -69,6 +73,9 @@ def take(
             skipped[workload.key] = reason
             continue
         new = digests.taken(workload, {image: offer.digest for image, offer in due.items()}, node)
+        own = history.of(workload.key.namespace, snapshot)
+        if own and named:
+            writes += edit(own, history.without(own, history.UNDONE, undone.values()))
         writes += edit(snapshot.find(workload.key) or workload, new, expected=True)
         changes = (
             f"{image} to {offer.version or offer.digest[:19]}" for image, offer in due.items()
@@ -76,6 +83,15 @@ def take(
         notices.append(Notice(workload, "Normal", "Updating", f"Updating {', '.join(changes)}"))
     refusal = "" if writes else "; ".join(f"{key}: {why}" for key, why in skipped.items())
     return Taking(tuple(writes), tuple(notices), refusal, skipped)
+
+
+def _undone(
+    workload: Workload, offered: Mapping[str, offers.Offer], snapshot: Snapshot
+) -> dict[str, ImageVersion]:
+    """Return those of the offered images that the project's history has as undone, by name."""
+    own = history.of(workload.key.namespace, snapshot)
+    images = (ImageVersion(image=name, digests=(offer.digest,)) for name, offer in offered.items())
+    return {image.image: image for image in images if own and history.is_undone(own, image)}
 
 
 def _why_wait(workload: Workload, snapshot: Snapshot) -> str:

@@ -108,7 +108,7 @@ def present(namespace: str, snapshot: Snapshot) -> dict[ObjectKey, WorkloadVersi
     """Return the versions that last had the project's data, also of services that are down."""
     own = history.of(namespace, snapshot)
     entries = own.spec.workloads if own else ()
-    versions = {entry.key_in(namespace): _last_run(entry) for entry in entries}
+    versions = {entry.key_in(namespace): last_run(entry) for entry in entries}
     for workload in updatable(snapshot, namespace):
         if not history.entry_to_take_up(workload, snapshot):
             versions[workload.key] = version_of(workload, history.running(workload, snapshot))
@@ -256,7 +256,7 @@ def _rewound(
     return evolve(new, spec=evolve(new.spec, workloads=tuple(entries)))
 
 
-def _last_run(entry: WorkloadVersion) -> WorkloadVersion:
+def last_run(entry: WorkloadVersion) -> WorkloadVersion:
     """Return the version that an entry's workload ran last, which may have been on probation."""
     update = updates.merged(entry.records)
     version = evolve(entry, records={})

@@ -133,7 +133,7 @@ class Checker:
 def _uses(workload: Workload, snapshot: Snapshot, imported: set[str]) -> list[Use]:
     """An imported or built image is left out, because no pull would ask a registry for it."""
     pinned, found = digests.every(workload), []
-    for image in digests.pullable(workload.template()):
+    for image in digests.pullable(digests.with_stand_ins(workload)):
         is_own = image.startswith(image_names.LOCAL) or imported & {*image_names.meanings(image)}
         if not (is_own or snapshot.indexed(Image, "reference", image)):
             old = pinned.get(image) or _pulled(workload, image, snapshot)

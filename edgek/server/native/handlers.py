@@ -96,10 +96,16 @@ async def _apply(context: Context, request: Request) -> Reply:
     ordered = sorted(range(len(items)), key=lambda n: items[n].key.kind != "Namespace")
     writes: list[Write] = [Apply(items[n].key, items[n].doc) for n in ordered]
     warnings = list(batch.warnings)
+    first: list[Write] = []
     if "projectFiles" in body:
+        from edgek.updates import on_apply
+
         await insight.caught_up(context)
         writes += _record_writes(context, request, body["projectFiles"], items, warnings)
-    written = await gate.commit(context.store, context.cache, writes) if writes else []
+        warnings += on_apply.warnings(writes, context.cache.snapshot)
+        first = on_apply.writes(writes, context.cache.snapshot, context.config, by_hand=True)
+    written = await gate.commit(context.store, context.cache, [*first, *writes]) if writes else []
+    written = written[len(first) :]
     await all_addressed(context, [item.key for item in items if item.key.kind == "Service"])
     outcomes: list[dict[str, Any]] = [{}] * len(items)
     for n, done in zip(ordered, written[: len(ordered)], strict=True):

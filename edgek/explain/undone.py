@@ -1,0 +1,29 @@
+"""What an undone image in a workload's spec adds to its verdict."""
+
+from __future__ import annotations
+
+from edgek.api.advice import command
+from edgek.api.updates import ROLLED_BACK, Update
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve
+from edgek.explain.settled import SETTLED, UNSETTLED, Settled
+from edgek.updates import probation, undone
+
+
+def verdict(workload: Workload, update: Update, own: Settled, snapshot: Snapshot) -> Settled:
+    """Return the verdict `own`, or that the workload's file names an undone version."""
+    edited = [n for n in undone.named_by(workload, snapshot) if n.image.image != n.running.image]
+    if not edited:
+        return own
+    names = " and ".join(named.image.image for named in edited)
+    runs = " and ".join(named.running.image for named in edited)
+    reason = f"its file names {names}, which was undone, so it runs {runs}"
+    put_back = f"put {runs} back into the file and apply it"
+    is_rolled_back = update.state == ROLLED_BACK and probation.is_current(update, workload)
+    if own.state == UNSETTLED and is_rolled_back:
+        return evolve(own, reason=f"{reason}; {own.reason}", remedy=f"{put_back}, {own.remedy}")
+    if own.state != SETTLED:
+        return own
+    remedy = f"{put_back}, or try {names} again: {command('rollout retry', workload.key)}"
+    return Settled(UNSETTLED, reason, remedy=remedy, warnings=own.warnings)

@@ -1,0 +1,106 @@
+"""What an apply adds for the histories of its Compose projects. The functions are pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from edgek.api import digests, levels, project_record
+from edgek.api.advice import command
+from edgek.api.cluster import Member
+from edgek.api.codec import structure_lenient
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import (
+    BEFORE_RESTORE,
+    LEVEL,
+    ImageVersion,
+    ProjectHistory,
+    RestorePoint,
+)
+from edgek.api.machinery import times
+from edgek.api.workload import WORKLOADS, Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.config import Config
+from edgek.projects.membership import compose_project
+from edgek.projects.project import Project
+from edgek.store.api import Apply, Write
+from edgek.updates import history, saved_files, versions
+
+
+def writes(
+    applied: Sequence[Write], snapshot: Snapshot, config: Config, *, by_hand: bool
+) -> list[Write]:
+    """Return the writes to commit together with an apply's own.
+
+    A person's apply creates a project's history. A source does so only for a new project, and only
+    once another project has one, since a source also applies after a mere upgrade."""
+    members = snapshot.list(Member)
+    is_unlisted = config.joined and snapshot.get(Member, "", config.node_name) is None
+    if is_unlisted or levels.lacking(LEVEL, members, config.node_name):
+        return []
+    services = list(_services(applied))
+    added = list[Write]()
+    for project in sorted({service.key.namespace for service in services}):
+        has_data = snapshot.has(PersistentVolumeClaim, project)
+        is_new = not (has_data or Project(project, snapshot).workloads())
+        may_begin = by_hand or (is_new and snapshot.has(ProjectHistory))
+        if not (may_begin or history.of(project, snapshot)):
+            continue
+        own = (service.template() for service in services if service.key.namespace == project)
+        first = {name for template in own for name in digests.names_in(template)}
+        added += versions.begin(project, snapshot, () if has_data else sorted(first))
+        if any(write.key == project_record.key_of(project) for write in applied):
+            added += saved_files.before_change(project, snapshot)
+    return added
+
+
+def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
+    """Yield a warning for each undone or earlier version that the applied services name."""
+    for service in _services(applied):
+        own = history.of(service.key.namespace, snapshot)
+        entry = history.entry_of(service.key, snapshot)
+        if own is None or entry is None:
+            continue
+        running = {c.name: c.image for c in entry.template.spec.every_container}
+        for container in service.template().spec.every_container:
+            name = container.image or ""
+            runs = running.get(container.name)
+            if runs in (None, name):
+                continue
+            if history.is_undone(own, ImageVersion(image=name)):
+                yield (
+                    f"{container.name}: the file names {name}, which was undone, so {runs} runs; "
+                    f"put that back, or try it again with `{command('rollout retry', service.key)}`"
+                )
+            elif point := _last_point_with(name, service, snapshot):
+                yield (
+                    f"{container.name}: {name} is an earlier version, and may not understand the "
+                    f"data of {runs}; to take the data back too, run "
+                    f"`edgek project restore {point.key.namespace} {point.key.name}`"
+                )
+
+
+def _services(applied: Iterable[Write]) -> Iterator[Workload]:
+    """Yield the Compose services among an apply's writes."""
+    for write in applied:
+        if isinstance(write, Apply) and write.key.kind in WORKLOADS and compose_project(write.doc):
+            service = structure_lenient(write.doc)
+            if isinstance(service, Workload):
+                yield service
+
+
+def _last_point_with(image: str, service: Workload, snapshot: Snapshot) -> RestorePoint | None:
+    """Return the newest point at which the service ran the image, of data that was kept."""
+    namespace = service.key.namespace
+    points = [
+        point
+        for point in snapshot.list(RestorePoint, namespace)
+        if point.spec.reason != BEFORE_RESTORE
+        for version in point.spec.workloads
+        if version.key_in(namespace) == service.key and image in digests.names_in(version.template)
+    ]
+    return max(points, key=_taken_at, default=None)
+
+
+def _taken_at(point: RestorePoint) -> float:
+    """Return the point's time in seconds since the epoch."""
+    return times.to_epoch(point.spec.taken_at) if point.spec.taken_at else 0.0

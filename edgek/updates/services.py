@@ -1,0 +1,130 @@
+"""Keeps the good template of a Compose service that takes restore points. The functions are pure.
+
+Such a service always has an update record, whose good template the data belongs to. An edit that
+changes no image becomes that template at once. A service that is created again gets its records
+from the history, where `history_keeper.py` has put them.
+"""
+
+from __future__ import annotations
+
+from edgek.api import digests, updates
+from edgek.api.groups import FETCHING, STOPPING, WAITING, Group
+from edgek.api.kinds.restorepoint import ProjectHistory, WorkloadVersion
+from edgek.api.pod import PodTemplateSpec
+from edgek.api.updates import OFF, PASSED, Update, update_of, wanted
+from edgek.api.workload import Workload
+from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve
+from edgek.controllers.policies import rollback_of
+from edgek.controllers.runtime.naming import template_hash
+from edgek.controllers.runtime.writes import edit
+from edgek.store.api import Write
+from edgek.updates import history, probation, versions
+
+BEFORE_SWITCH = (WAITING, FETCHING, STOPPING)
+
+
+def take_up(workload: Workload, snapshot: Snapshot, now: float, me: str) -> tuple[Write, ...]:
+    """Return the writes that give a service its first good template, if one is known by now."""
+    own = history.of(workload.key.namespace, snapshot)
+    entry = history.entry_to_take_up(workload, snapshot)
+    if own is None or entry is None:
+        update = update_of(workload)
+        is_due = (update is None or update.state == OFF) and not rollback_of(workload, snapshot)
+        good = versions.good_template(workload, snapshot) if is_due else None
+        return record_good(workload, good, now, me) if good else ()
+    if entry.uid == workload.metadata.uid:
+        return record_good(workload, entry.template, now, me)
+    record = _digests_from(entry, own, workload)
+    with_digests = edit(workload, digests.with_record(workload, record, me))
+    if resumed := _resumed(entry, own, snapshot):
+        return *with_digests, *probation.record(workload, evolve(resumed, since=now), me).writes
+    good = versions.with_restart_of(workload, versions.last_run(entry).template)
+    return *with_digests, *record_good(workload, good, now, me)
+
+
+def is_plain_edit(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the service's wanted template may run without an update of its group."""
+    update = update_of(workload)
+    if not (update and update.good and history.takes_points(workload, snapshot)):
+        return False
+    group = update.group
+    has_switched = group and group.is_led and group.phase not in BEFORE_SWITCH
+    if has_switched or probation.is_current(update, workload):
+        return False
+    return rollback_of(workload, snapshot) is None
+
+
+def is_returning(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the service was created again, and has made no pod since."""
+    if not history.entry_of(workload.key, snapshot):
+        return False
+    return not probation.stored_templates(workload, snapshot)
+
+
+def record_good(
+    workload: Workload, good: PodTemplateSpec, now: float, me: str
+) -> tuple[Write, ...]:
+    """Return the write of a record by which the data belongs to this template."""
+    last = update_of(workload)
+    number = last.number + 1 if last else 1
+    if probation.is_same(good, wanted(workload)):
+        good = wanted(workload)
+    update = Update(
+        number=number,
+        first=number,
+        state=PASSED,
+        since=now,
+        revision=template_hash(good),
+        good=good,
+    )
+    return probation.record(workload, update, me).writes
+
+
+def _digests_from(
+    entry: WorkloadVersion, own: ProjectHistory, workload: Workload
+) -> digests.Digests:
+    """Return the record of digests for a service that was created again."""
+    kept = digests.merged(entry.records)
+    last = versions.last_run(entry)
+    new = versions.pinned(kept, versions.with_restart_of(workload, last.template), last.images)
+    named = digests.names_in(last.template)
+    failed = {
+        i.image: list(i.digests) for i in history.undone(own) if i.digests and i.image in named
+    }
+    count = new.count + digests.record_of(workload).count
+    return evolve(new, count=count, taken=new.taken | kept.taken, failed=failed)
+
+
+def _resumed(entry: WorkloadVersion, own: ProjectHistory, snapshot: Snapshot) -> Update | None:
+    """Return the deleted service's open or rolled-back update, with the members' present uids.
+    Return None if it had none, or if the other members have ended the update meanwhile."""
+    update = updates.merged(entry.records)
+    if update is None or update.group is None:
+        return update
+    group = update.group
+    members = list[str]()
+    judged = list[str]()
+    cause = ""
+    for other in own.spec.workloads:
+        theirs = _same_attempt(other, update)
+        if group.is_led and other.uid in group.members and not (theirs and theirs.is_led):
+            return None
+        member = snapshot.find(other.key_in(own.key.namespace))
+        uid = member.metadata.uid if member else None
+        if not (theirs and uid):
+            continue
+        members.append(uid)
+        if other.uid in theirs.judged:
+            judged.append(uid)
+        if other.uid == theirs.cause:
+            cause = uid
+    leader = group.leader if group.is_led else ""
+    group = evolve(group, members=tuple(members), judged=tuple(judged), cause=cause, leader=leader)
+    return evolve(update, group=group)
+
+
+def _same_attempt(entry: WorkloadVersion, update: Update) -> Group | None:
+    """Return the entry's record of its group, if that is of the same attempt as `update`."""
+    theirs = updates.merged(entry.records)
+    return theirs.group if theirs and theirs.number == update.number else None
