@@ -139,7 +139,9 @@ def _cautions(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
     containers = template.spec.containers
     if not any(c.readiness_probe or c.liveness_probe or c.startup_probe for c in containers):
         unless = "unless its image has one, " * (HEALTHCHECK in template.metadata.annotations)
-        ports = " and its published TCP ports" * bool(port_check.probed(template))
+        ports = " and its published TCP ports" if port_check.probed(template) else ""
+        if port_check.recorded(workload, snapshot):
+            ports = " and the TCP ports on which it listens"
         yield f"{unless}it has no health check, so an update is judged only by its exits{ports}"
     for job in snapshot.list(Job, workload.key.namespace):
         if migrations.is_awaited(job, template) and not migrations.shared(job, template):
