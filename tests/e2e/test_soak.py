@@ -7,7 +7,7 @@ import pytest
 from tests.soak import checking, waiting
 from tests.soak.owner import APP, RuleBrokenError
 from tests.soak.runner import Plan, Result, lacking, new_owner, play
-from tests.soak.steps import lifecycle
+from tests.soak.steps import lifecycle, points
 
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.skipif(bool(lacking()), reason=lacking())]
 
@@ -56,6 +56,14 @@ def test_each_rule_notices_sabotage(tmp_path: Path) -> None:
         owner.must("start -n ledger --all")
         assert waiting.until(lambda: owner.client.answer_since(0))
         breaks("rule 5, not-stopped")
+
+        points.take_point(owner)
+        checking.check_points(owner)
+        state_dir = Path(owner.hosts.manifests_dir(owner.home)).parent
+        (database,) = state_dir.glob("*/.edgek/copies/snapshot-*/*/data/ledger.db")
+        database.write_bytes(b"")
+        with pytest.raises(RuleBrokenError, match="rule 7, point-changed"):
+            checking.check_points(owner)
 
         first = owner.hosts.usage(owner.home)
         sabotage("busybox fallocate -l 100M /data/leak")

@@ -52,6 +52,9 @@ def draw(rng: random.Random, owner: Owner) -> Action:
     names = sorted(name for name, step in STEPS.items() if step.when(owner))
     (name,) = rng.choices(names, [STEPS[name].weight for name in names])
     action = Action(name, rng.choice(STEPS[name].choices or [""]), later=rng.random() < LATER_SHARE)
+    if rng.random() < STEPS[name].cut_share:
+        delay_s = round(rng.triangular(0.3, 4.0, 0.8), 1)
+        return replace(action, accident="cut-power", node=owner.data_node(), delay_s=delay_s)
     if not STEPS[name].can_be_struck or rng.random() >= STRUCK_SHARE:
         return action
     accident = rng.choice([each for each in ACCIDENTS if each != "upgrade" or owner.may_upgrade()])

@@ -8,7 +8,7 @@ from tests.soak.hosts.usage import Usage
 from tests.soak.ledger.images import DAMAGING
 from tests.soak.observations import Answer, Promise
 from tests.soak.owner import Owner
-from tests.soak.steps import updates
+from tests.soak.steps import points, updates
 from tests.soak.waiting import View
 
 
@@ -44,6 +44,31 @@ def check_usage(owner: Owner, first: Usage, steps: int) -> None:
         usage = owner.hosts.usage(node)
         owner.log(f"{node}: {usage}")
         owner.judge(rules.usage_is_bounded(node, first, usage, steps))
+
+
+def check_points(owner: Owner) -> None:
+    """Apply rule 7."""
+    if not owner.takes_points:
+        return
+    history = points.history(owner)
+    owner.before_update = history["beforeUpdate"]
+    items = (item for item in history["items"] if item["name"] not in owner.wiped_points)
+    owner.listed = {item["name"]: item for item in items}
+    if owner.before_restore and owner.before_restore.name not in owner.listed:
+        owner.before_restore = None
+    for point in owner.points:
+        if point.name not in owner.listed:
+            owner.judge([rules.Violation(7, "point-gone", f"{point.name} was not deleted")])
+    for name, item in owner.listed.items():
+        files = {}
+        for node in item["nodes"]:
+            files |= owner.hosts.point_files(node, name)
+        owner.log(f"{name} has {len(files)} files")
+        first = owner.point_files.setdefault(name, files)
+        violations = list(rules.point_is_unchanged(name, first, files))
+        # An automatic point may have given way since it was listed.
+        if violations and name in (each["name"] for each in points.history(owner)["items"]):
+            owner.judge(violations)
 
 
 def _look(owner: Owner) -> View:

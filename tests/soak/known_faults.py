@@ -25,6 +25,7 @@ class KnownFault:
     replay: str
     shape: str
     is_mended: bool
+    by_points: bool  # It remains in a project that takes no restore points yet.
     tries: int  # more than one if the replay shows it only by chance
 
 
@@ -35,17 +36,25 @@ def name_of(violation: Violation, owner: "Owner") -> str:
     """Return the name of the known fault that explains the violation, or ""."""
     for name, fault in KNOWN.items():
         is_present = not fault.is_mended or owner.on_release or "upgrade" in owner.events
+        if fault.by_points and not owner.has_points_for_updates():
+            is_present = True
         if is_present and violation.kind in fault.kinds and fault.matches(violation, owner):
             return name
     return ""
 
 
 def known(
-    kinds: str, replay: str, shape: str = "", *, is_mended: bool = False, tries: int = 1
+    kinds: str,
+    replay: str,
+    shape: str = "",
+    *,
+    is_mended: bool = False,
+    by_points: bool = False,
+    tries: int = 1,
 ) -> Callable[[Signature], Signature]:
     def add(matches: Signature) -> Signature:
         name = matches.__name__.replace("_", "-")
-        KNOWN[name] = KnownFault(kinds.split(), matches, replay, shape, is_mended, tries)
+        KNOWN[name] = KnownFault(kinds.split(), matches, replay, shape, is_mended, by_points, tries)
         return matches
 
     return add
@@ -57,24 +66,24 @@ def folder_loses_dot_files(violation: Violation, owner: "Owner") -> bool:
     return only_at_top and "folder written by the release" in owner.events
 
 
-@known("no-snapshot", "edit-version:crashing")
+@known("no-snapshot", "edit-version:crashing", is_mended=True, by_points=True)
 def edited_tag_gets_no_snapshot(_: Violation, owner: "Owner") -> bool:
     return owner.update.is_edit and "policy" not in owner.shape
 
 
-@known("settled-but-down", "update:dead", "policy")
+@known("settled-but-down", "update:dead", "policy", is_mended=True, by_points=True)
 def dead_under_supervisor_passes(_: Violation, owner: "Owner") -> bool:
     is_unnoticed = owner.live_kind() == DEAD and owner.live_version() != owner.leaving
     return is_unnoticed and "health" not in owner.shape
 
 
-@known("undo-refused", "update:good restart undo")
+@known("undo-refused", "update:good restart undo", is_mended=True, by_points=True)
 def restart_forfeits_undo(_: Violation, owner: "Owner") -> bool:
     since = owner.update.since
     return "restarted" in since and "recreated" not in since and "policy" not in owner.shape
 
 
-@known("not-undone", "update:good restart undo", "policy")
+@known("not-undone", "update:good restart undo", "policy", is_mended=True, by_points=True)
 def undo_takes_back_only_a_restart(_: Violation, owner: "Owner") -> bool:
     has_stayed = owner.live_version() == owner.update.new
     return has_stayed and "restarted" in owner.update.since and "policy" in owner.shape
@@ -85,17 +94,17 @@ def undo_resolves_the_former_tag_anew(_: Violation, owner: "Owner") -> bool:
     return owner.update.is_edit and owner.live_version() != owner.update.new
 
 
-@known("undo-refused", "update:good down-up undo", "policy")
+@known("undo-refused", "update:good down-up undo", "policy", is_mended=True, by_points=True)
 def down_forfeits_undo(_: Violation, owner: "Owner") -> bool:
     return "recreated" in owner.update.since
 
 
-@known("returned newer-data", "update:good undo-by-hand", "policy")
+@known("returned newer-data", "update:good undo-by-hand", "policy", is_mended=True, by_points=True)
 def undone_image_runs_on_restored_data(_: Violation, owner: "Owner") -> bool:
     return "undone by hand" in owner.events
 
 
-@known("returned", "update:damaging down-up", "policy")
+@known("returned", "update:damaging down-up", "policy", is_mended=True, by_points=True)
 def undone_image_returns_after_down(violation: Violation, owner: "Owner") -> bool:
     return "recreated" in owner.events and owner.tag_of[violation.version] == owner.tag
 
@@ -106,7 +115,7 @@ def undone_image_returns_with_its_tag(_: Violation, owner: "Owner") -> bool:
     return bool(last and last.is_edit and owner.tag == owner.tag_of[last.old])
 
 
-@known("returned", "edit-version:crashing/later restart", "policy")
+@known("returned", "edit-version:crashing/later restart", "policy", is_mended=True, by_points=True)
 def restart_retries_failed_tag(violation: Violation, owner: "Owner") -> bool:
     is_in_file = owner.tag_of[violation.version] == owner.tag
     was_rolled_back = owner.tag != owner.tag_of[owner.seen.version]

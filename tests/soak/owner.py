@@ -9,6 +9,7 @@ from tests.soak import known_faults
 from tests.soak.accidents import Strike
 from tests.soak.client import Client
 from tests.soak.hosts.base import NODES, Hosts
+from tests.soak.hosts.point_files import Files
 from tests.soak.laptop import Laptop
 from tests.soak.ledger import project
 from tests.soak.ledger.images import GOOD
@@ -33,6 +34,7 @@ class Update:
     old: int
     new: int
     is_edit: bool  # The tag in the file was changed.
+    has_point: bool = False  # The project took restore points by then.
     since: set[str] = field(default_factory=set)  # what has happened since, from `Owner.note`
 
 
@@ -43,6 +45,15 @@ class Copy:
     name: str
     taken: Span
     version: int
+
+
+@dataclass(frozen=True)
+class Point(Copy):
+    """A restore point that the owner has taken, or that a restore has named as its undo."""
+
+    settings: frozenset[int]
+    node: str
+    written_off: frozenset[int]  # the rows that the data lacked already
 
 
 @dataclass
@@ -69,6 +80,15 @@ class Owner:
     snapshot: Copy | None = None
     backup: Copy | None = None
     has_schedule: bool = False
+
+    # Its restore points
+    takes_points: bool = False  # It begins with an apply or a snapshot on upgraded hosts.
+    points: list[Point] = field(default_factory=list)  # the owner's own, oldest first
+    before_restore: Point | None = None
+    listed: dict[str, dict[str, Any]] = field(default_factory=dict)  # all at the last check
+    before_update: str = ""  # the one of those that undoes the last update
+    point_files: dict[str, Files] = field(default_factory=dict)  # as first seen, by point
+    wiped_points: set[str] = field(default_factory=set)  # Their host was replaced.
 
     # The present step
     began: float = 0.0
@@ -116,6 +136,10 @@ class Owner:
     def should(self, arguments: str) -> Done:
         """Run a command that edgek may refuse only in an accident, or while it shows a problem."""
         return self.edgek(arguments) if self.strike or self.put_off else self.must(arguments)
+
+    def must_unless_struck(self, arguments: str) -> Done:
+        """Run a command that edgek may refuse only in an accident."""
+        return self.edgek(arguments) if self.strike else self.must(arguments)
 
     def is_struck(self) -> bool:
         return self.strike is not None and self.strike.has_begun.is_set()
@@ -189,6 +213,10 @@ class Owner:
 
     def is_well(self) -> bool:
         return self.runs() and self.is_undamaged()
+
+    def has_points_for_updates(self) -> bool:
+        """Return whether the project takes restore points, and did so at its last update."""
+        return self.update.has_point if self.update else self.takes_points
 
     def may_upgrade(self) -> bool:
         return self.on_release and not self.stays_on_release

@@ -11,7 +11,11 @@ from tests.soak.waiting import is_rolled_back
 COMMAND = re.compile(r"`edgek ([^`]+)`|: edgek ([^`;,()]+)")
 PLACEHOLDER = re.compile(r"\b[A-Z]{4,}\b")
 # These only show something, or give up data, a host or a version.
-NOT_FOLLOWED = re.compile("why|logs|describe|edit|delete|volume recover|node remove|rollout undo")
+NOT_FOLLOWED = re.compile(
+    "why|logs|describe|edit|delete|volume recover|node remove|rollout (undo|accept)"
+    "|project (history|restore|delete-point)"
+)
+DISMISSALS = ("dismiss", "project dismiss")
 
 
 def commands_in(cause: dict[str, Any]) -> list[str]:
@@ -37,7 +41,7 @@ def follow(owner: Owner, status: Status, *, has_waited: bool) -> bool:
         if cause["state"] != "Unsettled":
             continue
         commands = commands_in(cause)
-        dismissals = [command for command in commands if command.startswith("dismiss")]
+        dismissals = [command for command in commands if command.startswith(DISMISSALS)]
         if is_rolled_back(cause):
             correct_file(owner)
         elif dismissals:

@@ -1,8 +1,9 @@
-"""The six rules, as pure functions from observations to violations."""
+"""The seven rules, as pure functions from observations to violations."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from tests.soak.hosts.point_files import Files
 from tests.soak.hosts.usage import Usage
 from tests.soak.observations import Answer, Data, Promise, Span, Start, Write, upload_of
 
@@ -120,3 +121,14 @@ def usage_is_bounded(node: str, first: Usage, now: Usage, steps: int) -> Iterato
             limit += steps * DISK_BYTES_PER_STEP
         if getattr(now, name) > limit:
             yield Violation(6, name, f"{node} uses {getattr(now, name)}, and may use {limit}")
+
+
+def point_is_unchanged(name: str, first: Files, now: Files) -> Iterator[Violation]:
+    """Rule 7: a restore point stays byte for byte what it was, with its owners and modes."""
+    changed = sorted(path for path in first | now if first.get(path) != now.get(path))
+    if not now:
+        yield Violation(7, "point-empty", f"the point {name} is listed, and has no files")
+    elif changed:
+        path = changed[0]
+        detail = f"{path} was {first.get(path)}, and is {now.get(path)}"
+        yield Violation(7, "point-changed", f"{len(changed)} files of {name} differ: {detail}")

@@ -162,10 +162,12 @@ def _live(owner: Owner, chosen: Iterator[Action], result: Result) -> None:
         with _transcribed(owner, str(action), result):
             _take(owner, action)
             checking.check(owner, later=action.later)
+            checking.check_points(owner)
         checking.check_usage(owner, first, len(result.taken))
     if owner.put_off or not owner.is_undamaged():
         with _transcribed(owner, "what was put off", result):
             checking.check(owner, later=False, is_last=True)
+            checking.check_points(owner)
 
 
 def _take(owner: Owner, action: Action) -> None:

@@ -32,7 +32,9 @@ def deliver(owner: Owner) -> None:
     else:
         folder = owner.hosts.project_dir(owner.home)
         _save(owner.hosts.path(owner.home, folder) / "compose.yaml", _text(owner))
+        is_upgraded = not owner.on_release
         owner.must(f"apply -f {folder}")
+        owner.takes_points |= is_upgraded
     owner.promise.settings = {owner.setting}
 
 

@@ -67,7 +67,7 @@ def at_rest(owner: Owner) -> View:
 
 def shorten_deadline(owner: Owner) -> None:
     """Spare the ten minutes that an unhealthy version gets. Each apply brings those back."""
-    if "health" in owner.shape:
+    if "health" in owner.shape or owner.takes_points:
         patch = json.dumps({"spec": {"progressDeadlineSeconds": DEADLINE_S}})
         owner.terminal.run(f"patch {APP} -p '{patch}'")
 
@@ -100,7 +100,9 @@ def snapshots_since(owner: Owner, since: float) -> list[dict[str, Any]]:
 def _steady_s(owner: Owner, view: View, fails: bool) -> float:
     is_settled = view.status.state == "Settled"
     if fails:
-        return FAILING_S if is_settled else PATIENCE_S
+        # edgek leaves a version that does not exit to the owner, unless a rule says otherwise.
+        is_left = owner.live_kind() == DEAD and "--before-update" in str(view.status)
+        return FAILING_S if is_settled or is_left else PATIENCE_S
     if view.status.is_changing():
         return PATIENCE_S
     has_returned = owner.live_version() in owner.undone.keys() - {owner.leaving}

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Self
 
 from tests.installed import cache
+from tests.soak.hosts import point_files
 from tests.soak.hosts.usage import Usage, measure
 from tests.support import disks
 
@@ -140,6 +141,9 @@ class Hosts(ABC):
     def usage(self, node: str) -> Usage:
         folders = [path for path in self._data[node].place.iterdir() if path.name != FILLER]
         return measure(self._await_agent(node), [self._state_dir(node), *folders])
+
+    def point_files(self, node: str, point: str) -> point_files.Files:
+        return point_files.read([self._state_dir(node), self._data[node].place], point)
 
     def _await_agent(self, node: str, other_than: int | None = None) -> int:
         if not self.is_on(node):

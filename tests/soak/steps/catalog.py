@@ -15,6 +15,7 @@ class Step:
     when: Callable[[Owner], object]
     choices: Sequence[str]  # for its argument; one that is repeated is likelier
     can_be_struck: bool
+    cut_share: float  # how often the power is cut within it, besides the usual accidents
 
 
 STEPS: dict[str, Step] = {}
@@ -26,11 +27,13 @@ def step(
     choices: Sequence[str] = (),
     *,
     can_be_struck: bool = True,
+    cut_share: float = 0.0,
 ) -> Callable[[Run], Run]:
     """Add a function as a step, which is drawn by its weight among those whose `when` holds."""
 
     def add(run: Run) -> Run:
-        STEPS[run.__name__.replace("_", "-")] = Step(run, weight, when, choices, can_be_struck)
+        name = run.__name__.replace("_", "-")
+        STEPS[name] = Step(run, weight, when, choices, can_be_struck, cut_share)
         return run
 
     return add

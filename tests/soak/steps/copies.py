@@ -81,6 +81,7 @@ def move(owner: Owner, node: str) -> None:
     if owner.should(f"volume move {' '.join(owner.claims())} {node} --timeout 4m").ok:
         owner.promise.nodes = {node}
         owner.note("data replaced")
+        owner.note("moved")
 
 
 def newest_copy(owner: Owner, claim: str, kind: str) -> dict[str, str] | None:

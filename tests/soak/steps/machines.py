@@ -59,6 +59,8 @@ def replace_host(owner: Owner, node: str) -> None:
             owner.judge([Violation(4, "removal-refused", done.err.strip())])
             owner.must(f"node remove {node} --force")
         owner.hosts.reinstall(node, owner.must("token create").out.strip())
+    owner.wiped_points |= {name for name, item in owner.listed.items() if node in item["nodes"]}
+    owner.points = [point for point in owner.points if point.node != node]
     if node == owner.home:
         sources.create_folder(owner)
 
@@ -90,6 +92,7 @@ def _recover(owner: Owner) -> bool:
     owner.promise.nodes = {owner.terminal.node}
     owner.note("data replaced")
     owner.note("recovered")
+    owner.note("moved")
     recovered = time.time()
     if not waiting.until(lambda: owner.client.answer_since(recovered)):
         owner.edgek("status")

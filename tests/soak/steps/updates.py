@@ -7,8 +7,9 @@ from tests.soak.ledger.images import CRASHING, DAMAGING, DEAD, GOOD
 from tests.soak.observations import Span
 from tests.soak.owner import APP, Owner, Update
 from tests.soak.rules import Violation
-from tests.soak.steps import lifecycle
+from tests.soak.steps import lifecycle, points
 from tests.soak.steps.catalog import step
+from tests.soak.terminal import Done
 
 KINDS = (GOOD, CRASHING, DEAD, DAMAGING)
 
@@ -38,6 +39,7 @@ def move_tag(owner: Owner) -> None:
 @step(26, _follows_tag, (GOOD, DAMAGING, *KINDS))
 def update(owner: Owner, kind: str) -> None:
     owner.update = Update(time.time(), owner.live_version(), owner.publish(kind), is_edit=False)
+    owner.update.has_point = owner.takes_points
     waiting.shorten_deadline(owner)
     done = owner.edgek("update -n ledger --timeout 4m")
     if done.ok and not owner.is_struck():
@@ -51,14 +53,28 @@ def edit_version(owner: Owner, kind: str) -> None:
     owner.tag = f"v{len(owner.tag_of) + 1}"
     owner.update = Update(time.time(), owner.live_version(), owner.publish(kind), is_edit=True)
     sources.deliver(owner)
+    owner.update.has_point = owner.takes_points
     owner.promise.versions = {owner.update.new}
     owner.events.add("edited")
 
 
-@step(8, can_undo)
+@step(8, can_undo, cut_share=points.CUT_SHARE)
 def undo(owner: Owner) -> None:
+    if owner.update.has_point:
+        _judge_undo(owner, points.restore(owner, "--before-update"))
+    else:
+        undo_rollout(owner)
+
+
+@step(12, can_undo)
+def undo_rollout(owner: Owner) -> None:
+    _judge_undo(owner, owner.edgek(f"rollout undo {APP} --with-data"))
+
+
+def _judge_undo(owner: Owner, done: Done) -> None:
+    """Expect the former version with its data, or else a refusal that the manual allows."""
     last = owner.update
-    done = owner.edgek(f"rollout undo {APP} --with-data")
+    ends_undo = "moved" if last.has_point else "data replaced"
     if done.ok or owner.is_struck():
         owner.leaving = last.new
         owner.copy_taken = min(owner.copy_taken, last.began)
@@ -71,8 +87,8 @@ def undo(owner: Owner) -> None:
     if done.ok:
         detail = f"version {owner.live_version()} runs after the undo, and not {last.old}"
         owner.judge([Violation(5, "not-undone", detail)])
-    elif "data replaced" in last.since:
-        owner.log("the manual says that a move or a restore ends the undo")
+    elif ends_undo in last.since:
+        owner.log(f"the manual allows the refusal: {ends_undo}")
     elif waiting.snapshots_since(owner, last.began):
         detail = f"the update's snapshots are listed, but: {done.err.strip()}"
         owner.judge([Violation(5, "undo-refused", detail)])
@@ -84,7 +100,7 @@ def undo(owner: Owner) -> None:
         go_forward(owner)
 
 
-@step(50, lambda owner: can_undo(owner) and owner.update.since)
+@step(40, lambda owner: can_undo(owner) and owner.update.since, cut_share=points.CUT_SHARE)
 def undo_late(owner: Owner) -> None:
     undo(owner)
 
