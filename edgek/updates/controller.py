@@ -61,11 +61,13 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         workload = snapshot.get(cls, key.namespace, key.name)
         if workload is None or not _is_tracked(workload, snapshot):
             return controller.reconcile(snapshot, key, now)
-        from edgek.updates import probation, undone
+        from edgek.updates import imports, probation, undone
 
         if writes := undone.retry(workload, snapshot, node_name):
             return Result(writes)
         plain = undone.kept_off(workload, snapshot, node_name)
+        if plain is workload:
+            plain = imports.with_new_imports(workload, snapshot, node_name)
         if plain is not workload:
             return Result(edit(workload, plain, expected=True))
         step = _group_step(workload, snapshot, now, node_name)

@@ -247,8 +247,11 @@ def _rewound(
 ) -> ProjectHistory:
     """Return the history of data that has gone back to the point."""
     images = [image for version in point.spec.workloads for image in version.images]
-    later = (image for image in history.started(old) if not history.is_among(image, images))
+    later = [image for image in history.started(old) if not history.is_among(image, images)]
     new = history.without(old, history.STARTED, later)
+    new = history.with_started(new, (image for image in images if image.ids))
+    names = {image.image for image in images if image.ids}
+    displaced = [*displaced, *(image for image in later if image.image in names)]
     new = history.with_undone(new, (i for i in displaced if not history.is_among(i, images)))
     new = history.without(new, history.UNDONE, images)
     namespace = old.key.namespace
