@@ -1,12 +1,12 @@
 """Each of the soak test's rules fails when it should, and its steps can be replayed and reduced."""
 
 from dataclasses import replace
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
 from tests.soak import actions, known_faults, remedies, rules
+from tests.soak.hosts import point_files
 from tests.soak.hosts.usage import Usage
 from tests.soak.observations import Answer, Data, File, Promise, Span, Start, Write, upload_of
 from tests.soak.owner import Owner, RuleBrokenError, Update
@@ -126,8 +126,9 @@ def test_usage_is_bounded(name):
     ("rows", "on_release", "name"),
     [({1, 3}, True, "folder-loses-dot-files"), ({1, 4}, True, ""), ({1, 3}, False, "")],
 )
-def test_a_known_fault_excuses_nothing_else(rows, on_release, name):
-    owner = SimpleNamespace(on_release=on_release, events={"folder written by the release"})
+def test_a_known_fault_excuses_nothing_else(rows, on_release, name, owner):
+    owner.on_release = on_release
+    owner.note("folder written by the release")
     assert known_faults.name_of(rules.Violation(3, "no-upload", "", rows), owner) == name
 
 
@@ -214,3 +215,28 @@ def test_shortening_keeps_only_what_the_failure_needs():
 
     found = shorten([actions.parse(text) for text in steps.split()], still_fails)
     assert " ".join(map(str, found)) == "update:good restart+ctrl-c:node1@1.0 undo"
+
+
+@pytest.mark.parametrize(("has_point", "name"), [(False, "down-forfeits-undo"), (True, "")])
+def test_a_fault_is_excused_only_until_the_project_takes_points(owner, has_point, name):
+    owner.update = Update(0, 1, 2, is_edit=False, has_point=has_point, since={"recreated"})
+    assert known_faults.name_of(rules.Violation(5, "undo-refused", ""), owner) == name
+
+
+def test_a_point_that_is_written_through_a_hard_link_has_changed(tmp_path):
+    data = tmp_path / "volumes/.edgek/copies/snapshot-uid-point/1/data"
+    data.mkdir(parents=True)
+    (data / "file").write_text("old")
+    first = point_files.read([tmp_path], "point")
+
+    def broken():
+        return kinds(
+            rules.point_is_unchanged("point", first, point_files.read([tmp_path], "point"))
+        )
+
+    (tmp_path / "live").hardlink_to(data / "file")
+    assert not broken()
+    (tmp_path / "live").write_text("new")
+    assert broken() == ["point-changed"]
+    (data / "file").unlink()
+    assert broken() == ["point-empty"]
