@@ -61,6 +61,12 @@ def attempt_of(history: ProjectHistory) -> updates.Update | None:
     return updates.merged(history.metadata.annotations)
 
 
+def is_busy(history: ProjectHistory) -> bool:
+    """Return whether the project has an open request or an open attempt."""
+    attempt = attempt_of(history)
+    return bool(attempt and attempt.is_open) or bool(open_requests(history))
+
+
 def _read(text: str) -> PointRequest:
     """Decode a stored request, and ignore the fields of newer versions."""
     doc = {k: v for k, v in orjson.loads(text).items() if k in fields_dict(PointRequest)}

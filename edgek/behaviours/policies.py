@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from edgek.api import levels
+from edgek.api import levels, point_requests
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
@@ -118,7 +118,8 @@ def _faults(host: Host) -> Controller:
 
 
 def _groups(host: Host) -> Controller:
-    """Its keys are those of the policies that the members' open or undone records name."""
+    """Its keys are those of the policies that the members' open or undone records name, and
+    those of the histories with a snapshot or a restore to do."""
     members = (Deployment, StatefulSet, DaemonSet)
 
     def keys(obj: Object, snapshot: Snapshot) -> set[ObjectKey]:
@@ -129,14 +130,26 @@ def _groups(host: Host) -> Controller:
             found = (w for cls in members for w in snapshot.list(cls, obj.key.namespace or None))
         records = ((w, group) for w in found if w and (group := group_of(w)))
         due = ((w, g) for w, g in records if not g.is_over or UNDO in w.metadata.annotations)
-        return {ObjectKey(WorkloadPolicy.KIND, w.key.namespace, g.policy) for w, g in due}
+        policies = {ObjectKey(WorkloadPolicy.KIND, w.key.namespace, g.policy) for w, g in due}
+        histories = snapshot.list(ProjectHistory, obj.key.namespace or None)
+        return policies | {history.key for history in histories if point_requests.is_busy(history)}
 
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
-        from edgek.updates import group_leader
+        from edgek.updates import group_leader, project_leader
 
+        if key.kind == ProjectHistory.KIND:
+            return project_leader.reconcile(snapshot, key.namespace, now, host.config.node_name)
         return group_leader.reconcile(snapshot, key, now, host.config.node_name)
 
-    kinds: tuple[type[Object], ...] = (*members, Pod, Job, PersistentVolume, Node, WorkloadPolicy)
+    kinds: tuple[type[Object], ...] = (
+        *members,
+        Pod,
+        Job,
+        PersistentVolume,
+        Node,
+        WorkloadPolicy,
+        ProjectHistory,
+    )
     return Controller("groups", reconcile, dict.fromkeys(kinds, keys), local=True)
 
 

@@ -64,6 +64,9 @@ class Marks:
         """Return whether another revision has got the data since the snapshot."""
         return taken.revision not in ("", self.revision)
 
+    def without_problem(self) -> Marks:
+        return evolve(self, problem="", lacks_room=None, is_unsaved=None)
+
     def encoded(self) -> str:
         """Return the annotation's text, without the fields that are None."""
         doc = asdict(self, filter=lambda _, value: value is not None)

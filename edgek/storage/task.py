@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from edgek.api import digests
+from edgek.api import digests, point_requests
 from edgek.api.kinds.node import Node, NodeStorage
 from edgek.api.kinds.persistentvolume import STOPPED, UPDATES_PREFIX, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import RESTORED_WITHOUT
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.storageclass import BUILT_IN
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import RESTORE, WorkloadPolicy
@@ -64,9 +65,9 @@ class Storage:
             self.replicas.get()
         self._started = True
         context.cache.observe(self._look_for_group)
-        for cls in WORKLOADS.values():
-            for workload in context.snapshot.list(cls):
-                self._look_for_group(workload)
+        for cls in (*WORKLOADS.values(), ProjectHistory):
+            for obj in context.snapshot.list(cls):
+                self._look_for_group(obj)
         if context.grants is not None:
             context.grants.listen(self._use_shares)
             self._use_shares()
@@ -103,8 +104,10 @@ class Storage:
         return stops is not None and stops(pod)
 
     def _look_for_group(self, obj: Object, _: Object | None = None) -> None:
-        """Start the task for group updates if the object belongs to a group."""
-        if not self._groups.built and group_of(obj):
+        """Start the task for group updates if the object has the record of an attempt."""
+        if self._groups.built:
+            return
+        if group_of(obj) or (isinstance(obj, ProjectHistory) and point_requests.attempt_of(obj)):
             self._groups.get()
 
     def _has_updates(self, pod: Pod) -> bool:

@@ -11,6 +11,10 @@
 An attempt ends as Passed or RolledBack. A group without claims skips Stopping and Switching, and
 only its changed members are replaced. Each phase is one commit by the same node, which is replaced
 only when it is removed from the cluster. So no partition can make an attempt both pass and fail.
+
+In a project with a history, the commit that leaves Stopping creates a restore point, and on a
+single host the unchanged members keep their pods. The rollback is then a restore of that point
+(`project_leader.py`), which takes the group to Reverting once it has saved the present.
 """
 
 from __future__ import annotations
@@ -27,7 +31,9 @@ from edgek.api.groups import (
     FETCHING,
     PASSED,
     PROBATION,
+    PROJECT,
     REQUESTED,
+    RESTORE,
     REVERTING,
     ROLLED_BACK,
     STOPPING,
@@ -36,6 +42,7 @@ from edgek.api.groups import (
     WAITING,
     Group,
 )
+from edgek.api.kinds.restorepoint import BEFORE_UPDATE, RestorePoint
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.podspec import state as podstate
@@ -49,7 +56,21 @@ from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import delete
 from edgek.controllers.workloads import next_images
 from edgek.store.api import Write
-from edgek.updates import group_undo, group_waits, groups, migrations, probation, waiting_edits
+from edgek.updates import (
+    coverage,
+    group_undo,
+    group_waits,
+    groups,
+    history,
+    migrations,
+    new_points,
+    point_requests,
+    probation,
+    project_attempts,
+    restore_plan,
+    versions,
+    waiting_edits,
+)
 from edgek.updates.groups import Attempt, Part
 from edgek.updates.leader_choice import leading_node
 
@@ -88,6 +109,8 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result
     Every node calls this with the key of the policy, which need not exist any more."""
     attempt = groups.current(key.namespace, key.name, snapshot)
     if attempt is None or (attempt.group.is_over and not group_undo.asker(attempt)):
+        return DONE
+    if project_attempts.under_way(key.namespace, snapshot):
         return DONE
     if leading_node(attempt, snapshot, me) != me:
         return DONE
@@ -142,7 +165,7 @@ class Leader:
                     group, cause=attempt.changed()[0].uid, fault=problem, reason=FAILED
                 )
                 return self._end(ROLLED_BACK)
-            return DONE if self.waits else self._switch()
+            return DONE if self.waits else self._leave_stopping()
         for part in attempt.changed():
             _, requests = next_images.hold(part.tried(), part.pods(snapshot), (), snapshot)
             if requests:
@@ -164,7 +187,32 @@ class Leader:
             jobs=tuple(job.metadata.uid or "" for job in ended),
             migrations=tuple(job.key.name for job in migrations.established(attempt, snapshot)),
         )
+        if group.purpose:
+            return self._take_point()
         return self._enter(STOPPING) if group.claims else self._switch()
+
+    def _take_point(self) -> Result:
+        """Enter Stopping for a new restore point, unless a node has just had one taken."""
+        attempt = self.attempt
+        if point_requests.update_in_the_way(attempt.namespace, self.snapshot):
+            return Result(requeue_after_s=home.RETRY_S)
+        name = project_attempts.point_name(self.group.policy, attempt.number, self.now)
+        is_on_one_host = len(attempt.hosts(self.snapshot)) <= 1
+        self.group = evolve(self.group, snapshot=name, freezes=is_on_one_host)
+        point = new_points.taken_for(attempt, self.snapshot, self.now)
+        if point is None:
+            return self._enter(STOPPING)
+        self.group = evolve(self.group, snapshot=point.key.name, claims=self.group.rewound)
+        return self._switch()
+
+    def _leave_stopping(self) -> Result:
+        """Switch to the new templates, in one commit with the restore point if one is due."""
+        if not self.group.purpose:
+            return self._switch()
+        images = new_points.new_images(self.attempt)
+        point = new_points.write(self.attempt, BEFORE_UPDATE, self.snapshot, self.now, images)
+        self.group = evolve(self.group, claims=self.group.rewound)
+        return Result((*point, *self._switch().writes))
 
     def judge(self) -> Result:
         """Advance an attempt in Switching, Probation or Reverting towards Passed or RolledBack."""
@@ -172,7 +220,9 @@ class Leader:
         group = self.group
         snapshot = self.snapshot
         if group.phase != PROBATION:
-            late = (p for p in attempt.pods(snapshot) if group.claims and groups.has_run(p))
+            late = (
+                p for p in attempt.replaced_pods(snapshot) if group.claims and groups.has_run(p)
+            )
             writes = tuple(delete(pod) for pod in late if podstate.is_active(pod))
             if writes:
                 return Result(writes)
@@ -204,7 +254,17 @@ class Leader:
         return Result(requeue_after_s=min(left_s, probation.RECHECK_S))
 
     def undo(self, asker: Part) -> Result:
-        """Begin the rollback of a passed update that a person has asked for, or refuse it."""
+        """Begin the rollback that a person has asked for, or refuse it."""
+        group = self.group
+        if group.phase in (FETCHING, STOPPING):
+            self.group = evolve(group, cause=asker.uid, fault=UNDONE, reason=REQUESTED)
+            return self._end(ROLLED_BACK)
+        if group.purpose:
+            return Result(group_undo.ask_restore(self.attempt, asker, self.snapshot, self.now))
+        if group.phase == PROBATION and self.waits:
+            return Result(group_undo.refuse(self.attempt, asker, self.waits[0].awaited))
+        if group.phase == PROBATION:
+            return self._revert(asker, UNDONE, reason=REQUESTED)
         reopened = group_undo.reopened(self.attempt, self.snapshot)
         if isinstance(reopened, str):
             return Result(group_undo.refuse(self.attempt, asker, reopened))
@@ -262,17 +322,52 @@ class Leader:
     def _revert(
         self, cause: Part, fault: str, first: tuple[Write, ...] = (), reason: str = FAILED
     ) -> Result:
-        """Begin the rollback: enter Reverting, in one commit with the writes of `first`.
+        """Begin the rollback, in one commit with the writes of `first`."""
+        self.group = evolve(self.group, cause=cause.uid, fault=fault, reason=reason)
+        if not (self.group.purpose and self.group.claims):
+            return Result((*first, *self.revert_members()))
+        restore = self._begin_restore()
+        return Result((*first, *restore)) if restore else Result(requeue_after_s=home.RETRY_S)
+
+    def _begin_restore(self) -> tuple[Write, ...]:
+        """Return the write that begins the restore of the update's point, if it can begin now."""
+        namespace = self.attempt.namespace
+        snapshot = self.snapshot
+        own = history.of(namespace, snapshot)
+        point = snapshot.get(RestorePoint, namespace, self.group.snapshot)
+        if own is None or point is None or point_requests.update_in_the_way(namespace, snapshot):
+            return ()
+        rewound = self.attempt.volumes(snapshot).keys() & restore_plan.of(point, snapshot).claims
+        covered = {claim.name for claim in coverage.of(namespace, snapshot).claims}
+        saved = covered.difference(point.spec.lacks)
+        group = Group(
+            policy=PROJECT,
+            purpose=RESTORE,
+            members=tuple(part.uid for part in self.attempt.parts),
+            claims=tuple(sorted(saved | rewound)),
+            rewound=tuple(sorted(rewound)),
+            target=point.key.name,
+            cause=self.group.cause,
+            fault=self.group.fault,
+            reason=self.group.reason,
+        )
+        restore = project_attempts.following(namespace, group, snapshot, self.now)
+        return project_attempts.enter(own, restore, STOPPING, self.now, self.me)
+
+    def revert_members(self) -> tuple[Write, ...]:
+        """Return the writes that enter Reverting, where the members have their good templates.
 
         A Job that ran on the new data is deleted. A migration runs again as it was before."""
-        self.group = evolve(self.group, cause=cause.uid, fault=fault, reason=reason)
-        writes = [*first, *self._enter(REVERTING).writes]
+        writes = list(self._enter(REVERTING).writes)
+        if self.group.purpose != RESTORE:
+            members = ((part.workload, part.good, part.new) for part in self.attempt.parts)
+            writes += versions.roll_back(self.attempt.namespace, members, self.snapshot)
         for job in self.attempt.jobs(self.snapshot):
             if job.metadata.uid not in self.group.jobs:
                 stays = job.key.name in self.group.migrations and not job.metadata.finalizers
                 copy = migrations.again(job, self.attempt.number, REVERTING)
                 writes += copy if stays else (delete(job),)
-        return Result(tuple(writes))
+        return tuple(writes)
 
     def _switch(self) -> Result:
         """Give the members their new templates, and run the migrations of their new digests."""
@@ -309,7 +404,8 @@ class Leader:
                 state = updates.PROBATION
             writes += _put(evolve(part, fault=fault), group, state, self.now, self.me, number)
         if group.claims and phase in (SWITCHING, REVERTING):
-            writes += map(delete, filter(podstate.is_active, self.attempt.pods(self.snapshot)))
+            replaced = evolve(self.attempt, group=group).replaced_pods(self.snapshot)
+            writes += map(delete, filter(podstate.is_active, replaced))
         return Result(tuple(writes))
 
     def _fault_of(self, part: Part) -> str:
@@ -325,7 +421,8 @@ class Leader:
 
 def _aim(attempt: Attempt) -> object:
     """Return the claims and revisions of an attempt, to compare it with another attempt."""
-    return attempt.group.claims, [(p.uid, p.revision, bool(p.fault)) for p in attempt.parts]
+    revisions = [(part.uid, part.revision, bool(part.fault)) for part in attempt.parts]
+    return attempt.group.purpose, attempt.group.claims, revisions
 
 
 def _is_alone(update: Update) -> bool:

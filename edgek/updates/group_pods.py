@@ -8,6 +8,7 @@ from edgek.api.groups import (
     FETCHING,
     PASSED,
     PROBATION,
+    RESTORE,
     REVERTING,
     STOPPING,
     SWITCHING,
@@ -19,7 +20,7 @@ from edgek.api.pod import Pod
 from edgek.api.updates import as_run, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.updates import group_state, groups, migrations, probation
+from edgek.updates import group_state, groups, migrations, probation, project_attempts
 
 
 class Hold(NamedTuple):
@@ -32,24 +33,49 @@ def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> Hold:
 
     The leader leaves a phase only after it has heard from each volume's node. So what such a node
     knows is never older than its own data."""
+    if why := _why_project_stops(pod, top, snapshot):
+        return Hold(why, stops=True)
     if isinstance(top, Job):
         return Hold(_why_job_waits(top, snapshot), stops=False)
     group = group_of(top)
     if not (group and group.claims and isinstance(top, Workload)):
         return Hold("", stops=False)
-    if group.phase in (SWITCHING, REVERTING):
+    update = update_of(top)
+    is_replaced = not group.freezes or bool(update and update.new)
+    if group.phase == REVERTING or (group.phase == SWITCHING and is_replaced):
         what = "updated" if group.phase == SWITCHING else "rolled back"
         return Hold(f"its group is being {what}", stops=True)
     attempt = None
-    if group.phase == STOPPING:
+    if group.phase == STOPPING and is_replaced:
         attempt = groups.recorded(top.key.namespace, group.policy, snapshot)
-    if attempt:
-        here = (v for v in attempt.volumes(snapshot).values() if v.node() == pod.spec.node_name)
-        if any(groups.is_saved(volume, group) for volume in here):
-            return Hold("its group is being updated", stops=True)
+    if attempt and _is_saved_beside(pod, attempt, snapshot):
+        return Hold("its group is being updated", stops=True)
     own, others = ({p.key for p in some} for some in probation.pods_of(as_run(top), snapshot))
     stops = pod.key in others and group.phase not in (WAITING, FETCHING, STOPPING)
     return Hold("" if pod.key in own else "its group's data is another revision's", stops=stops)
+
+
+def _why_project_stops(pod: Pod, top: Object, snapshot: Snapshot) -> str:
+    """Return why a snapshot or a restore of the whole project keeps the pod stopped, or "".
+
+    That holds for every pod on the claims, also one whose workload was applied meanwhile."""
+    attempt = project_attempts.under_way(pod.key.namespace, snapshot)
+    if attempt is None or attempt.group.freezes:
+        return ""
+    group = attempt.group
+    if top.metadata.uid in group.members:
+        return "its group is being rolled back"
+    if set(group.claims).isdisjoint(pod.claim_names()):
+        return ""
+    if group.phase == REVERTING or _is_saved_beside(pod, attempt, snapshot):
+        return "its project is being " + ("restored" if group.purpose == RESTORE else "saved")
+    return ""
+
+
+def _is_saved_beside(pod: Pod, attempt: groups.Attempt, snapshot: Snapshot) -> bool:
+    """Return whether the pod's node has taken its snapshots for the attempt."""
+    here = (v for v in attempt.volumes(snapshot).values() if v.node() == pod.spec.node_name)
+    return any(groups.is_saved(volume, attempt.group) for volume in here)
 
 
 def _why_job_waits(job: Job, snapshot: Snapshot) -> str:

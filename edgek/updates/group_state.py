@@ -5,6 +5,9 @@ from __future__ import annotations
 from edgek.api.groups import (
     FETCHING,
     PASSED,
+    PROBATION,
+    RESTORE,
+    REVERTING,
     ROLLED_BACK,
     WAITING,
 )
@@ -14,8 +17,8 @@ from edgek.api.updates import (
 )
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.classes import frozen
-from edgek.updates import groups
+from edgek.classes import evolve, frozen
+from edgek.updates import groups, project_attempts
 from edgek.updates.group_waits import Wait, waits
 
 
@@ -51,6 +54,13 @@ def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
         return None
     group = attempt.group
     awaited, remedy = next(waits(attempt, snapshot), Wait("", ""))
+    restore = project_attempts.under_way(namespace, snapshot)
+    if restore and restore.group.purpose == RESTORE and group.is_led:
+        awaited, remedy = project_attempts.most_urgent(restore, snapshot) or Wait("", "")
+        if group.phase == PROBATION and restore.group.cause in group.members:
+            group = evolve(
+                group, phase=REVERTING, cause=restore.group.cause, fault=restore.group.fault
+            )
     cause = next((p.workload.key for p in attempt.parts if p.uid == group.cause), None)
     return GroupState(
         policy=group.policy,

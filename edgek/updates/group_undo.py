@@ -8,19 +8,19 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from edgek.api.groups import PASSED, PROBATION, UNDO
+from edgek.api.groups import FETCHING, PASSED, PROBATION, STOPPING, UNDO
 from edgek.api.updates import wanted
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.store.api import Write
-from edgek.updates import group_waits, groups, probation
+from edgek.updates import group_waits, groups, history, point_requests, probation, restore_plan
 from edgek.updates.groups import Attempt, Part
 
 
 def asker(attempt: Attempt) -> Part | None:
-    """Return the member on which a person has asked to undo this passed attempt, if any."""
-    parts = attempt.parts if attempt.group.phase == PASSED else ()
+    """Return the member on which a person has asked to undo this attempt, if any."""
+    parts = attempt.parts if attempt.group.phase in (FETCHING, STOPPING, PROBATION, PASSED) else ()
     number = str(attempt.number)
     return next((p for p in parts if p.workload.metadata.annotations.get(UNDO) == number), None)
 
@@ -49,6 +49,17 @@ def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
     if not on_probation.changed():
         return "no member that the update changed is left"
     return next((awaited for awaited, _ in group_waits.waits(on_probation, snapshot)), on_probation)
+
+
+def ask_restore(attempt: Attempt, part: Part, snapshot: Snapshot, now: float) -> tuple[Write, ...]:
+    """Return the writes that turn the member's undo request into one to restore the attempt's
+    point, or that refuse it."""
+    own = history.of(attempt.namespace, snapshot)
+    plan = restore_plan.named(attempt.namespace, attempt.group.snapshot, snapshot)
+    if own is None or plan.refusal:
+        return refuse(attempt, part, plan.refusal or "the project's history has been deleted")
+    asked = point_requests.ask_restore(own, f"undo{attempt.number}", now, attempt.group.snapshot)
+    return *asked, *edit(part.workload, with_annotations(part.workload, {UNDO: None}))
 
 
 def refuse(attempt: Attempt, part: Part, why: str) -> tuple[Write, ...]:

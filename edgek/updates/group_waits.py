@@ -80,7 +80,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
             elif group.phase == REVERTING:
                 yield Wait(f"the claim {name} is being restored", "")
     if group.claims and group.phase not in (WAITING, FETCHING, STOPPING, PROBATION):
-        for pod in (*attempt.pods(snapshot), *_job_pods(attempt, snapshot)):
+        for pod in (*attempt.replaced_pods(snapshot), *_job_pods(attempt, snapshot)):
             if podstate.is_deleting(pod) or groups.has_run(pod):
                 yield Wait(f"pod {pod.key.name} is stopping", "")
 

@@ -13,11 +13,14 @@ from edgek.api import digests
 from edgek.api.apps import ReplicaSet
 from edgek.api.core import Node
 from edgek.api.groups import (
+    REVERTING,
+    UPDATE,
     Group,
 )
 from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
+from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
 from edgek.api.kinds.workloadpolicy import KEEP, KEEP_SNAPSHOTS, WorkloadPolicy
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
 from edgek.api.podspec import state as podstate
@@ -38,9 +41,10 @@ from edgek.cache.update_marks import Marks, Taken
 from edgek.classes import evolve, frozen
 from edgek.controllers.policies import policy_for, rollback_of
 from edgek.controllers.runtime.naming import short_hash, template_hash
+from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import places
 from edgek.controllers.workloads import deployment, history
-from edgek.updates import probation, services, undone
+from edgek.updates import coverage, probation, services, undone
 from edgek.updates.history import entry_to_take_up, takes_points
 
 COMPOSE_POLICY = "images"  # the name of the policy that makes a Compose project a group
@@ -103,7 +107,7 @@ class Part:
 
 @frozen
 class Attempt:
-    """One try at updating a group, planned or recorded."""
+    """One try at updating a group, planned or recorded. That of a whole project has no parts."""
 
     namespace: str
     group: Group
@@ -123,6 +127,12 @@ class Attempt:
     def pods(self, snapshot: Snapshot) -> list[Pod]:
         """Return the pods of all members that have not ended."""
         return [pod for part in self.parts for pod in part.pods(snapshot)]
+
+    def replaced_pods(self, snapshot: Snapshot) -> list[Pod]:
+        """Return the pods that this phase stops or replaces, in a group with claims."""
+        keeps_unchanged = self.group.freezes and self.group.phase != REVERTING
+        parts = self.changed() if keeps_unchanged else self.parts
+        return [pod for part in parts for pod in part.pods(snapshot)]
 
     def awaited_jobs(self) -> set[str]:
         """Return the container names of the Jobs whose completion a member waits for."""
@@ -216,7 +226,17 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     written += ((job, job.template().spec) for job in jobs)
     names = {n for w, spec in written for n, _ in update_marks.volumes_of(w, spec, snapshot.find)}
     every = evolve(attempt, group=evolve(group, claims=tuple(sorted(names))))
-    return evolve(attempt, group=evolve(group, claims=tuple(every.volumes(snapshot))))
+    group = evolve(group, claims=tuple(every.volumes(snapshot)))
+    if group.claims and snapshot.get(ProjectHistory, namespace, HISTORY):
+        group = _with_point(group, namespace, snapshot)
+    return evolve(attempt, group=group)
+
+
+def _with_point(group: Group, namespace: str, snapshot: Snapshot) -> Group:
+    """Return the group of an update that first takes a restore point of the whole project."""
+    covered = tuple(sorted(claim.name for claim in coverage.of(namespace, snapshot).claims))
+    rewound = tuple(name for name in group.claims if name in covered)
+    return evolve(group, purpose=UPDATE, claims=covered, rewound=rewound)
 
 
 def _is_record_due(member: Workload, snapshot: Snapshot) -> bool:
@@ -335,6 +355,13 @@ def marks_id(group: Group) -> str:
 def marks_of(volume: PersistentVolume, group: Group) -> Marks:
     """Return the volume's record of the group's snapshots."""
     return update_marks.marks_of(volume, marks_id(group))
+
+
+def with_marks(volume: PersistentVolume, group: Group, marks: Marks) -> PersistentVolume:
+    """Return the volume with these marks in the group's annotation."""
+    key = UPDATES_PREFIX + marks_id(group)
+    marked: PersistentVolume = with_annotations(volume, {key: marks.encoded()})
+    return marked
 
 
 def taken_of(volume: PersistentVolume, group: Group) -> Taken | None:

@@ -32,6 +32,15 @@ class Plan:
     remedy: str = ""
 
 
+def named(namespace: str, name: str, snapshot: Snapshot) -> Plan:
+    """Return the plan for going back to the point of this name, which may not exist."""
+    point = snapshot.get(RestorePoint, namespace, name)
+    if point is None:
+        remedy = f"`edgek project history {namespace}` lists the points"
+        return Plan(refusal=f"the project has no restore point {name}", remedy=remedy)
+    return of(point, snapshot)
+
+
 def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
     """Return the plan for going back to the point."""
     namespace = point.key.namespace

@@ -66,7 +66,7 @@ class Project(HistoryBench):
                 new = storage._with_snapshot(old, step.group, self.now)
                 if step.group.phase != "Stopping":
                     marks = evolve(groups.marks_of(old, step.group), snapshots=())
-                    new = storage._marked(old, step.group, marks)
+                    new = groups.with_marks(old, step.group, marks)
                 self.commit(*edit(old, new))
             return True
         if self.live() != list(self.pods()):

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from edgek.api import holds
+from edgek.api import holds, point_requests
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.pod import Pod
 from edgek.api.updates import group_of
 from edgek.api.workload import WORKLOADS
@@ -51,6 +52,11 @@ def why_immovable(volumes: Volumes, snapshot: Snapshot) -> str:
         )
         if any(g and g.is_led and g.snapshot and key.name in g.claims for g in found):
             return f"claim {key.name} must stay for a rollback until its group's update has ended"
+        for attempt in map(point_requests.attempt_of, snapshot.list(ProjectHistory, key.namespace)):
+            if attempt and attempt.is_open:
+                return (
+                    f"claim {key.name} must stay until its project's snapshot or restore has ended"
+                )
     for volume in every:
         if problem := _why_fixed(volume, snapshot):
             whose = "" if volume in volumes else ", which its pod also uses,"

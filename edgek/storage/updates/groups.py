@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import count
 from typing import NamedTuple
@@ -17,10 +17,11 @@ import trio
 from edgek import released_texts
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import Node
-from edgek.api.groups import PROBATION, REVERTING, STOPPING, Group
+from edgek.api.groups import PROBATION, PROJECT, REVERTING, STOPPING, Group
 from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.kinds.daemonset import DaemonSet
-from edgek.api.kinds.persistentvolume import UPDATES_PREFIX, PersistentVolume
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
@@ -28,18 +29,19 @@ from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.updates import group_of
 from edgek.cache.snapshot import Snapshot
-from edgek.cache.update_marks import Marks, Taken
+from edgek.cache.update_marks import Taken
 from edgek.classes import evolve, field, frozen
-from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.runtime.writes import edit
 from edgek.controllers.storage import switch
 from edgek.controllers.storage.losses import ROLLBACK, Gap
-from edgek.errors import Conflict, EdgekError, NotFound
+from edgek.errors import Conflict, EdgekError, NoRoom, NotFound
 from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
+from edgek.storage.updates.points import PointWork
 from edgek.storage.volumes.mover import with_hint
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
-from edgek.updates import group_pods, groups
+from edgek.updates import group_pods, groups, point_steps, project_attempts
 from edgek.util.backoff import backoff_s
 
 log = logging.getLogger(__name__)
@@ -55,6 +57,7 @@ _KINDS = (
     WorkloadPolicy,
     PersistentVolume,
     Node,
+    ProjectHistory,
 )
 
 
@@ -65,7 +68,12 @@ class Step:
     group: Group
     names: tuple[str, ...]  # of the volumes
     volumes: dict[str, PersistentVolume] = field(eq=False)  # by claim
-    subject: Object = field(eq=False)  # of its Events
+    attempt: groups.Attempt = field(eq=False)
+
+    @property
+    def subject(self) -> Object:
+        """The member that gets the Events of an update's step."""
+        return (self.attempt.changed() or self.attempt.parts)[0].workload
 
 
 class GroupKey(NamedTuple):
@@ -75,20 +83,34 @@ class GroupKey(NamedTuple):
 
 def step_of(namespace: str, policy: str, node: str, snapshot: Snapshot) -> Step | None:
     """Return what this node must do to its volumes in the group's present phase, or None."""
-    attempt = groups.recorded(namespace, policy, snapshot)
+    if policy == PROJECT:
+        attempt = project_attempts.last(namespace, snapshot)
+    else:
+        attempt = groups.recorded(namespace, policy, snapshot)
     if attempt is None or not (attempt.is_whole and attempt.group.is_led):
         return None
     group = attempt.group
 
-    def is_due(volume: PersistentVolume) -> bool:
+    def is_due(claim: str, volume: PersistentVolume) -> bool:
         """Return whether this phase has yet to take, remove or restore a snapshot of the volume."""
+        if group.purpose:
+            return point_steps.is_due(claim, volume, group)
         if group.phase == PROBATION:
             return len(groups.marks_of(volume, group).snapshots) > group.keep
         return group.phase == (REVERTING if groups.is_saved(volume, group) else STOPPING)
 
-    due = {n: v for n, v in attempt.volumes(snapshot).items() if v.node() == node and is_due(v)}
-    subject = (attempt.changed() or attempt.parts)[0].workload
-    return Step(group, tuple(v.key.name for v in due.values()), due, subject) if due else None
+    due = {n: v for n, v in attempt.volumes(snapshot).items() if v.node() == node and is_due(n, v)}
+    return Step(group, tuple(v.key.name for v in due.values()), due, attempt) if due else None
+
+
+def _keys(snapshot: Snapshot) -> Iterator[GroupKey]:
+    """Yield the keys of the groups and the projects that may have an open attempt."""
+    for workload in groups.workloads(None, snapshot):
+        group = group_of(workload)
+        if group and group.is_led:
+            yield GroupKey(workload.key.namespace, group.policy)
+    for history in snapshot.list(ProjectHistory):
+        yield GroupKey(history.key.namespace, PROJECT)
 
 
 class Groups:
@@ -115,10 +137,8 @@ class Groups:
             with context.cache.changes(_KINDS) as changes:
                 while True:
                     context.pods.wake()
-                    for workload in groups.workloads(None, context.snapshot):
-                        group = group_of(workload)
-                        key = GroupKey(workload.key.namespace, group.policy if group else "")
-                        if group and group.is_led and key not in self._busy and self._step(key):
+                    for key in _keys(context.snapshot):
+                        if key not in self._busy and self._step(key):
                             self._busy.add(key)
                             nursery.start_soon(self._work, key)
                     await changes.wait()
@@ -140,17 +160,38 @@ class Groups:
             if step != last:
                 failures = count(1)
             last = step
+            work = self._point_work(key, step)
             try:
-                await self._do(key, step)
+                if step.group.phase == REVERTING and _may_be_promoted(
+                    key.namespace, self._context.snapshot
+                ):
+                    await trio.sleep(RETRY_S)
+                elif work:
+                    await work.run()
+                else:
+                    await self._do(key, step)
             except (EdgekError, OSError) as error:
                 failed = next(failures)
-                if failed > 1:  # Another operation may have been in the way.
-                    await self._report(key, step, error)
+                # At first, another operation may have been in the way.
+                if failed > 1 or isinstance(error, NoRoom):
+                    await self._report(key, step, error, work)
                 with trio.move_on_after(backoff_s(failed, RETRY_S, RETRY_MAX_S)):
                     with self._context.cache.changes(_KINDS) as changes:
                         while self._step(key) == step:
                             await changes.wait()
         self._busy.remove(key)
+
+    def _point_work(self, key: GroupKey, step: Step) -> PointWork | None:
+        """Return a new try at the step, if its attempt has a restore point."""
+        if not step.group.purpose:
+            return None
+        return PointWork(
+            self._context,
+            self._volumes(),
+            step.attempt,
+            step.volumes,
+            lambda: self._step(key) == step,
+        )
 
     async def _do(self, key: GroupKey, step: Step) -> None:
         """Take the snapshots in Stopping, remove old ones in Probation, or restore in Reverting."""
@@ -185,8 +226,6 @@ class Groups:
                         await snapshots.remove(volume.claim_uid(), taken.name)
             if self._step(key) == step:
                 raise Conflict("an old snapshot is in use")
-        elif _may_be_promoted(key.namespace, context.snapshot):
-            await trio.sleep(RETRY_S)
         else:
             await snapshots.replace_all(
                 volumes, fill, lambda new: _restored(step, new, context.snapshot, time.time())
@@ -194,10 +233,14 @@ class Groups:
             message = f"Restored {what}; the data that it replaced is in the trash"
             context.emit(step.subject, "Normal", "DataRestored", message)
 
-    async def _report(self, key: GroupKey, step: Step, error: EdgekError | OSError) -> None:
+    async def _report(
+        self, key: GroupKey, step: Step, error: EdgekError | OSError, work: PointWork | None
+    ) -> None:
         """Log a failed step. A failed snapshot or restore is also noted on the volumes."""
         group = step.group
         verb = {STOPPING: "take", REVERTING: "restore"}.get(step.group.phase)
+        if work and group.target and not work.is_saving_present:
+            verb = "restore"
         claims = ", ".join(step.volumes)
         text = f"cannot {verb or 'remove'} a snapshot of {claims}: {with_hint(error)}"
         log.warning("volumes.group_step_failed policy=%s error=%s", "/".join(key), text)
@@ -211,7 +254,10 @@ class Groups:
             edits = list[Write]()
             for volume in latest.volumes.values():
                 marks = evolve(groups.marks_of(volume, group), problem=problem)
-                edits += edit(volume, _marked(volume, group, marks), expected=True)
+                if work:
+                    lacks_room = isinstance(error, NoRoom)
+                    marks = evolve(marks, lacks_room=lacks_room, is_unsaved=work.is_saving_present)
+                edits += edit(volume, groups.with_marks(volume, group, marks), expected=True)
             return edits
 
         with suppress(EdgekError):  # The store's disk may be the full one.
@@ -230,7 +276,7 @@ def _with_snapshot(volume: PersistentVolume, group: Group, now: float) -> Persis
     marks = groups.marks_of(volume, group)
     taken = Taken(name=group.snapshot, epoch=volume.epoch(), at=now, attempt=1)
     earlier = (each for each in marks.snapshots if each.name != taken.name)
-    return _marked(volume, group, evolve(marks, snapshots=(*earlier, taken), problem=""))
+    return groups.with_marks(volume, group, evolve(marks, snapshots=(*earlier, taken), problem=""))
 
 
 def _restored(
@@ -247,13 +293,6 @@ def _restored(
         since = min(since, taken.at if taken else now)
         spent = tuple(evolve(each, attempt=0) for each in marks.snapshots)
         marks = evolve(marks, epoch=new.epoch(), snapshots=spent, problem="")
-        marked.append(_marked(new, step.group, marks))
+        marked.append(groups.with_marks(new, step.group, marks))
     gap = Gap(released_texts.ROLLED_BACK, since, now, reason=ROLLBACK)
     return switch.switch(marked, snapshot, keep=False, gap=gap)
-
-
-def _marked(volume: PersistentVolume, group: Group, marks: Marks) -> PersistentVolume:
-    """Return the volume with these marks in the group's annotation."""
-    key = UPDATES_PREFIX + groups.marks_id(group)
-    marked: PersistentVolume = with_annotations(volume, {key: marks.encoded()})
-    return marked

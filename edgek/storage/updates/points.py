@@ -1,0 +1,161 @@
+"""Does this node's part of an attempt with a restore point: it saves or rewinds the claims."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+
+import trio
+
+from edgek.api.groups import RESTORE, STOPPING
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.pod import Pod
+from edgek.api.point_requests import PROGRESS_PREFIX
+from edgek.cache.update_marks import Taken
+from edgek.classes import evolve
+from edgek.controllers.runtime.naming import short_hash
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.errors import Conflict, EdgekError, Unavailable
+from edgek.storage.context import Context
+from edgek.storage.copies.interface import Copy, Progress
+from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.store.api import Write
+from edgek.updates import coverage, history, point_steps
+from edgek.updates.groups import Attempt
+from edgek.util.nursery import tasks
+
+PROGRESS_S = 3.0  # Shorter work reports no progress, since each report is a commit.
+
+
+class PointWork:
+    """One try at a step. `volumes` are by claim, and `is_due` says whether the step still is."""
+
+    def __init__(
+        self,
+        context: Context,
+        local: NodeVolumes,
+        attempt: Attempt,
+        volumes: Mapping[str, PersistentVolume],
+        is_due: Callable[[], bool],
+    ) -> None:
+        self._context = context
+        self._local = local
+        self._attempt = attempt
+        self._group = attempt.group
+        self._volumes = volumes
+        self._is_due = is_due
+        self._copied_bytes = 0
+        answers = coverage.left_out(attempt.namespace, context.snapshot)
+        self._left_out = {
+            volume.claim_uid(): coverage.sub_folders(claim, answers)
+            for claim, volume in volumes.items()
+        }
+        self.is_saving_present = False  # A discard would avoid a failure from now on.
+
+    async def run(self) -> None:
+        """Save the claims in Stopping, or begin their rewind in Reverting."""
+        group = self._group
+        if group.phase != STOPPING:
+            await self._rewind()
+            return
+        if group.purpose == RESTORE:
+            await self._check_restorable()
+        if group.discards:
+            await self._local.snapshots.commit(lambda: self._saved({}))
+            return
+        self.is_saving_present = group.purpose == RESTORE
+        async with tasks() as nursery:
+            nursery.start_soon(self._report_progress)
+            try:
+                await self._take()
+            except OSError as error:  # The nursery would wrap it in a group.
+                raise Unavailable(str(error)) from error
+
+    async def _take(self) -> None:
+        """Take the snapshots at one instant, and record them."""
+        group = self._group
+        await self._local.points.take(
+            [*self._volumes.values()],
+            group.snapshot,
+            self._saved,
+            stops=self._is_replaced if group.freezes else None,
+            left_out=self._left_out,
+            progress=self._note_progress,
+        )
+        for part in self._attempt.changed()[:1]:
+            message = f"Took the snapshot {group.snapshot} of {', '.join(self._volumes)}"
+            self._context.emit(part.workload, "Normal", "SnapshotTaken", message)
+
+    async def _report_progress(self) -> None:
+        """Tell whoever has asked for the attempt how much is copied, until cancelled."""
+        while self._group.request:
+            await trio.sleep(PROGRESS_S)
+            with suppress(EdgekError):
+                await self._local.snapshots.commit(self._progress_writes)
+
+    async def _check_restorable(self) -> None:
+        """Raise an error unless every claim here can be rewound, while none has been yet."""
+        for claim, volume in self._volumes.items():
+            if claim in self._group.rewound:
+                left_out = self._left_out[volume.claim_uid()]
+                await self._local.points.bytes_to_restore(volume, self._group.target, left_out)
+
+    async def _rewind(self) -> None:
+        """Switch the claims to the target. The volumes' mover then writes the files."""
+        group = self._group
+
+        def switched(successors: Sequence[PersistentVolume]) -> Sequence[Write]:
+            """Return the commit of the switch."""
+            self._check_due()
+            return point_steps.restored(group, successors, self._context.snapshot)
+
+        await self._local.points.restore(
+            [*self._volumes.values()],
+            group.target,
+            switched,
+            saved="" if group.discards else group.snapshot,
+            left_out=self._left_out,
+        )
+
+    def _saved(self, copies: Mapping[str, Copy]) -> Sequence[Write]:
+        """Return the commit that marks the claims as saved. A discard has no `copies`."""
+        self._check_due()
+        by_claim = {}
+        for claim, volume in self._volumes.items():
+            taken = Taken(
+                name=self._group.snapshot, epoch=volume.epoch(), at=time.time(), attempt=1
+            )
+            if copy := copies.get(volume.claim_uid()):
+                taken = evolve(
+                    taken,
+                    at=copy.taken_at,
+                    size_bytes=copy.size_bytes,
+                    written_bytes=copy.written_bytes,
+                    left_out=copy.left_out,
+                )
+            by_claim[claim] = taken
+        return point_steps.saved(self._attempt, by_claim, self._context.snapshot)
+
+    def _is_replaced(self, pod: Pod) -> bool:
+        """Return whether the update replaces the pod, which therefore stops for the point."""
+        replaced = self._attempt.replaced_pods(self._context.snapshot)
+        return any(other.key == pod.key for other in replaced)
+
+    def _check_due(self) -> None:
+        """Raise Conflict if the attempt has been given up or replaced."""
+        if not self._is_due():
+            raise Conflict("the attempt has changed meanwhile")
+
+    def _note_progress(self, progress: Progress) -> None:
+        self._copied_bytes = max(self._copied_bytes, progress.done_bytes)
+
+    def _progress_writes(self) -> Sequence[Write]:
+        """Return the write of this node's progress on the project's history."""
+        own = history.of(self._attempt.namespace, self._context.snapshot)
+        if own is None or not self._copied_bytes or not self._is_due():
+            return ()
+        key = PROGRESS_PREFIX + short_hash(self._context.config.node_name, length=10)
+        return edit(
+            own, with_annotations(own, {key: f"{self._attempt.number} {self._copied_bytes}"})
+        )
