@@ -158,9 +158,12 @@ class GroupWorld(UpdateWorld):
         self.moves_tags = shape == TAGS
         return Shape("Deployment", 2, has_data=True)
 
+    def choose_hosts(self) -> list[str]:
+        """Return the hosts of the database, the application and the worker."""
+        return self.rng.sample(sorted(self.machines), 3)
+
     def set_up(self) -> None:
-        names = self.rng.sample(sorted(self.machines), 3)
-        self.hosts = dict(zip((DB, APP, WORKER), names, strict=True))
+        self.hosts = dict(zip((DB, APP, WORKER), self.choose_hosts(), strict=True))
         rule = {"probation": f"{PROBATION_S}s", "deadline": f"{DEADLINE_S}s"}
         policy = manifests.policy(APP, together=True)
         policy["spec"]["targets"]["selector"] = {}

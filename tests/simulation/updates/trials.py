@@ -50,12 +50,10 @@ def partition(world: UpdateWorld, machine: Machine) -> None:
 ACCIDENTS = (power_cut, blackout, crash, partition)
 
 
-def steps(world: UpdateWorld, program: str, accident: Callable | None = None, at: int = 0) -> int:
-    """Update to the program. The host that takes the step `at` has the accident just after it.
-
-    A step is a commit, an operation on files, or a container's start or end. Return their number.
-    """
-    image, taken = f"{program}:2", []
+def plan_accident(world: UpdateWorld, accident: Callable | None, at: int) -> list[str]:
+    """Let the host that takes the step `at` have the accident just after it. Return the list that
+    collects the steps: commits, operations on files, and the starts and ends of containers."""
+    taken = list[str]()
 
     def step(line: str) -> None:
         if machine := world.machines.get(line.partition(" ")[0]):
@@ -66,6 +64,13 @@ def steps(world: UpdateWorld, program: str, accident: Callable | None = None, at
     for machine in world.staying:
         machine.sync_s = SYNCS_S[0]  # Otherwise many commits would be made in one instant.
     world.on_step = step
+    return taken
+
+
+def steps(world: UpdateWorld, program: str, accident: Callable | None = None, at: int = 0) -> int:
+    """Update to the program, with an accident at the step `at`. Return the number of steps."""
+    image = f"{program}:2"
+    taken = plan_accident(world, accident, at)
     world.apply(world.rng.choice(world.agents), image)
     _await_outcome(world, image)
     world.on_step = None

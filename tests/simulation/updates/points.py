@@ -1,0 +1,237 @@
+"""The project of `group.py` with a history, so that it takes restore points and goes back to them.
+
+    one instant  whenever a pod runs, all claims together are as they once were
+    old data     no version runs on what a later one wrote
+    new data     no version runs on data from which its writes were rewound
+
+The checks of every cluster apply too, so rewound writes must be reported, and kept in a point.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import BEFORE_RESTORE, BEFORE_UPDATE, RestorePoint
+from edgek.api.point_requests import DONE, REFUSED, PointRequest
+from edgek.updates import history, point_requests, project_attempts, versions
+from tests.simulation.cluster_agent import Agent, Machine
+from tests.simulation.cluster_pods import Container
+from tests.simulation.cluster_stateful_trials import expect
+from tests.simulation.cluster_world import small_limits
+from tests.simulation.host import Broken
+from tests.simulation.storage import drive
+from tests.simulation.storage.data import Data, Mount
+from tests.simulation.updates import trials
+from tests.simulation.updates.group import DB, GroupWorld, ProjectData, version_of
+from tests.simulation.updates.world import APP, FIRST
+
+PROJECT = "default"
+SECOND = "sound:2"
+ONE_HOST = "one-host"  # as FILES, with all members on the same host
+
+
+class PointData(ProjectData):
+    def __init__(self, world: PointWorld) -> None:
+        super().__init__(world)
+        self._directories: dict[str, str] = {}  # by claim uid
+        self._states = {frozenset[int]()}  # all that the claims have ever held together
+
+    def present(self) -> frozenset[int]:
+        """Return the writes that the claims hold now."""
+        return frozenset().union(*map(drive.read, self._directories.values()))
+
+    def mounted(self, agent: Agent, mount: Mount, volume: PersistentVolume) -> None:
+        self._directories[mount.claim_uid] = agent.machine.drive.real(mount.path)
+        if self.world.was_rewound():
+            self._expected[mount.volume] &= self.present()
+        Data.mounted(self, agent, mount, volume)
+
+    def write(self, machine: Machine, box: Container) -> None:
+        if box.mounts:
+            self.check()
+        super().write(machine, box)
+        if box.mounts:
+            self._states.add(self.present())
+
+    def check(self) -> None:
+        present = self.present()
+        if present not in self._states:
+            raise Broken(f"one instant: a pod runs on the writes {sorted(present)}")
+        newest = max((self.formats[number] for number in present), default=0)
+        for version in {version_of(box.pod) for _, box in self._boxes()} - {0}:
+            if version < newest:
+                raise Broken(f"old data: {version} runs on what {newest} wrote")
+            if version > newest and version in self.formats:
+                raise Broken(f"new data: {version} runs although its writes were rewound")
+
+
+class PointWorld(GroupWorld):
+    DATA = PointData
+
+    def __init__(self, seed: int, shape: str) -> None:
+        self.is_on_one_host = shape == ONE_HOST
+        self._ids = itertools.count()
+        super().__init__(seed, shape)
+
+    def choose_hosts(self) -> list[str]:
+        names = super().choose_hosts()
+        return names[:1] * 3 if self.is_on_one_host else names
+
+    def set_up(self) -> None:
+        super().set_up()
+        agent = trials._raise_levels(self)
+        agent.pump()
+        agent.commit(*versions.begin(PROJECT, agent.snapshot), who="person")
+        self.net.run(5.0)
+
+    def points(self, reason: str) -> list[str]:
+        """Return the names of the points with this reason that any agent knows, oldest first."""
+        points = (point for agent in self.agents for point in agent.snapshot.list(RestorePoint))
+        return sorted({point.key.name for point in points if point.spec.reason == reason})
+
+    def was_rewound(self) -> bool:
+        attempts = (project_attempts.last(PROJECT, agent.snapshot) for agent in self.agents)
+        return any(attempt and attempt.group.gaps for attempt in attempts)
+
+    def ask(self, target: str = "") -> str:
+        """Ask on any host for a restore of `target`, or else a snapshot. Return its id."""
+        self.await_(lambda: len(self.agents) == len(self.staying), "a host stays off")
+        agent = self.rng.choice(self.agents)
+        agent.pump()
+        own = history.of(PROJECT, agent.snapshot)
+        id = str(next(self._ids))
+        self.note(f"a person on {agent.name} asks for {target or 'a snapshot'}")
+        if target:
+            agent.commit(*point_requests.ask_restore(own, id, agent.wall(), target), who="person")
+        else:
+            agent.commit(*point_requests.ask_snapshot(own, id, agent.wall()), who="person")
+        agent.pump()
+        return id
+
+    def outcome(self, id: str) -> PointRequest:
+        """Wait until the request has ended, and return it."""
+
+        def ended() -> list[PointRequest]:
+            states = (point_requests.state_of(PROJECT, id, a.snapshot) for a in self.agents)
+            return [state.request for state in states if state and state.request.outcome]
+
+        self.await_(lambda: bool(ended()), f"the request {id} does not end")
+        return ended()[0]
+
+    def insist(self, target: str = "") -> str:
+        """Ask as `ask` does, and once more if an accident has the request refused, which must
+        change nothing. Return the point that was taken."""
+        before = self.data.present()
+        request = self.outcome(self.ask(target))
+        if request.outcome == REFUSED:
+            expect("unreachable" in request.problem, f"it is refused: {request}")
+            self.net.run(trials.AWAY_S[-1] + 30.0)
+            expect(before <= self.data.present(), "a refused request has rewound writes")
+            request = self.outcome(self.ask(target))
+        expect(request.outcome == DONE, f"it is refused again: {request}")
+        return request.point
+
+    def await_running(self, image: str) -> None:
+        self.await_(lambda: self.running() == [image] * 2, f"{image} does not run")
+
+    def update(self) -> str:
+        """Start the second version, which a person will undo. Return the point before it."""
+        self.apply(self.agents[0], SECOND)
+        self.ledger.undone_by_hand.add(SECOND)
+        self.await_running(SECOND)
+        return self.points(BEFORE_UPDATE)[-1]
+
+
+def there_and_back(world: PointWorld, accident: Callable | None = None, at: int = 0) -> int:
+    """Restore the point before a passed update, and undo that. Return the number of steps."""
+    before_update = world.update()
+    trials._await_outcome(world, SECOND)
+    written = world.data.present()
+    steps = trials.plan_accident(world, accident, at)
+    saved = world.insist(before_update)
+    world.await_running(FIRST)
+    world.on_step = None
+    world.insist(saved)
+    world.await_running(SECOND)
+    expect(written <= world.data.present(), "the undo of the restore lacks writes")
+    world.calm()
+    return len(steps)
+
+
+def snapshot_by_hand(world: PointWorld, accident: Callable | None = None, at: int = 0) -> int:
+    """Take a point and go back to it twice. Return the number of the snapshot's steps."""
+    earlier = world.data.present()
+    steps = trials.plan_accident(world, accident, at)
+    point = world.insist()
+    world.on_step = None
+    first_later = len(world.data.writes)
+    for _ in range(2):
+        world.net.run(60.0)
+        later = set(range(first_later, len(world.data.writes)))
+        world.insist(point)
+        world.await_running(FIRST)
+        expect(earlier <= world.data.present(), "the point lacks earlier writes")
+        expect(later.isdisjoint(world.data.present()), "later writes are left")
+    world.calm()
+    return len(steps)
+
+
+def failed_update(world: PointWorld, accident: Callable | None = None, at: int = 0) -> int:
+    """Let an update roll back by itself. Return the number of steps."""
+    return trials.steps(world, "serves-and-crashes", accident, at)
+
+
+def restore_on_probation(world: PointWorld) -> None:
+    """A person takes a point during the probation, goes back before it, and then to that point."""
+    before_update = world.update()
+    on_probation = world.insist()
+    expect(SECOND not in world.ledger.passed, "the probation has ended too early for this trial")
+    world.insist(before_update)
+    world.await_running(FIRST)
+    world.insist(on_probation)
+    world.await_running(SECOND)
+    world.calm()
+
+
+def database_runs_on(world: PointWorld) -> None:
+    """Neither an update of the other members nor a snapshot stops the database."""
+    containers = world.machines[world.hosts[DB]].containers
+    (database,) = (box for box in containers.values() if version_of(box.pod) == 0)
+    world.update()
+    world.insist()
+    expect(containers.get(database.uid) is database, "the database was restarted")
+
+
+def present_does_not_fit(world: PointWorld) -> None:
+    """One host cannot save its claim, so no host rewinds anything."""
+    before_update = world.update()
+    trials._await_outcome(world, SECOND)
+    written = world.data.present()
+    world.machines[world.hosts[DB]].drive.free = 0
+    request = world.outcome(world.ask(before_update))
+    expect(request.outcome == REFUSED, f"it ends as {request}")
+    world.await_running(SECOND)
+    expect(written <= world.data.present(), "a refused restore has rewound writes")
+    expect(not world.points(BEFORE_RESTORE), "a part of a point is listed")
+
+
+def slow_host(world: PointWorld) -> None:
+    """One host saves and rewinds its claim much later than the other."""
+    world.machines[max(world.hosts[DB], world.hosts[APP])].sync_s = 3.0
+    point = world.insist()
+    world.net.run(60.0)
+    world.insist(point)
+    world.await_running(FIRST)
+
+
+def run(seed: int, shape: str, trial: Callable, *arguments: object) -> str:
+    """Return the violation and the end of the trace, or "" if there is none."""
+    with small_limits():
+        world = PointWorld(seed, shape)
+        try:
+            trial(world, *arguments)
+        except Broken as error:
+            return "\n".join((str(error), *world.log))
+    return ""
