@@ -175,7 +175,7 @@ def _to_restore(
     why = released_texts.NOT_RESTORED + why
     remedy = (
         f"choose its data with `edgek volume recover {top.key.namespace}/{foreign.claim}`, "
-        f"or keep what it has: {command('rollout undo', top.key)}"
+        f"or start the older version on the newer data: {command('rollout undo', top.key)}"
     )
     facts = {"cause": "NotRestored", "why": why, "remedy": remedy}
     return Step(Do.WAIT, why=f"{why}; {remedy}", facts=facts)

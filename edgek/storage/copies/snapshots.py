@@ -30,7 +30,6 @@ from edgek.storage.context import Context
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copies, Copy, Progress
 from edgek.storage.layout import checks, records
 from edgek.storage.layout.on_disk import MARKER
-from edgek.storage.volumes import room
 from edgek.storage.volumes.directories import Directories, directory_of
 from edgek.store.api import Write
 
@@ -125,8 +124,8 @@ class Snapshots:
         record: Callable[[], Sequence[Write]],
     ) -> None:
         """Take or renew a snapshot of each volume, named by its claim's uid, all in one stop of
-        their pods. `record` is committed before that ends, and may raise to give up. There must be
-        room to restore them too."""
+        their pods. `record` is committed before that ends, and may raise to give up. The caller
+        has checked the room."""
         me = self._context.config.node_name
         keys = [copy_name(volume.claim_uid(), names[volume.claim_uid()]) for volume in volumes]
 
@@ -137,11 +136,6 @@ class Snapshots:
             if index < len(volumes):
                 await send(index)
             else:
-                for volume in volumes:
-                    data = Path(await self._volumes.data_of(volume))
-                    place = self._volumes.directory_for(volume)
-                    what = "keep room for a rollback"
-                    await room.require(self._volumes, place, data, what, trashes=True)
                 record()
                 await stop()
             yield
@@ -202,6 +196,19 @@ class Snapshots:
         with self.using(key):
             await self._remove(key)
         await self.commit(forget)
+
+    def names(self, uid: str) -> list[str]:
+        """Return the names of the claim's complete snapshots, without touching a disk."""
+        prefix = copy_name(uid, "")
+        keys = (key for key, owner in self._noted.items() if owner == uid)
+        return [key.removeprefix(prefix) for key in keys if key.startswith(prefix)]
+
+    async def discard_unfinished(self, uid: str) -> None:
+        """Remove what interrupted snapshots of the claim have left, to free their room."""
+        for key in [key for key in self._noted if key.startswith(copy_name(uid, ""))]:
+            if self._noted.get(key) == "" and not self._is_in_use(key):
+                with self.using(key):
+                    await self.discard(key)
 
     async def drop_temporary(self, uid: str, name: str) -> None:
         """Remove a snapshot if it is temporary and nothing is using it."""

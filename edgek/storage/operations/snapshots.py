@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.machinery import times
 from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import ObjectKey
@@ -17,7 +18,7 @@ from edgek.classes import field, frozen
 from edgek.controllers.storage.folders import entry_name, placed_note
 from edgek.controllers.storage.known_copies import TRASH, KnownCopy
 from edgek.controllers.storage.recovery import short_name
-from edgek.errors import BadRequest, Unavailable
+from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.storage import archive, programs
 from edgek.storage.copies.interface import Copy, Progress
 from edgek.storage.operations import new_claims, trash
@@ -30,6 +31,7 @@ from edgek.storage.operations.context import (
 from edgek.storage.programs import Send
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Document
+from edgek.updates import point_requests
 
 FREEZE_S, FREEZE_S_MAX = 30, 3600
 ARCHIVE = (*programs.PYTHON, archive.__file__)
@@ -123,9 +125,30 @@ class Snapshot:
         name = self.name or times.from_epoch(self.context.now()).strftime("%Y%m%d-%H%M%S")
         if problem := label_problem(name):
             raise BadRequest(f"invalid snapshot name {name!r}: {problem}")
+        point = self._point_key(name)
+        objects = self.context.cache.snapshot
+        if objects.find(point) or objects.is_deleted(point):  # It would be removed with that.
+            raise Conflict(f"{name} is the name of a restore point", hint="choose another name")
         return _described(*await self._take(name))
 
+    def _point_key(self, name: str) -> ObjectKey:
+        """Return the key of the restore point that a snapshot of this name would belong to."""
+        claim = self.volume.claim_key()
+        return ObjectKey(RestorePoint.KIND, claim.namespace if claim else "", name)
+
     async def delete(self) -> Document:
+        """Remove the snapshot. Raises Conflict if a restore point would then lack it."""
+        point = self._point_key(self.name)
+        objects = self.context.cache.snapshot
+        if objects.find(point):
+            raise Conflict(
+                f"the snapshot {self.name} is part of a restore point",
+                hint=f"run `edgek project delete-point {point.namespace} {self.name}`",
+            )
+        has_history = objects.has(ProjectHistory, point.namespace)
+        if has_history and self.name in point_requests.points_in_use(point.namespace, objects):
+            hint = "try again when the project's update or restore has ended"
+            raise Conflict(f"the snapshot {self.name} is in use", hint=hint)
         remove = partial(self.volumes.snapshots.remove, self.volume.claim_uid(), self.name)
         await self.reporter.working("Deleting", remove)
         return {"name": self.name}

@@ -129,9 +129,11 @@ class Updates:
         if step.do is Do.NOTE:
             await self._note(pod, step, "")
         elif step.do is Do.SNAPSHOT:
+            await self._volumes.room.require_for_update(volumes)
             await snapshots.take_stopped(volumes, names, snapshotted)
             self._context.emit(step.workload or pod, "Normal", "SnapshotTaken", f"Took {what}")
         elif step.do is Do.RESTORE:
+            await self._volumes.room.free_for_rollback(volumes)
             await snapshots.replace_all(volumes, fill, restored)
             message = f"Restored {what}; the data that it replaced is in the trash"
             self._context.emit(step.workload or pod, "Normal", "DataRestored", message)

@@ -455,7 +455,7 @@ class FolderRestore:
         if all(copy.name != name for copy in await self._copies.list()):
             data = Path(await volumes.data_of(folder))
             what = "keep the folder's present files"
-            await room.require(volumes, volumes.directory_for(folder), data, what, trashes=True)
+            await room.require(volumes, volumes.directory_for(folder), data, what)
         return (await self._copies.send(folder, me, name, pause=nullcontext)).atomic
 
     async def _exists(self, folder: PersistentVolume) -> bool:

@@ -32,6 +32,7 @@ from edgek.api.kinds.persistentvolume import (
     PersistentVolume,
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.machinery import times
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
@@ -40,6 +41,7 @@ from edgek.controllers.runtime.writes import edit, with_finalizer
 from edgek.controllers.storage import superseded
 from edgek.errors import EdgekError, FolderMissing, PathDenied, Unavailable
 from edgek.mounts.usage import DiskScan, is_due
+from edgek.node.disk import Room, short_of
 from edgek.storage.context import KINDS, Context
 from edgek.storage.layout import checks, rounding
 from edgek.storage.layout.checks import Inspection
@@ -95,6 +97,8 @@ class Monitor:
         """Wake the monitor and the mover if a changed object concerns them."""
         unplaced = isinstance(obj, Pod) and not obj.spec.node_name and obj.claim_names()
         if unplaced or (isinstance(obj, KINDS) and not _is_status_change(obj, before)):
+            self._wake()
+        if isinstance(obj, RestorePoint):
             self._wake()
         if isinstance(obj, (*KINDS, Member)) and self._wake_mover is not None:
             self._wake_mover()
@@ -180,6 +184,8 @@ class Monitor:
 
     async def _sweep_snapshots(self, _: str) -> None:
         await self._volumes.snapshots.sweep()
+        if self._context.snapshot.has(ProjectHistory):
+            await self._volumes.room.sweep()
 
     def _start(self, check: Callable[[str], Awaitable[None]], subject: str) -> None:
         """Run `check` in the background, or once more if it is running."""
@@ -273,9 +279,12 @@ class Monitor:
     async def _maintain(self, inspection: Inspection, inside: list[PersistentVolume]) -> None:
         """Bring the records and the trash up to date."""
         volumes, path = self._volumes, inspection.path
+        is_short = short_of(Room(inspection.size, inspection.free), was_short=False)
         # The trash comes first, because on a full disk nothing else can be written.
         if await volumes.bin.expire(inspection):
             self._start(self._remove_expired, path)
+        elif self._context.snapshot.has(RestorePoint) and is_short:
+            self._start(volumes.room.relieve, path)
         for volume in inside:
             name = volume.metadata.name
             stored = inspection.records.get(volume.metadata.name)

@@ -22,7 +22,8 @@ class Need:
 
     directory: str
     size: int = 0  # of a snapshot, which must not make the disk short of space
-    way_back: int = 0  # for a restore, which may
+    duplicate: int = 0  # of that snapshot in a restore, which must not either
+    way_back: int = 0  # for the rest of a restore, which may
 
 
 @frozen(kw_only=True)
@@ -32,13 +33,14 @@ class Shortage:
     directory: str  # one of those on the disk
     device: str
     size: int
+    duplicate: int
     way_back: int
     free: int
     spare: int  # must stay free beside the snapshots, unless the way back needs more
 
     @property
     def needed(self) -> int:
-        return self.size + max(self.spare, self.way_back + SPARE_BYTES)
+        return self.size + self.duplicate + max(self.spare, self.way_back + SPARE_BYTES)
 
     @property
     def missing(self) -> int:
@@ -64,13 +66,15 @@ async def shortages(volumes: Directories, needs: Iterable[Need]) -> list[Shortag
     short = []
     for device, disk in disks.items():
         size = sum(need.size for need in by_device[device])
+        duplicate = sum(need.duplicate for need in by_device[device])
         total = Shortage(
             directory=disk.path,
             device=device,
             size=size,
+            duplicate=duplicate,
             way_back=sum(need.way_back for need in by_device[device]),
             free=disk.free,
-            spare=int(short_below(Room(disk.size, disk.free))) if size else 0,
+            spare=int(short_below(Room(disk.size, disk.free))) if size or duplicate else 0,
         )
         if disk.size and total.missing > 0:  # Some file servers tell no size.
             short.append(total)

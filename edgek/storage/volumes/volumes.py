@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from edgek.storage.copies.points import Points
     from edgek.storage.copies.snapshots import Snapshots
     from edgek.storage.volumes.folder_restore import FolderRestore
+    from edgek.storage.volumes.point_room import PointRoom
 
 
 class NodeVolumes(Directories):
@@ -59,6 +60,13 @@ class NodeVolumes(Directories):
         from edgek.storage.copies.points import Points
 
         return Points(self._context, self, self.copies, self.snapshots, self.folder_restore)
+
+    @cached_property
+    def room(self) -> PointRoom:
+        """Return the part that finds room for points and updates. It is built on first use."""
+        from edgek.storage.volumes.point_room import PointRoom
+
+        return PointRoom(self._context, self, self.snapshots, self.points)
 
     async def trash(self) -> list[Entry]:
         """List the trash, oldest first. Disks that are missing are left out."""

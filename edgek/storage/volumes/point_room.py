@@ -1,0 +1,309 @@
+"""Finds the room for restore points, for the snapshots before updates, and for their restores.
+
+If a disk lacks it, the oldest of those that edgek took by itself give way, as far as
+`updates/retention.py` allows. A point is deleted before its snapshots, so one that exists is whole.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from edgek.api.core import Namespace, Node
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.meta import ObjectKey
+from edgek.cache import claims
+from edgek.classes import evolve, frozen
+from edgek.controllers.runtime.writes import delete
+from edgek.errors import Conflict, NoRoom, NotFound, Unavailable
+from edgek.node.disk import Room, short_of
+from edgek.storage.context import Context
+from edgek.storage.copies.points import Points
+from edgek.storage.copies.snapshots import Snapshots, copy_name
+from edgek.storage.layout.on_disk import COPIES, FREE_SPACE
+from edgek.storage.volumes import room
+from edgek.storage.volumes.directories import Directories
+from edgek.storage.volumes.room import Need, Shortage
+from edgek.store.api import Write
+from edgek.updates import point_requests, retention
+
+# A rollback first saves what the new version has changed, which cannot be known in advance. Room is
+# kept for the files that are open for writing, and at least for this share of the data.
+CHANGED_SHARE = 0.1
+
+LeftOut = Mapping[str, Sequence[str]]  # sub-folders, by the uid of their claim
+
+
+@frozen
+class _Expendable:
+    """A restore point, or an update's snapshot of one claim, that may give way."""
+
+    namespace: str
+    name: str
+    taken_at: float
+    claim_uids: tuple[str, ...]  # of its snapshots on this node
+    is_point: bool
+
+    def copy_names(self) -> set[str]:
+        return {copy_name(uid, self.name) for uid in self.claim_uids}
+
+
+class PointRoom:
+    """The `require` methods raise NoRoom. Call them before anything is copied or stopped."""
+
+    def __init__(
+        self, context: Context, volumes: Directories, snapshots: Snapshots, points: Points
+    ) -> None:
+        self._context = context
+        self._volumes = volumes
+        self._snapshots = snapshots
+        self._points = points
+        self._removing = trio.Lock()
+
+    async def shortages(
+        self, volumes: Sequence[PersistentVolume], left_out: LeftOut
+    ) -> list[Shortage]:
+        """Return the disks that would lack the room for a point even if older ones gave way."""
+        needs = await self._needs_of_point(volumes, left_out)
+        return await self._remaining(needs, self._expendable())
+
+    async def require_for_point(
+        self, volumes: Sequence[PersistentVolume], left_out: LeftOut
+    ) -> None:
+        """Make room for a restore point of the volumes, and for a rollback to it."""
+        needs = await self._needs_of_point(volumes, left_out)
+        await self._require(needs, volumes, "take a restore point")
+        await self._warn_of_other_disks(volumes)
+
+    async def require_for_restore(
+        self, volumes: Sequence[PersistentVolume], name: str, left_out: LeftOut, *, saves: bool
+    ) -> None:
+        """Make room for the restore of the point `name`, and if it `saves`, for the present."""
+        growth = []
+        for volume in volumes:
+            skipped = left_out.get(volume.claim_uid(), ())
+            estimate = await self._points.bytes_to_restore(volume, name, skipped)
+            if estimate.growth_bytes:
+                path = self._volumes.beside(volume.path()) or self._volumes.reach(volume.path())
+                growth.append(Need(directory=path, way_back=estimate.growth_bytes))
+        await self._require(growth, volumes, "restore the point")
+        if saves:
+            needs = await self._needs_of_point(volumes, left_out)
+            present = [Need(directory=need.directory, way_back=need.size) for need in needs]
+            await self._require([*growth, *present], volumes, "save the present data")
+
+    async def require_for_update(self, volumes: Sequence[PersistentVolume]) -> None:
+        """Make room for whole snapshots before an update without a point, and for their restore.
+
+        The previous update's snapshots stay until the new ones are complete. Their room counts for
+        the rollback all the same, because they can give way by then.
+        """
+        what = "find room"
+        needs = [await self._need_of_whole_copy(volume) for volume in volumes]
+        if await room.shortages(self._volumes, needs):
+            await self._discard_unfinished(volumes)
+        for shortage in await self._remaining(needs, self._expendable(renewed=volumes)):
+            raise await self._refusal(shortage, volumes, what)
+        snapshots = [Need(directory=need.directory, size=need.size) for need in needs]
+        await self._require(snapshots, volumes, what)
+        await self._warn_of_other_disks(volumes)
+
+    async def free_for_rollback(self, volumes: Sequence[PersistentVolume]) -> None:
+        """Let older snapshots give way to the rollback of an update without a point."""
+        if self._expendable():
+            needs = [await self._need_of_whole_copy(volume) for volume in volumes]
+            await self._free([evolve(need, size=0) for need in needs])
+
+    async def relieve(self, directory: str) -> None:
+        """Remove what may give way on the directory's disk until that is not short of space."""
+        snapshot = self._context.snapshot
+        while old := [it for it in self._expendable() if snapshot.has(RestorePoint, it.namespace)]:
+            disk = await self._volumes.disks.inspect(directory)
+            if not short_of(Room(disk.size, disk.free), was_short=False):
+                return
+            if not await self._remove_oldest(old, disk.mount.device):
+                return
+
+    async def sweep(self) -> None:
+        """Remove the snapshots of the points that have a tombstone. Those of a claim or a namespace
+        that is being deleted are left for the trash."""
+        snapshot = self._context.snapshot
+        async with self._removing:
+            for claim in snapshot.list(PersistentVolumeClaim):
+                uid = claim.metadata.uid or ""
+                for name in self._snapshots.names(uid):
+                    if self._is_left_over(claim, name):
+                        with suppress(Conflict, NotFound):  # It is being read, or its disk is away.
+                            await self._snapshots.remove(uid, name)
+
+    def _is_left_over(self, claim: PersistentVolumeClaim, name: str) -> bool:
+        """Return whether the claim's snapshot belonged to a point that was deleted on its own."""
+        snapshot = self._context.snapshot
+        if not snapshot.is_deleted(ObjectKey(RestorePoint.KIND, claim.key.namespace, name)):
+            return False
+        namespace = snapshot.get(Namespace, "", claim.key.namespace)
+        if namespace is None or any(it.metadata.deletion_timestamp for it in (namespace, claim)):
+            return False
+        return name not in point_requests.points_in_use(claim.key.namespace, snapshot)
+
+    # --- what is needed ------------------------------------------------------------------------
+
+    async def _needs_of_point(
+        self, volumes: Sequence[PersistentVolume], left_out: LeftOut
+    ) -> list[Need]:
+        """Return what a point of each volume will write, and the room to keep for a rollback."""
+        needs = []
+        for volume in volumes:
+            directory = self._volumes.directory_for(volume)
+            if await room.has_reflinks(self._volumes, volume):
+                needs.append(Need(directory=directory))
+                continue
+            skipped = left_out.get(volume.claim_uid(), ())
+            estimate = await self._points.bytes_to_take(volume, skipped)
+            changed = max(estimate.open_bytes, int(CHANGED_SHARE * estimate.size_bytes))
+            needs.append(Need(directory=directory, size=estimate.growth_bytes, way_back=changed))
+        return needs
+
+    async def _need_of_whole_copy(self, volume: PersistentVolume) -> Need:
+        """Return the room for a snapshot that shares no files. Its restore duplicates it, and also
+        copies a folder's present files into the trash."""
+        directory = self._volumes.directory_for(volume)
+        if await room.has_reflinks(self._volumes, volume):
+            return Need(directory=directory)
+        data = Path(await self._volumes.data_of(volume))
+        size = await self._volumes.disks.size(data, background=False) or 0
+        trashed = size if volume.is_folder() else 0
+        return Need(directory=directory, size=size, duplicate=size, way_back=trashed)
+
+    async def _require(
+        self, needs: Sequence[Need], volumes: Sequence[PersistentVolume], what: str
+    ) -> None:
+        """Make the room or raise NoRoom. Nothing gives way if that would not be enough."""
+        if not await room.shortages(self._volumes, needs):
+            return
+        await self._discard_unfinished(volumes)
+        await self.sweep()
+        remaining = await self._remaining(needs, self._expendable())
+        if not remaining:
+            remaining = await self._free(needs)
+        if remaining:
+            raise await self._refusal(remaining[0], volumes, what)
+
+    async def _remaining(
+        self, needs: Sequence[Need], expendable: Sequence[_Expendable]
+    ) -> list[Shortage]:
+        """Return the shortages that would remain without the expendable snapshots."""
+        names = {name for old in expendable for name in old.copy_names()}
+        remaining = []
+        for shortage in await room.shortages(self._volumes, needs):
+            paths = await self._copies_on(shortage.device)
+            going = [path for path in paths if path.name in names]
+            staying = [path for path in paths if path.name not in names]
+            freed = await self._volumes.disks.unshared_size(going, staying) if going else 0
+            if freed < shortage.missing:
+                remaining.append(shortage)
+        return remaining
+
+    # --- giving way ----------------------------------------------------------------------------
+
+    async def _free(self, needs: Sequence[Need]) -> list[Shortage]:
+        """Remove what may give way until the needs are met. Return the shortages that remain."""
+        while shortages := await room.shortages(self._volumes, needs):
+            if not await self._remove_oldest(self._expendable(), shortages[0].device):
+                break
+        return shortages
+
+    def _expendable(self, renewed: Sequence[PersistentVolume] = ()) -> list[_Expendable]:
+        """Return what may give way on this node, oldest first. The `renewed` volumes count as if
+        they had another snapshot already."""
+        snapshot = self._context.snapshot
+        me = self._context.config.node_name
+        old = list[_Expendable]()
+        if snapshot.presence.behind:
+            return old
+        for namespace in sorted({point.key.namespace for point in snapshot.list(RestorePoint)}):
+            for point in retention.expendable(namespace, snapshot):
+                uids = tuple(claim.uid for claim in point.spec.claims if claim.node == me)
+                taken_at = retention.time_of(point)
+                old.append(_Expendable(namespace, point.key.name, taken_at, uids, is_point=True))
+        for volume in self._volumes.here():
+            claim = claims.claim_of(volume, snapshot)
+            if claim is None or claims.is_superseded(volume, snapshot):
+                continue
+            is_renewed = any(other.key == volume.key for other in renewed)
+            namespace = claim.key.namespace
+            uids = (volume.claim_uid(),)
+            for taken in retention.update_snapshots(volume, snapshot, with_newest=is_renewed):
+                old.append(_Expendable(namespace, taken.name, taken.at, uids, is_point=False))
+        return sorted(old, key=lambda it: it.taken_at)
+
+    async def _remove_oldest(self, expendable: Sequence[_Expendable], device: str) -> bool:
+        """Remove the first that has a snapshot on the disk. Return whether there was one."""
+        paths = await self._copies_on(device)
+        names = {path.name for path in paths}
+        for old in expendable:
+            if old.copy_names() & names:
+                with suppress(Conflict):
+                    await self._remove(old)
+                    return True
+        return False
+
+    async def _remove(self, old: _Expendable) -> None:
+        """Remove a point or a snapshot, with an Event. Raises Conflict if it is needed by now."""
+        context = self._context
+
+        def deletion() -> Sequence[Write]:
+            """Return the write that deletes the point. Raises Conflict if it must stay."""
+            if old not in self._expendable():
+                raise Conflict(f"{old.name} is needed")
+            point = context.snapshot.get(RestorePoint, old.namespace, old.name)
+            return [delete(point)] if point else []
+
+        async with self._removing:
+            await self._snapshots.commit(deletion)
+            for uid in old.claim_uids:
+                with suppress(NotFound):
+                    await self._snapshots.remove(uid, old.name)
+        if node := context.snapshot.get(Node, "", context.config.node_name):
+            kind = "restore point" if old.is_point else "snapshot"
+            message = f"Removed the {kind} {old.name} of {old.namespace}: its disk lacks room"
+            context.emit(node, "Normal", "SnapshotGaveWay", message)
+
+    async def _discard_unfinished(self, volumes: Sequence[PersistentVolume]) -> None:
+        for volume in volumes:
+            await self._snapshots.discard_unfinished(volume.claim_uid())
+
+    async def _copies_on(self, device: str) -> list[Path]:
+        """Return the directories of all copies on a disk."""
+        disks = self._volumes.disks
+        paths = list[Path]()
+        for directory, is_shared in self._volumes.directories().items():
+            with suppress(Unavailable):
+                if not is_shared and (await disks.inspect(directory)).mount.device == device:
+                    names = await disks.change("copies", directory)
+                    paths += (Path(directory, COPIES, name) for name in names)
+        return paths
+
+    # --- messages ------------------------------------------------------------------------------
+
+    async def _refusal(
+        self, shortage: Shortage, volumes: Sequence[PersistentVolume], what: str
+    ) -> NoRoom:
+        """Return the error for a shortage, with its remedies."""
+        notes = [await self._volumes.other_disk_note(volume) for volume in volumes]
+        hint = "; or ".join((*sorted(set(notes) - {""}), FREE_SPACE))
+        message = f"{what}: {shortage.describe()}"
+        return NoRoom(message, hint=hint, needed=shortage.needed, usable=shortage.free)
+
+    async def _warn_of_other_disks(self, volumes: Sequence[PersistentVolume]) -> None:
+        """Emit an Event for each folder whose snapshots do not go to its own disk."""
+        for volume in volumes:
+            note = await self._volumes.other_disk_note(volume)
+            claim = claims.claim_of(volume, self._context.snapshot)
+            if note and claim:
+                self._context.emit(claim, "Warning", "SnapshotsOnOtherDisk", note)

@@ -1,0 +1,214 @@
+"""Which snapshots give way for room, on a disk of 100 units that counts its real files."""
+
+import json
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+import trio
+import yaml
+
+from edgek.api.core import Namespace
+from edgek.api.kinds import restorepoint as kinds
+from edgek.api.kinds.persistentvolume import UPDATES_PREFIX
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey, ObjectMeta
+from edgek.cache import update_marks
+from edgek.classes import evolve
+from edgek.controllers.runtime.writes import create, edit, with_annotations
+from edgek.controllers.storage import losses
+from edgek.errors import NoRoom
+from edgek.storage.copies.node import NodeCopies
+from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.layout.on_disk import COPIES
+from edgek.storage.volumes import monitor, room
+from edgek.storage.volumes.disks import Disks
+from edgek.store.api import Create, Delete
+from edgek.updates import point_requests, retention
+from tests.support.podman_rig import NODE
+from tests.support.rollbackkit import rollback_policy
+
+UNIT = 64 << 10
+
+
+def write(path: Path, units: int) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(b"1" * (units * UNIT))
+
+
+def meta(name: str) -> ObjectMeta:
+    return ObjectMeta(name=name, namespace="default")
+
+
+class Site:
+    """A node whose claim `data` is a folder."""
+
+    def __init__(self, rig, top: Path) -> None:
+        self.rig = rig
+        self.top = top
+        self.snapshot = rig.cache.snapshot
+        self.volumes = rig.pods.storage.volumes.get()
+        self.now = 0.0
+
+    async def commit(self, *writes) -> None:
+        self.rig.store.commit_now(writes)
+        await trio.sleep(2)
+
+    def place(self, name: str) -> Path:
+        return self.rig.directory / COPIES / copy_name(self.rig.volume().claim_uid(), name)
+
+    async def add_snapshot(self, name: str, units: int) -> None:
+        uid = self.rig.volume().claim_uid()
+        place = self.place(name)
+        self.now += 3600
+        write(place / "1/data/file.bin", units)
+        record = {"name": place.name, "node": NODE, "claim_uid": uid, "epoch": 1, "generation": 1}
+        record |= {"taken_at": self.now, "atomic": True, "size_bytes": units * UNIT}
+        (place / "record.json").write_text(json.dumps(record))
+        await self.volumes.snapshots.note(place.name, uid)
+
+    async def add_update_snapshot(self, name: str, units: int) -> None:
+        await self.add_snapshot(name, units)
+        volume = self.rig.volume()
+        marks = update_marks.marks_of(volume, "group")
+        taken = update_marks.Taken(name=name, epoch=1, at=self.now, attempt=1)
+        text = evolve(marks, snapshots=(*marks.snapshots, taken)).encoded()
+        await self.commit(*edit(volume, with_annotations(volume, {f"{UPDATES_PREFIX}group": text})))
+
+    async def add_point(self, name, units=0, reason=kinds.BEFORE_UPDATE, image="") -> None:
+        await self.add_snapshot(name, units)
+        claim = kinds.ClaimSnapshot(name="data", uid=self.rig.volume().claim_uid(), node=NODE)
+        spec = kinds.RestorePointSpec(
+            taken_at=times.from_epoch(self.now),
+            reason=reason,
+            claims=(claim,),
+            next_images=(kinds.ImageVersion(image=image),) if image else (),
+        )
+        await self.commit(create(kinds.RestorePoint(metadata=meta(name), spec=spec)))
+
+    async def kept(self) -> set[str]:
+        return {name for name, _ in await self.volumes.snapshots.kept()}
+
+    async def update(self, *claims: str) -> None:
+        volumes = [self.rig.volume(f"pvc-{name}") for name in ("data", *claims)]
+        await self.volumes.room.require_for_update(volumes)
+
+
+@pytest.fixture
+async def site(node, tmp_path, monkeypatch, autojump_clock):
+    real_inspect = Disks.inspect
+
+    async def inspect(*arguments, **options):
+        inspection = await real_inspect(*arguments, **options)
+        sizes = {file.stat().st_ino: file.stat().st_size for file in tmp_path.rglob("*.bin")}
+        return evolve(inspection, size=100 * UNIT, free=100 * UNIT - sum(sizes.values()))
+
+    async def remove(_copies, _what, do, directory, name):
+        assert do == "remove"
+        shutil.rmtree(Path(directory, COPIES, name))
+
+    async def never(*_):
+        return False
+
+    monkeypatch.setattr(Disks, "inspect", inspect)
+    monkeypatch.setattr(NodeCopies, "run", remove)
+    monkeypatch.setattr(room, "_can_reflink", never)
+    monkeypatch.setattr(room, "SPARE_BYTES", UNIT)
+    async with node() as rig:
+        write(tmp_path / "data/file.bin", 22)
+        rig.claim(hostPath={"path": str(tmp_path / "data")})
+        await trio.sleep(1)
+        made = Site(rig, tmp_path)
+        if made.snapshot.get(Namespace, "", "default") is None:
+            await made.commit(create(Namespace(metadata=ObjectMeta(name="default"))))
+        yield made
+
+
+@pytest.fixture
+async def history(site):
+    spec = kinds.ProjectHistorySpec(undone=(kinds.ImageVersion(image="app:bad"),))
+    await site.commit(create(kinds.ProjectHistory(metadata=meta(kinds.HISTORY), spec=spec)))
+    return site.snapshot.get(kinds.ProjectHistory, "default", kinds.HISTORY)
+
+
+async def test_a_folder_without_points_needs_the_room_for_three_copies(site):
+    await site.update()
+    write(site.top / "other.bin", 20)
+    with pytest.raises(NoRoom, match="must stay free for a rollback"):
+        await site.update()
+
+
+async def test_the_claims_of_a_disk_are_counted_together(site):
+    write(site.top / "logs/file.bin", 6)
+    site.rig.claim("logs", hostPath={"path": str(site.top / "logs")})
+    await trio.sleep(1)
+    await site.update()
+    with pytest.raises(NoRoom):
+        await site.update("logs")
+
+
+async def test_earlier_snapshots_block_neither_an_update_nor_its_rollback(site):
+    for name in "abcde":
+        await site.update()
+        await site.add_update_snapshot(name, 22)
+    assert await site.kept() == {"c", "d", "e"}
+    await site.volumes.room.free_for_rollback([site.rig.volume()])
+    assert await site.kept() == {"e"}
+
+
+async def test_nothing_gives_way_in_vain(site, history):
+    await site.add_point("old", 50)
+    await site.add_point("new")
+    os.link(site.place("old") / "1/data/file.bin", site.place("new") / "1/data/shared.bin")
+    with pytest.raises(NoRoom):
+        await site.update()
+    assert await site.kept() == {"old", "new"}
+
+
+async def test_a_disk_that_fills_loses_its_oldest_points_but_none_that_is_needed(site, history):
+    await site.add_point("manual", 5, kinds.MANUAL)
+    await site.add_point("target", 5)
+    await site.add_point("rewound", 5, kinds.BEFORE_RESTORE)
+    await site.add_point("dismissed", 5, kinds.BEFORE_RESTORE)
+    await site.add_point("before-2", 5, image="app:2")
+    await site.add_point("before-3", 5, image="app:3")
+    await site.add_point("before-bad", 5, image="app:bad")
+    await site.add_point("newest", 5)
+    claim = site.snapshot.get(PersistentVolumeClaim, "default", "data")
+    await site.commit(*losses.report(claim, losses.Loss("a restore", 2, 3, point="rewound")))
+    await site.commit(*point_requests.ask_restore(history, "a", site.now, "target"))
+    every = await site.kept()
+    for units, gone in ((30, {"dismissed"}), (43, {"dismissed", "before-2"})):
+        write(site.top / "other.bin", units)
+        await trio.sleep(2 * monitor.CHECK_S)
+        assert await site.kept() == every - gone
+        assert {point.key.name for point in site.snapshot.list(kinds.RestorePoint)} == every - gone
+
+
+async def test_only_a_tombstone_removes_a_snapshot_also_after_its_disk_was_away(site, history):
+    await site.add_point("deleted")
+    await site.add_snapshot("without-a-point", 0)
+    away = site.rig.directory.rename(site.top / "away")
+    await site.commit(Delete(ObjectKey("RestorePoint", "default", "deleted")))
+    away.rename(site.rig.directory)
+    await trio.sleep(2 * monitor.CHECK_S)
+    assert await site.kept() == {"without-a-point"}
+
+
+async def test_a_busy_day_does_not_displace_last_week_unless_a_policy_says_so(site, history):
+    def surplus():
+        return [point.key.name for point in retention.surplus("default", site.snapshot)]
+
+    for name, days in (("last-month", 20), ("last-week", 8)):
+        await site.add_point(name)
+        site.now += days * retention.DAY_S
+    today = [f"today-{number}" for number in range(12)]
+    for name in today:
+        await site.add_point(name)
+    assert surplus() == ["last-month", "today-1"]
+    policy = yaml.safe_load(rollback_policy(data="Restore", keepSnapshots=2))
+    policy["metadata"] = {"name": "few", "namespace": "default"}
+    await site.commit(Create(ObjectKey("WorkloadPolicy", "default", "few"), policy))
+    assert surplus() == ["last-month", "last-week", *today[:-2]]
