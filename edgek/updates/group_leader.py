@@ -68,6 +68,7 @@ from edgek.updates import (
     probation,
     project_attempts,
     restore_plan,
+    rewind_limits,
     versions,
     waiting_edits,
 )
@@ -229,6 +230,9 @@ class Leader:
             if self.waits:
                 return Result(requeue_after_s=probation.RECHECK_S)
             return self._enter(PROBATION) if group.phase == SWITCHING else self._end(ROLLED_BACK)
+        if noted := rewind_limits.keep_off(attempt, snapshot, self.now):
+            return Result(noted, requeue_after_s=home.RETRY_S)
+        may_rewind = not rewind_limits.why_off(attempt, snapshot, self.now)
         parts, _ = groups.asked_of([part.workload for part in attempt.parts], snapshot)
         asked = evolve(attempt, parts=parts)
         pairs = zip(attempt.parts, parts, strict=True)
@@ -239,6 +243,8 @@ class Leader:
             plan = groups.planned(attempt.namespace, group.policy, snapshot)
             if plan and plan.group.claims:  # The data has just moved, and now needs a snapshot.
                 return self._end(PASSED)
+        if not (may_rewind or withdrawn) and _has_other_images(asked, attempt):
+            return Result(self._end(PASSED).writes)  # They get a point with what was written since.
         if _aim(asked) != _aim(attempt) and not (withdrawn and group.claims):
             more = (part.uid for part in asked.changed() if part.workload.desired())
             self.group = evolve(group, judged=tuple(dict.fromkeys((*group.judged, *more))))
@@ -246,9 +252,9 @@ class Leader:
             return self._switch()
         judged = [part for part in attempt.parts if part.uid in group.judged]
         left_s = max(map(self._passes_in_s, judged), default=0.0)
-        if left_s == 0:
+        if left_s == 0 or probation.is_accepted(attempt.parts[0].workload, snapshot):
             return self._end(PASSED)
-        fault = None if self.waits else next(self._faults(judged), None)
+        fault = next(self._faults(judged), None) if may_rewind and not self.waits else None
         if fault:
             return self._revert(fault.member, fault.message, fault.writes)
         return Result(requeue_after_s=min(left_s, probation.RECHECK_S))
@@ -423,6 +429,13 @@ def _aim(attempt: Attempt) -> object:
     """Return the claims and revisions of an attempt, to compare it with another attempt."""
     revisions = [(part.uid, part.revision, bool(part.fault)) for part in attempt.parts]
     return attempt.group.purpose, attempt.group.claims, revisions
+
+
+def _has_other_images(asked: Attempt, tried: Attempt) -> bool:
+    """Return whether a member asks for another image or digest than the one on probation."""
+    pairs = zip(asked.parts, tried.parts, strict=True)
+    steps = [evolve(part, good=running.new) for part, running in pairs]
+    return not evolve(asked, parts=steps).keeps_images()
 
 
 def _is_alone(update: Update) -> bool:
