@@ -81,6 +81,46 @@ class Replica:
         raise Broken(f"code {receiver.wait()}")
 
 
+class Point(Replica):
+    """A snapshot of `source` that shares files with the snapshot `basis`."""
+
+    def __init__(self, source, directory, name, basis=""):
+        super().__init__(source, directory)
+        self.name = name
+        self.basis = basis
+        self.place = directory / on_disk.COPIES / name
+
+    def receiver(self, pauses=True):
+        job = json.loads(super().receiver(pauses)[-1])
+        job["record"]["name"] = self.name
+        job.update(name=self.name, basis=self.basis, source=str(self.source), guarded=False)
+        return self.command(**job)
+
+    def rewind(self, saved, first="pass", **scope):
+        """Rewind the source to this snapshot. `saved` is the Point with its present files."""
+        whole = {"only": "", "parts": [""], "spared": [], "left_out": [], "own": []}
+        _run(
+            first,
+            "rewind",
+            folder=str(self.source),
+            target=str(self.data().parent),
+            saved=str(saved.data().parent) if saved else "",
+            is_remote=False,
+            **whole | scope,
+        )
+
+    def remove(self, first="pass"):
+        _run(first, "remove", directory=str(self.directory), name=self.name)
+
+
+def _run(first, do, **job):
+    """Have a worker run the code `first` and then a job."""
+    argv = [word.replace("; main()", f"\n{first}\nmain()") for word in worker_command(do, **job)]
+    done = subprocess.run(argv, capture_output=True, check=False)
+    if done.returncode:
+        raise Broken(done.stderr.decode() or f"code {done.returncode}")
+
+
 def frames(file):
     while head := file.read(wire.HEAD.size):
         is_message, length = wire.HEAD.unpack(head)
