@@ -93,7 +93,7 @@ class Sharing:
 
         A lone host publishes nothing, so that an older edgek can still open its store. A project's
         history has ruled that out already, and its updates need to know of new imports."""
-        if self.snapshot.list(Image) or self.snapshot.list(ProjectHistory):
+        if self.snapshot.list(Image) or self.snapshot.has(ProjectHistory):
             return True
         members = self.snapshot.list(Member)
         return (

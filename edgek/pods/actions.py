@@ -337,7 +337,7 @@ class ActionRunner:
 
     def _has_history(self) -> bool:
         """Return whether the pod's project takes restore points."""
-        return bool(self._deps.snapshot.list(ProjectHistory, self._state.key.namespace))
+        return self._deps.snapshot.has(ProjectHistory, self._state.key.namespace)
 
     def _advised(self, message: str) -> str:
         pod = self._state.pod

@@ -644,7 +644,7 @@ class _PodManager:
 
     def _images_in_use(self) -> Iterator[str]:
         yield from self._kept_images()
-        if self._deps.snapshot.list(ProjectHistory) or self._deps.snapshot.list(RestorePoint):
+        if self._deps.snapshot.has(ProjectHistory) or self._deps.snapshot.has(RestorePoint):
             from edgek.images import point_images
 
             yield from point_images.in_use(self._deps.snapshot, self._collector.images or ())

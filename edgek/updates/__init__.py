@@ -34,6 +34,8 @@ followed_tags.py  which workloads follow their tags, and the record of their off
 rounds.py         when tags are checked, and which unattended update is next
 start_update.py   takes the offered digests, or says why not
 pins.py           records the digests that pods have run
+imports.py        takes a new import under a recorded image's name
+image_gate.py     whether an image may start on a project's data, or needs a restore point
 controller.py     puts this package in front of a workload's controller
 restarts.py       makes a new template when a ConfigMap or Secret changes
 saved_config.py   copies of a template's ConfigMaps and Secrets, for a rollback
