@@ -25,7 +25,7 @@ from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve, frozen
 from edgek.controllers.lifecycle import gc
-from edgek.controllers.policies import is_rebalanced
+from edgek.controllers.policies import is_rebalanced, takes_points
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.types import Controller
 from edgek.explain import dry_run, findings, why
@@ -153,6 +153,10 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
             from edgek.explain import groups
 
             verdict = groups.verdict(obj, update, verdict, snapshot, now)
+        if takes_points(obj, snapshot):
+            from edgek.explain import undone
+
+            verdict = undone.verdict(obj, update, verdict, snapshot)
     if isinstance(obj, Workload) and is_concerned(obj):
         from edgek.explain import restarts
 

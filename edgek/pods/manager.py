@@ -43,6 +43,7 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.api.workload import WORKLOADS
 from edgek.cache.cache import Cache
 from edgek.config import Config
+from edgek.controllers.policies import may_have_saved_values
 from edgek.errors import EdgekError, RuntimeFailed, RuntimeUnavailable, Unavailable
 from edgek.images.gc_task import ImageCollector
 from edgek.images.imported import Imported
@@ -445,7 +446,7 @@ class _PodManager:
         ):  # Pods may need other values now.
             found = self._deps.snapshot.find(key)
             if saved_config.is_copy(key) or (
-                found and self._deps.snapshot.owned(Secret, found.metadata.uid or "")
+                found and may_have_saved_values(found, self._deps.snapshot)
             ):
                 self.wake_all()
         else:

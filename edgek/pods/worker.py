@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 import trio
 from attrs import evolve
 
-from edgek.api.core import Node, Secret, Service
+from edgek.api.core import Node, Service
 from edgek.api.kinds.pod import (
     CONFIG_CURRENT,
     DEVICES_ATTACHED,
@@ -50,6 +50,7 @@ from edgek.controllers.policies import (
     CUT_OFF,
     cut_off_message,
     lan_policy,
+    may_have_saved_values,
     stop_in_s,
     unheard_message,
 )
@@ -314,7 +315,7 @@ class PodWorker:
     def _find_saved_values(self) -> None:
         state, snapshot, found = self.state, self._deps.snapshot, {}
         top = top_workload(state.pod, snapshot)
-        if isinstance(top, Workload) and snapshot.owned(Secret, top.metadata.uid or ""):
+        if isinstance(top, Workload) and may_have_saved_values(top, snapshot):
             from edgek.updates import saved_config
 
             found = saved_config.for_pod(state.pod, top, snapshot)

@@ -287,11 +287,32 @@ def retry(args: tuple[str, ...], namespace: str) -> None:
         client.request("POST", f"/apis/edgek.dev/v1/updates/take?{query}")
         output.write(f"{target} tries its image again\n")
         return
+    if update and update.state != ROLLED_BACK and _names_undone_image(client, doc):
+        from edgek.api.updates import RETRY_UNDONE
+
+        _patch(client, target, namespace, {"metadata": {"annotations": {RETRY: RETRY_UNDONE}}})
+        output.write(f"{target} tries its image again\n")
+        return
     if update is None or update.state != ROLLED_BACK:
         hint = f"to replace its pods, run: edgek rollout restart {target} -n {namespace}"
         raise Failure(f"{target} is not rolled back", hint)
     _patch(client, target, namespace, {"metadata": {"annotations": {RETRY: str(update.number)}}})
     output.write(f"{target} tries its template again\n")
+
+
+def _names_undone_image(client: Client, doc: Doc) -> bool:
+    """Return whether the project's history has an undone image with one of the workload's names."""
+    from edgek.api import codec, digests
+    from edgek.updates import history
+
+    workload: Any = codec.structure_lenient(doc)
+    path = f"/apis/edgek.dev/v1/namespaces/{workload.key.namespace}/projecthistories/history"
+    if not client.exists(path):
+        return False
+    own: Any = codec.structure_lenient(client.get(path))
+    return any(
+        image.image in digests.names_in(workload.template()) for image in history.undone(own)
+    )
 
 
 def _has_failed_offer(doc: Doc) -> bool:

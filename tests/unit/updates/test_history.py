@@ -1,0 +1,245 @@
+"""What a Compose project's data remembers of its versions, with the real controllers."""
+
+from base64 import b64decode
+from types import SimpleNamespace
+
+import pytest
+import yaml
+
+from edgek.api import digests
+from edgek.api.apps import Deployment
+from edgek.api.core import Secret
+from edgek.api.meta import ObjectKey
+from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.restarts import CONFIG_HASH
+from edgek.api.updates import RETRY, RETRY_UNDONE, ROLLED_BACK, update_of
+from edgek.controllers.runtime.writes import edit
+from edgek.store.api import Apply
+from edgek.updates import history, on_apply, pins, saved_config
+from tests.support.controllerkit import NODE
+from tests.support.groupkit import Project, group_policy, member
+from tests.support.storagekit import manifest
+
+pytestmark = pytest.mark.slow
+
+LABELS = {COMPOSE_PROJECT: "default"}
+CONFIG = SimpleNamespace(node_name=NODE, joined=False)
+OLD = {"web:1", "db:1"}
+NEW = {"web:2", "db:1"}
+MOVED = "sha256:" + "b" * 64
+
+
+def service(name, number=1, value="a", **how):
+    """Return a Secret and a Deployment, as a Compose file gives them."""
+    doc = yaml.safe_load(member(name, number, **how))
+    doc["metadata"] |= {"labels": LABELS, "namespace": "default"}
+    template = doc["spec"]["template"]
+    template["metadata"].setdefault("annotations", {})[CONFIG_HASH] = value
+    template["spec"]["containers"][0]["envFrom"] = [{"secretRef": {"name": name}}]
+    secret = manifest("Secret", name, meta={"labels": LABELS}, stringData={"a": value})
+    return f"{secret}\n---\n{yaml.safe_dump(doc)}"
+
+
+def as_writes(*texts):
+    docs = (doc for text in texts for doc in yaml.safe_load_all(text))
+    return [Apply(ObjectKey(d["kind"], "default", d["metadata"]["name"]), d) for d in docs]
+
+
+class Site(Project):
+    """A project that runs as a release left it, until `up` gives it a history."""
+
+    def __init__(self, *services, ruled=False):
+        self.started = []
+        policy = group_policy(ruled=ruled, images={"follow": "Pin"})
+        super().__init__(*(services or (service("db"), service("web"))), policy=policy)
+
+    def run_pod(self, pod, **how):
+        """Start the pod, and record its digest as its node would."""
+        super().run_pod(pod, **how)
+        image = pod.spec.containers[0].image
+        self.started.append(image)
+        digest = "sha256:" + image.encode().hex()
+        old = self.deployment(pod.metadata.labels["app"])
+        new = pins.noted(old, pod, {image: (f"id-{image}", [digest])}, self.snapshot, NODE, "amd64")
+        self.commit(*edit(old, new))
+
+    def up(self, *texts):
+        self.started.clear()
+        writes = as_writes(*texts)
+        self.warnings = "\n".join(on_apply.warnings(writes, self.snapshot))
+        self.commit(*on_apply.writes(writes, self.snapshot, CONFIG, by_hand=True))
+        self.apply(*texts)
+        self.work()
+        self.work()
+
+    def down(self):
+        for name in ("web", "db"):
+            self.delete(Deployment, name)
+            self.settle()
+        self.work()
+        assert not self.running()
+
+    def fail(self):
+        self.advance(10)
+        self.crash("web")
+        self.work()
+
+    def restart(self):
+        def stamp(doc):
+            doc["spec"]["template"]["metadata"]["annotations"][digests.RESTARTED] = str(self.now)
+
+        self.edit(Deployment, "web", stamp)
+        self.work()
+
+    def retry(self):
+        update = update_of(self.deployment("web"))
+        asked = {RETRY: str(update.number) if update.state == ROLLED_BACK else RETRY_UNDONE}
+        self.edit(Deployment, "web", lambda doc: doc["metadata"]["annotations"].update(asked))
+        self.work()
+
+    def value(self, name="web"):
+        """Return the value of the variable that the service's pod has."""
+        saved = saved_config.for_pod(self.pod_of(name), self.deployment(name), self.snapshot)
+        stored = self.snapshot.get(Secret, "default", name)
+        return b64decode(saved.get(stored.key, stored).data["a"]).decode()
+
+    def digest(self):
+        record = digests.record_of(self.deployment("web"))
+        return digests.run_by(self.pod_of("web"), record)["web:1"][0]
+
+
+def undone(**how):
+    site = Site(**how)
+    site.up(service("web", 2, "b"))
+    site.fail()
+    return site
+
+
+def test_the_apply_that_begins_the_history_updates_an_edited_tag_and_can_undo_it():
+    site = Site()
+    site.up(service("web", 2, "b"))
+    assert (site.state().phase, site.running(), site.value()) == ("Probation", NEW, "b")
+    assert history.is_edited_file(site.deployment("web"), site.snapshot)
+    site.fail()
+    assert (site.running(), site.value()) == (OLD, "a")
+
+
+def test_a_source_begins_no_history_for_a_project_that_runs():
+    site = Site()
+    assert on_apply.writes(as_writes(service("web")), site.snapshot, CONFIG, by_hand=False) == []
+
+
+def test_the_history_restarts_nothing_and_then_writes_nothing():
+    site = Site()
+    site.up(service("web"))
+    assert (site.started, site.summary().causes) == ([], ())
+    site.log.clear()
+    site.boot()
+    site.advance(3600)
+    assert site.log == []
+
+
+def test_an_edit_that_changes_no_image_is_no_update():
+    site = Site()
+    site.up(service("web", 1, "b"))
+    assert (site.started, site.value(), site.state()) == (["web:1"], "b", None)
+    assert site.verdict(site.deployment("web")).state == "Settled"
+
+
+@pytest.mark.parametrize("ruled", [False, True])
+def test_an_undone_tag_stays_undone_until_a_retry(ruled):
+    site = undone(ruled=ruled)
+    site.up(service("db", 1, "c"))
+    site.work(200)
+    assert (site.running(), site.value(), site.value("db")) == (OLD, "a", "c")
+    site.down()
+    site.up(service("db", 1, "c"), service("web", 2, "b"))
+    assert (site.running(), site.value()) == (OLD, "a")
+    site.up(service("web", 2, "d"))
+    assert (site.started, site.value()) == (["web:1"], "d")
+    assert "names web:2, which was undone, so web:1 runs" in site.warnings
+    site.restart()
+    site.work(200)
+    site.down()
+    site.up(service("db", 1, "c"), service("web", 2, "d"))
+    assert set(site.started) == OLD
+    assert digests.names_in(site.deployment("web").template()) == {"web:2"}
+    (cause,) = site.summary().causes
+    assert "its file names web:2, which was undone" in cause.reason
+    site.retry()
+    assert (site.state().phase, site.running()) == ("Probation", NEW)
+    site.fail()
+    assert site.running() == OLD
+    site.retry()
+    assert site.running() == NEW
+
+
+def test_a_third_version_runs_and_leaves_the_second_undone():
+    site = undone()
+    site.up(service("web", 3))
+    site.work(200)
+    assert (site.running(), site.summary().causes) == ({"web:3", "db:1"}, ())
+    site.up(service("web", 2))
+    assert site.started == []
+
+
+@pytest.mark.parametrize("value", ["a", "c"])
+def test_the_old_tag_settles_it_without_a_restart(value):
+    site = undone()
+    site.up(service("web", 2, value))
+    site.up(service("web", 1, value))
+    assert (site.started, site.warnings, site.summary().causes) == ([], "", ())
+
+
+def test_an_undone_digest_stays_undone_until_a_retry():
+    site = Site()
+    site.up(service("web"))
+    first = site.digest()
+    old = site.deployment("web")
+    site.commit(*edit(old, digests.taken(old, {"web:1": MOVED}, NODE)))
+    site.work()
+    site.fail()
+    for value in "abb":
+        site.down()
+        site.up(service("db"), service("web", 1, value))
+        assert (site.digest(), site.value()) == (first, value)
+    site.retry()
+    assert (site.state().phase, site.digest()) == ("Probation", MOVED)
+
+
+def test_a_tag_that_is_edited_while_the_project_is_down_is_an_update():
+    site = Site()
+    site.up(service("web"))
+    site.down()
+    site.up(service("db"), service("web", 2, "b", needs="db=healthy"))
+    assert (site.state().phase, site.started) == ("Probation", ["db:1", "web:2"])
+    site.fail()
+    assert (site.running(), site.value()) == (OLD, "a")
+
+
+def test_a_probation_outlasts_down_and_up():
+    site = Site()
+    site.up(service("web", 2, "b"))
+    point = update_of(site.deployment("web")).group.snapshot
+    for _ in range(2):
+        site.down()
+        site.advance(3600)
+        site.up(service("db"), service("web", 2, "b"))
+        assert (site.state().phase, set(site.started)) == ("Probation", NEW)
+    assert update_of(site.deployment("web")).group.snapshot == point
+    site.fail()
+    assert (site.running(), site.value()) == (OLD, "a")
+
+
+def test_edits_pass_an_update_that_waits_but_not_the_one_that_came_with_it():
+    place = {"volume": {"hostPath": {"path": "/srv/state"}}}
+    site = Site(service("db"), service("web", **place), ruled=True)
+    site.up(service("web", 2, "b", **place))
+    assert (site.state().phase, site.started, site.value()) == ("Waiting", [], "a")
+    site.up(service("db", 1, "c"))
+    assert (site.started, site.value("db")) == (["db:1"], "c")
+    site.up(service("web", 2, "d", **place))
+    assert (site.state().phase, site.started, site.value()) == ("Waiting", ["web:1"], "d")
+    site.apply(group_policy(unprotected=["/srv/state"]))
+    site.work()
+    assert site.running() == NEW
