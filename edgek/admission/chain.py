@@ -20,6 +20,7 @@ from edgek.admission import (
     home,
     podsecurity,
     records,
+    restore_points,
     service_addresses,
     storage,
 )
@@ -211,6 +212,7 @@ STEPS: tuple[Step, ...] = (
     validate,
     records.keep,  # Later steps read records, and must not see any that a user wrote.
     limit_privileges,
+    restore_points.protect,
     record_approval,
     feature_level.check,
     namespace_lifecycle,
