@@ -15,6 +15,7 @@ from edgek.admission.request import Request, View, field_errors
 from edgek.api import levels, project_record
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import ObjectKey
 from edgek.backup.plan import Plan, leave_out
 from edgek.config import Config
@@ -39,7 +40,8 @@ async def check(plan: Plan, view: View, config: Config) -> None:
         await trio.lowlevel.checkpoint()
         key = write.key
         doc = write.doc
-        if project_record.is_record(key) and _has_older_member(view, config):
+        is_of_project = project_record.is_record(key) or key.kind == ProjectHistory.KIND
+        if is_of_project and _has_older_member(view, config):
             refused.add(key)
             why = f"it needs feature level {project_record.LEVEL} on every member"
             plan.warnings.append(f"{key} is not restored: {why}; upgrade them, and restore again")
@@ -66,5 +68,5 @@ async def check(plan: Plan, view: View, config: Config) -> None:
 
 
 def _has_older_member(view: View, config: Config) -> bool:
-    """Return whether a member would treat the record of a project's files as any other Secret."""
+    """Return whether a member knows neither projects' histories nor the records of their files."""
     return bool(levels.lacking(project_record.LEVEL, view.list(Member), config.node_name))

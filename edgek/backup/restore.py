@@ -18,12 +18,13 @@ from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.kinds.user import User
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.backup import admit, folders, images, released, volumes
+from edgek.backup import admit, folders, histories, images, released, volumes
 from edgek.backup import plan as planning
 from edgek.backup.context import Context, cluster_of
 from edgek.backup.plan import Plan
 from edgek.cache import claims
 from edgek.controllers.nodes import restored
+from edgek.controllers.runtime.writes import delete
 from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.security.authority import Authority
 from edgek.storage.layout import mounts
@@ -79,8 +80,10 @@ async def objects(
             node=context.config.node_name,
             moves=moves,
         )
-        plan = _plan(context, docs, namespace, staged, moves, local)
-        plan.warnings += kept
+        selection = histories.select(docs, namespace, context.cache.snapshot)
+        plan = _plan(context, selection, namespace, staged, moves, local)
+        plan.warnings += kept + selection.warnings
+        deletions = list(map(delete, selection.outdated.values()))
         await _check_targets(plan, local, context.config.node_name)
         view = admission(context, context.rights, plan.documents())
         await admit.check(plan, view, context.config)
@@ -91,7 +94,7 @@ async def objects(
             raise Conflict("restore: this host does not have the backup's CA", hint="try again")
         with trio.CancelScope(shield=True):  # A client that leaves must not make orphans.
             await volumes.activate(local, {staged[name]: doc for name, doc in plan.filled.items()})
-            if writes := [*edits, *plan.edits, *plan.writes]:
+            if writes := [*deletions, *edits, *plan.edits, *plan.writes]:
                 await context.store.commit(writes)
         log.info("backup.restored namespace=%s objects=%d", namespace, len(plan.writes))
     directories = {n: dirname(doc["spec"]["hostPath"]["path"]) for n, doc in plan.filled.items()}
@@ -112,13 +115,14 @@ async def objects(
 
 def _plan(
     context: Context,
-    docs: list[Document],
+    selection: histories.Selection,
     namespace: str,
     staged: Mapping[str, str],
     moves: Mapping[str, str],
     local: NodeVolumes,
 ) -> Plan:
     """Plan the restore against this node's store and storage classes."""
+    docs = selection.docs
     saved = {doc["metadata"]["name"]: doc for doc in docs if doc["kind"] == StorageClass.KIND}
 
     def directory(name: str, folder: str) -> str:
@@ -135,7 +139,7 @@ def _plan(
         node=context.config.node_name,
         namespace=namespace,
         with_data=staged,
-        existing=context.store.get,
+        existing=lambda key: None if key in selection.outdated else context.store.get(key),
         directory=directory,
         token=str(uuid.uuid4()),
         moves=moves,

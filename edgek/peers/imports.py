@@ -3,7 +3,8 @@
 Objects that edgek creates itself are left behind: Nodes, Members, Events, the built-in namespaces,
 file drop records and owned objects. The others lose their uid, status and allocated addresses and
 ports. A pod that was bound to this host stays bound to it under its new name, and so does a volume.
-A claim keeps its volume, and is left behind only if a pod owns it.
+A claim keeps its volume, and is left behind only if a pod owns it. Its snapshots are tied to its
+uid, so restore points are left behind, and a project's history comes without them.
 
 The objects wait in the file `join.import` until the join is complete. An object is skipped if the
 cluster has another of that name, or if admission refuses it. Skipped objects are written to
@@ -17,11 +18,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from edgek.admission import chain, feature_level
 from edgek.admission.batch import Batch
+from edgek.admission.request import Request
 from edgek.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
 from edgek.api import project_record
 from edgek.api.kinds.persistentvolume import NODE
-from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE
+from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE, PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.machinery.decode import admit
 from edgek.api.meta import ObjectKey
 from edgek.api.records import records_in
@@ -42,7 +46,7 @@ FORMAT = 1
 HOSTNAME = "kubernetes.io/hostname"  # A nodeSelector names a node by this label.
 SKIPPED_FILE = IMPORT_FILE + ".skipped"
 _ROW = (layout.RECORDS, b"Secret\0\0" + IMPORT_FILE.encode())  # sealed as a Secret's record is
-_OWN_KINDS = frozenset({"Node", "Member", "Event"})
+_OWN_KINDS = frozenset({"Node", "Member", "Event", "RestorePoint"})
 # The user chose the order of the families, and the other two tie a claim to its data.
 _KEPT_ALLOCATIONS = ("spec.ipFamilies", "spec.volumeName", "spec.claimRef")
 _KEPT_META = ("name", "namespace", "labels", "annotations", "finalizers")
@@ -141,7 +145,9 @@ async def _create_missing(
         for doc in docs:
             try:
                 stored = store.get(_key(doc))
-                if stored is None:
+                if stored is None and doc["kind"] == ProjectHistory.KIND:
+                    writes.append(_history_write(doc, batch, config))
+                elif stored is None:
                     writes.append(
                         Create(_key(doc), _with_records(await batch.admit(doc, None), doc))
                     )
@@ -156,6 +162,17 @@ async def _create_missing(
         except AlreadyExists:
             continue  # One of the objects has just arrived from a peer.
         return len(writes), skipped
+
+
+def _history_write(doc: Document, batch: Batch, config: Config) -> Create:
+    """Return the write that creates a project's history, which admission lets no client create.
+
+    Raises an error if the cluster has other data in that project, or cannot store the history."""
+    key = _key(doc)
+    if batch.list(PersistentVolumeClaim, key.namespace):
+        raise AlreadyExists("the cluster has other claims in this namespace")
+    chain.run(Request(doc, None, batch, config), (feature_level.check, chain.namespace_lifecycle))
+    return Create(key, doc)
 
 
 def _with_records(admitted: Document, saved: Document) -> Document:
@@ -173,6 +190,10 @@ def _key(doc: Mapping[str, Any]) -> ObjectKey:
 def _portable(doc: Document) -> dict[str, Any]:
     """The manifest that would create this object. Raises Invalid."""
     kind = KINDS.by_name[doc["kind"]]
+    if kind.cls is ProjectHistory:
+        from edgek.updates import portable_history
+
+        doc = portable_history.of(doc)
     meta = {k: doc["metadata"][k] for k in _KEPT_META if doc["metadata"].get(k)}
     out = {k: v for k, v in doc.items() if k not in ("metadata", "status")} | {"metadata": meta}
     for path in kind.allocation:

@@ -17,11 +17,12 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import cast
 
-from edgek.api import digests
+from edgek.api import digests, point_requests
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.kinds.persistentvolume import NODE
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_CLASS
+from edgek.api.kinds.restorepoint import BEFORE_UPDATE, ProjectHistory, RestorePoint
 from edgek.api.updates import as_run
 from edgek.api.workload import Workload
 from edgek.cli.adopt import cluster, docker, links
@@ -68,6 +69,7 @@ def doubts(record: Record) -> Iterator[str]:
     if not edgek_has_data(record):
         return
     _check_hosts(record.namespace)
+    yield from _doubts_about_points(record.namespace)
     workloads = cluster.workloads(record.namespace)
     for workload in workloads:
         annotations = workload["metadata"].get("annotations") or {}
@@ -84,6 +86,29 @@ def doubts(record: Record) -> Iterator[str]:
             f"Docker's image of {', '.join(changed)} may not be the one that last wrote the data. "
             "An older program can fail on newer data, or damage it."
         )
+
+
+def _doubts_about_points(namespace: str) -> Iterator[str]:
+    """Warn of restore points that have the only copy of rewound writes, or that a person took.
+
+    Raises Failure during a restore, because Docker would get data that is partly replaced."""
+    for doc in _every_served(ProjectHistory.KIND, namespace):
+        history = cast("ProjectHistory", structure_lenient(doc))
+        attempt = point_requests.attempt_of(history)
+        is_led = attempt is not None and attempt.group is not None and attempt.group.is_led
+        if is_led or point_requests.open_requests(history):
+            hint = "try again when `edgek status` shows that it has ended"
+            raise Failure(f"a restore or a snapshot of {namespace} is under way", hint)
+    points = _every_served(RestorePoint.KIND, namespace)
+    names = [doc["metadata"]["name"] for doc in points if doc["spec"]["reason"] != BEFORE_UPDATE]
+    if names:
+        yield f"Its restore points are deleted, among them {', '.join(names)}."
+
+
+def _every_served(kind: str, namespace: str) -> list[Doc]:
+    """Return a namespace's objects of a kind, or none if the agent is too old to have that kind."""
+    is_served = any(served.name == kind for served in kinds.served())
+    return list(cluster.every(kind, namespace).values()) if is_served else []
 
 
 def _doubts_about_claims(record: Record, containers: Sequence[Container]) -> Iterator[str]:
@@ -217,6 +242,9 @@ def release(record: Record, say: Say) -> None:
             is_folder = volume["spec"].get("storageClassName") == FOLDER_CLASS
             if owner.get("namespace") == namespace and owner.get("name") in names and is_folder:
                 to_delete.append(volume)
+        # Docker may run any version on the data, so the history would no longer describe it.
+        to_delete += _every_served(RestorePoint.KIND, namespace)
+        to_delete += _every_served(ProjectHistory.KIND, namespace)
         _delete(to_delete)
     except Failure as failure:
         say(f"its claims are stale ({failure.message}), so run: edgek delete namespace {namespace}")

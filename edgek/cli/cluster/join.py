@@ -57,6 +57,8 @@ def join(token: str, take: bool, discard: bool, name: str, timeout_s: float) -> 
     client = Client()
     client.require_socket("join", "run it on the host that joins")
     dropped = stranded.of_this_host() if discard else []
+    if take:
+        _warn_of_restore_points(client)
     live = Live()
     live.show(["contacting the host that created the token"])
     try:
@@ -76,6 +78,21 @@ def join(token: str, take: bool, discard: bool, name: str, timeout_s: float) -> 
             f"the volumes of {', '.join(dropped)} stay on this host; `edgek volume trash` lists "
             "those that the cluster has no claim for\n"
         )
+
+
+def _warn_of_restore_points(client: Client) -> None:
+    """Say which projects lose their restore points by an import, and ask at a terminal."""
+    if not client.exists(f"{cluster.BASE}/restorepoints"):  # An older agent has none.
+        return
+    points = cluster.get(client, "restorepoints")["items"]
+    projects = ", ".join(sorted({point["metadata"]["namespace"] for point in points}))
+    if projects:
+        sys.stderr.write(
+            f"Warning: the present data of {projects} is imported, but no restore point is. To "
+            "keep the points, let the other hosts join this one instead.\n"
+        )
+        if options.on_terminal(sys.stdin):
+            click.confirm("Go on?", abort=True, err=True)
 
 
 def _wait(
