@@ -54,9 +54,10 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return evolve(verdict, reason=f"{said}; earlier, {lost}", causes=())
     dismiss = f"edgek dismiss pvc/{claim.key.name} -n {claim.key.namespace}"
     remedy = f"{_recover(claim)}, or accept the loss with `{dismiss}`"
-    from edgek.explain.groups import restored_by
+    from edgek.explain import groups, rewinds
 
-    return Settled(UNSETTLED, lost, remedy=remedy, causes=restored_by(claim, snapshot))
+    verdict = rewinds.of_claim(claim, snapshot) or Settled(UNSETTLED, lost, remedy=remedy)
+    return evolve(verdict, causes=groups.restored_by(claim, snapshot))
 
 
 def _recover(claim: PersistentVolumeClaim) -> str:

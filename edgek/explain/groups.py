@@ -13,6 +13,7 @@ from edgek.api.updates import ROLLED_BACK, Update, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses
+from edgek.explain import rewinds
 from edgek.explain.settled import SETTLING, UNSETTLED, Settled
 from edgek.updates import group_state, groups
 
@@ -30,9 +31,12 @@ def verdict(
         first = rolled_back(workload.key.namespace, update, snapshot)[:1]
         if update.state == ROLLED_BACK and workload.key not in first:
             return evolve(own, causes=first)
+        of_data = rewinds.remedy(workload.key.namespace, snapshot)
+        if of_data and own.is_rolled_back:
+            return evolve(own, remedy=f"{own.remedy}; its data was rewound too: {of_data}")
         claims = (
             snapshot.list(PersistentVolumeClaim, workload.key.namespace)
-            if first == (workload.key,)
+            if first == (workload.key,) and not of_data
             else ()
         )
         names = " ".join(c.key.name for c in claims if losses.of(c) and restored_by(c, snapshot))
@@ -50,7 +54,11 @@ def verdict(
 
 
 def rolled_back(namespace: str, update: Update, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
-    """Return the members that were rolled back in that attempt, beginning with its cause."""
+    """Return the members that were rolled back in that attempt, beginning with its cause.
+
+    A person's restore is no fault, so it has none."""
+    if rewinds.is_by_hand(update):
+        return ()
     found = ((w, update_of(w)) for w in groups.workloads(namespace, snapshot))
     same = [w for w, u in found if u and u.state == ROLLED_BACK and u.group == update.group]
     cause = update.group.cause if update.group else ""

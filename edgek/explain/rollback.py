@@ -19,7 +19,7 @@ from edgek.cache import update_marks
 from edgek.cache.node_liveness import away_since
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.workloads import snapshots
-from edgek.explain import open_updates
+from edgek.explain import open_updates, rewinds
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
 from edgek.updates import probation, rewind_limits, saved_config
 
@@ -37,6 +37,8 @@ def verdict(
     waiting = None if running.state == SETTLED else _not_restored(workload, snapshot)
     if waiting is not None:
         return evolve(waiting, since_s=since_s, warnings=running.warnings)
+    if restored := rewinds.of_workload(workload, update, running):
+        return restored
     if update.state == ROLLED_BACK:
         if not probation.is_current(update, workload):
             waits = Settled(SETTLING, "the controller has not processed the change yet")

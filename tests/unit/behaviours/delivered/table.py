@@ -24,6 +24,7 @@ NO_CASE = {
     "Member": "It only holds a host's keys and addresses. See its Node.",
     "PriorityClass": "It only names a number. A pod that lacks it says so.",
     "ReferenceGrant": "It only allows references. A route or Gateway that lacks it says so.",
+    "RestorePoint": "It is whole once it exists. `edgek project history` says if it is unusable.",
     "Role": "It grants nothing by itself. See its bindings.",
     "RuntimeClass": "It only names a handler. A pod that lacks either says so.",
     "ServiceAccount": "It only names an identity. A pod that lacks it says so.",

@@ -1,0 +1,247 @@
+"""Who may read, take, restore and delete restore points, and what leaves the cluster with them."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+
+from edgek.api import levels, project_record, saved_config
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ImageVersion
+from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.point_requests import requests_of
+from edgek.api.registry import KINDS
+from edgek.backup import admit, histories, plan
+from edgek.backup.plan import key_of
+from edgek.controllers.runtime.writes import delete, edit
+from edgek.controllers.storage import losses
+from edgek.peers import imports
+from edgek.security import pending
+from edgek.server.native.insight import caught_up
+from edgek.store.api import Apply, Delete
+from edgek.updates import history
+from tests.shell.server.test_project_records import CLAIM as FOLDER_CLAIM
+from tests.shell.server.test_roles import HOST_PATH, NATIVE, SIZE, cluster, doc, path, workload
+
+SHOP = f"{NATIVE}/projects/shop"
+RESTORE = f"{SHOP}/restore?point=monday"
+UNDONE = ImageVersion(image="app:2")
+
+
+def version(image="app:1", **pod_spec):
+    made = workload("Deployment", "web", container={"image": image}, **pod_spec)
+    template = made["spec"]["template"]
+    return {"kind": "Deployment", "name": "web", "template": template, "images": [{"image": image}]}
+
+
+def point(name="monday", day=1, **spec):
+    usual = {"takenAt": f"2026-06-0{day}T12:00:00Z", "reason": "Manual", "workloads": [version()]}
+    return doc("RestorePoint", name, spec=usual | spec)
+
+
+HISTORY = doc("ProjectHistory", "history", spec={"workloads": [version()]})
+
+
+async def commit(it, *writes):
+    await it.world.store.commit(writes)
+    await caught_up(it.context())
+
+
+async def as_agent(it, *docs):
+    await commit(it, *(Apply(key_of(each), each) for each in docs))
+
+
+def history_in(it):
+    return history.of("shop", it.world.cache.snapshot)
+
+
+def saved_copy(it, name, **marks):
+    owner = {"apiVersion": "edgek.dev/v1", "kind": "ProjectHistory", "name": "history"}
+    meta = {
+        "ownerReferences": [{**owner, "uid": history_in(it).metadata.uid, "controller": True}],
+        "annotations": {saved_config.WORKLOAD: "Deployment web", **marks},
+    }
+    return doc("Secret", name, meta=meta, type="Opaque")
+
+
+@asynccontextmanager
+async def project():
+    async with cluster() as it:
+        await it.put(workload("Deployment", "web"), doc("PersistentVolumeClaim", "a", spec=SIZE))
+        await as_agent(it, HISTORY, point())
+        yield it
+
+
+async def test_no_client_writes_a_point_a_history_or_their_secrets():
+    async with project() as it:
+        copy = saved_copy(it, "edgek-saved-a")
+        await as_agent(it, copy)
+        await it.refuses("", point("new"), "only the agent")
+        await it.refuses("", doc("ProjectHistory", "history", "bank"), "only the agent")
+        await it.refuses("", saved_copy(it, "other"), "a part of")
+        patch = {"metadata": {"labels": {"a": "b"}, "ownerReferences": None}}
+        for user in ("", "ed"):
+            for target in (point(), HISTORY, copy):
+                assert await it.code(user, "PATCH", path(target), patch) == 403
+            assert await it.code(user, "DELETE", path(copy)) == 403
+
+
+async def test_a_viewer_reads_and_an_editor_deletes_only_points():
+    async with project() as it:
+        described = (
+            f"{NATIVE}/describe/{d['kind']}/shop/{key_of(d).name}" for d in (point(), HISTORY)
+        )
+        for target in (path(point()), path(HISTORY), f"{SHOP}/history", *described):
+            assert await it.code("vera", "GET", target) == 200
+        await it.put(workload("Deployment", "web", "bank"))
+        listed = (await it.ask("vera", "GET", f"{NATIVE}/projects")).json()["items"]
+        assert [item["name"] for item in listed] == ["shop"]
+        assert await it.code("ed", "GET", f"{NATIVE}/projects/bank/history") == 403
+        for target in (RESTORE, f"{SHOP}/snapshot"):
+            assert await it.code("vera", "POST", target) == 403
+        assert await it.code("vera", "DELETE", path(point())) == 403
+        assert await it.code("", "DELETE", path(HISTORY)) == 403
+        assert await it.code("ed", "DELETE", path(point())) == 200
+        await caught_up(it.context())
+        assert await it.code("ada", "DELETE", path(HISTORY)) == 403
+        assert await it.code("", "DELETE", path(HISTORY)) == 200
+
+
+async def test_a_restore_is_asked_for_once_and_keeps_its_target():
+    async with project() as it:
+        await as_agent(it, point("tuesday", 2))
+        assert await it.code("ed", "POST", f"{RESTORE}&dryRun=All") == 200
+        assert requests_of(history_in(it)) == []
+        ids = [(await it.ask("ed", "POST", RESTORE)).json()["request"] for _ in range(2)]
+        assert ids == [request.id for request in requests_of(history_in(it))] * 2
+        assert await it.code("ed", "POST", f"{SHOP}/restore?point=tuesday") == 409
+        assert await it.code("vera", "DELETE", RESTORE) == 403
+        assert await it.code("", "DELETE", path(point())) == 403
+        assert await it.code("", "DELETE", path(point("tuesday"))) == 200
+
+
+@pytest.mark.parametrize(
+    "reserved",
+    [point(workloads=[version(**HOST_PATH)]), workload("Deployment", **HOST_PATH), FOLDER_CLAIM],
+    ids=lambda reserved: reserved["kind"],
+)
+async def test_a_restore_gives_an_editor_nothing_of_the_host(reserved):
+    async with project() as it:
+        await as_agent(it, reserved)
+        answer = await it.ask("ed", "POST", RESTORE)
+        assert "only a cluster administrator" in answer.json()["message"]
+        assert await it.code("", "POST", RESTORE) == 200
+
+
+async def test_an_editor_does_not_delete_the_point_of_a_folder():
+    async with project() as it:
+        await as_agent(it, FOLDER_CLAIM, point(claims=[{"name": "folder"}]))
+        assert await it.code("ed", "DELETE", path(point())) == 403
+
+
+async def test_an_editor_does_not_take_up_an_administrators_template_from_the_history():
+    async with cluster() as it:
+        await as_agent(it, {**HISTORY, "spec": {"workloads": [version(**HOST_PATH)]}})
+        service = workload("Deployment", "web")
+        service["metadata"]["labels"] = {COMPOSE_PROJECT: "shop"}
+        await it.refuses("ed", service, "the saved template of web")
+
+
+async def test_no_history_begins_beside_an_older_member():
+    async with cluster() as it:
+        await as_agent(it, doc("Member", "b", meta={"annotations": {levels.ANNOTATION: "4"}}))
+        assert b"upgrade edgek on b" in (await it.ask("", "POST", f"{SHOP}/snapshot")).body
+        assert history_in(it) is None
+
+
+async def test_before_update_skips_restores_and_one_off_images_and_points_without_data():
+    async with project() as it:
+        newer = [version("app:2")]
+        await as_agent(
+            it,
+            point("update", 2, reason="BeforeUpdate", nextImages=[{"image": "app:2"}]),
+            point("run", 3, reason="BeforeUpdate", nextImages=[{"image": "tool"}], workloads=newer),
+            point("restore", 4, reason="BeforeRestore", workloads=newer),
+            point("gone", 5, claims=[{"name": "a", "uid": "an earlier claim"}]),
+        )
+        answer = (await it.ask("", "GET", f"{SHOP}/history")).json()
+        assert [item["name"] for item in answer["items"]] == ["monday", "update", "run", "restore"]
+        assert answer["beforeUpdate"] == "update"
+
+
+async def test_rewound_claims_are_one_cause():
+    async with project() as it:
+        await as_agent(it, doc("PersistentVolumeClaim", "b", spec=SIZE))
+        loss = losses.Loss("it was restored", 60, 120, reason=losses.ROLLBACK, point="monday")
+        for claim in it.world.cache.snapshot.list(PersistentVolumeClaim):
+            await commit(it, *losses.report(claim, loss))
+        causes = (await it.ask("", "GET", f"{NATIVE}/status")).json()["causes"]
+        (cause,) = (cause for cause in causes if cause["kind"] == "PersistentVolumeClaim")
+        assert "`edgek project dismiss shop`" in cause["remedy"]
+        assert "`edgek project restore shop monday`" in cause["remedy"]
+
+
+async def with_all_records(it):
+    """Give the project an undone image, an open request and saved copies; return its objects."""
+    await commit(it, *edit(history_in(it), history.with_undone(history_in(it), [UNDONE])))
+    assert await it.code("", "POST", RESTORE) == 200
+    await as_agent(
+        it,
+        saved_copy(it, "edgek-saved-now"),
+        saved_copy(it, "edgek-saved-monday", **{saved_config.POINT: "monday"}),
+        doc("Secret", f"{project_record.NAME_PREFIX}shop.monday", "kube-system"),
+    )
+    return [each for kind in KINDS.kinds for each in it.world.store.list(kind.name).docs]
+
+
+async def restore_backup(it, docs, namespace):
+    await caught_up(it.context())
+    snapshot = it.world.cache.snapshot
+    chosen = histories.select(docs, namespace, snapshot)
+    made = plan.make(
+        chosen.docs,
+        node="a",
+        namespace=namespace,
+        with_data=(),
+        existing=lambda key: None if key in chosen.outdated else it.world.store.get(key),
+        directory=lambda name, _: name,
+        token="token",
+    )
+    await admit.check(made, snapshot, it.world.config)
+    if made.writes:
+        await commit(it, *map(delete, chosen.outdated.values()), *made.writes)
+    return {write.key.name for write in made.writes}
+
+
+async def test_a_backup_brings_back_the_history_without_points_or_requests():
+    async with project() as it:
+        docs = await with_all_records(it)
+    async with cluster() as it:
+        assert await restore_backup(it, docs, "") == {"web", "a", "history", "edgek-saved-now"}
+        assert history.undone(history_in(it)) == [UNDONE]
+        assert requests_of(history_in(it)) == []
+
+
+async def test_a_running_cluster_gets_the_backups_history_only_with_its_claims():
+    async with project() as it:
+        docs = await with_all_records(it)
+    async with project() as it:
+        assert await restore_backup(it, docs, "shop") == set()
+        (claim,) = it.world.store.list("PersistentVolumeClaim").docs
+        await commit(it, Delete(key_of(claim)))
+        assert await restore_backup(it, docs, "shop") == {"a", "history", "edgek-saved-now"}
+        assert history.undone(history_in(it)) == [UNDONE]
+        assert it.world.store.get(key_of(point())) is None
+
+
+async def test_an_import_takes_the_history_and_no_point():
+    async with project() as it:
+        await with_all_records(it)
+        docs = imports.user_objects(it.world.store)
+    async with cluster() as it:
+        config = it.world.config
+        imports.save(config.state_dir, docs)
+        pending.schedule_import(config.state_dir)
+        assert await imports.apply_saved(config.state_dir, it.world.store, config) == (3, 0)
+        await caught_up(it.context())
+        assert history.undone(history_in(it)) == [UNDONE]
+        assert requests_of(history_in(it)) == []

@@ -1,0 +1,102 @@
+"""How `edgek project` reads times, finds a folder's project, and compares a project's files."""
+
+import time
+from datetime import datetime
+
+import pytest
+
+from edgek.cli.failure import Failure
+from edgek.cli.projects import local_time, naming, own_files
+
+NOW = datetime.fromisoformat("2026-10-26T09:30:00+01:00")  # the Monday after summer time
+
+
+@pytest.fixture
+def in_berlin():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("yesterday 18:00", "2026-10-25 18:00:00 CET"),
+        ("Yesterday at 6 PM", "2026-10-25 18:00:00 CET"),
+        ("18:00", "2026-10-25 18:00:00 CET"),
+        ("9am", "2026-10-26 09:00:00 CET"),
+        ("today", "2026-10-26 09:30:00 CET"),
+        ("sat noon", "2026-10-24 12:00:00 CEST"),
+        ("last monday", "2026-10-19 23:59:59 CEST"),
+        ("Dec 24, 8:15", "2025-12-24 08:15:00 CET"),
+        ("2026-10-01", "2026-10-01 23:59:59 CEST"),
+        ("2026-10-01 06:30pm", "2026-10-01 18:30:00 CEST"),
+        ("2026-10-25T00:30:00Z", "2026-10-25 02:30:00 CEST"),
+        ("2026-10-25 01:30 UTC", "2026-10-25 02:30:00 CET"),
+        ("2026-10-26 08:00:00 +03", "2026-10-26 06:00:00 CET"),
+        ("an hour ago", "2026-10-26 08:30:00 CET"),
+        ("1h30m ago", "2026-10-26 08:00:00 CET"),
+    ],
+)
+def test_a_time_is_local_and_what_is_shown_can_be_read(in_berlin, text, shown):
+    moment = local_time.parse(text, NOW)
+    assert local_time.show(moment) == shown
+    assert local_time.parse(shown, NOW) == moment
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "18",
+        "3 ago",
+        "25:00",
+        "01/02/2026",
+        "today 23:00",
+        "2026-01-01 10:00 PST",
+        "9" * 30 + "d ago",
+    ],
+)
+def test_an_unclear_or_future_time_is_refused(in_berlin, text):
+    with pytest.raises(Failure):
+        local_time.parse(text, NOW)
+
+
+def test_the_nearest_folder_names_the_project_even_with_a_broken_file(tmp_path):
+    inner = tmp_path / "My_Blog"
+    (inner / "data").mkdir(parents=True)
+    applied = [{"name": "home", "folder": str(tmp_path)}]
+    assert naming.of_folder(inner / "data", applied) == "home"
+    (inner / "compose.yaml").write_bytes(b"services: [\xff")
+    assert naming.of_folder(inner / "data", applied) == "my-blog"
+    (inner / "compose.yaml").write_text("name: 'wiki' # ours\nservices: [")
+    assert naming.of_folder(inner, applied) == "wiki"
+    (inner / ".env").write_text("COMPOSE_PROJECT_NAME=home\n")
+    with pytest.raises(Failure, match="home was applied from"):
+        naming.of_folder(inner, applied)
+    with pytest.raises(Failure, match="home and test"):
+        naming.of_folder(tmp_path, [*applied, {"name": "test", "folder": str(tmp_path)}])
+
+
+def test_differing_lines_are_named_without_their_values():
+    old = "web:\n  image: a:1\n  environment:\n    - KEY=one\n  init: true\n"
+    new = "# note\nweb:\n  image: a:2\n  environment:\n    - KEY=two\n"
+    assert own_files.compare("compose.yaml", old, new) == [
+        "compose.yaml:3: image is a:2, and was a:1",
+        "compose.yaml:5: KEY differs",
+        "compose.yaml:6: init was removed",
+    ]
+    assert own_files.compare(".env", 'A=1\nKEY="x\nb25l=1"\n', 'B=2\r\nKEY="x\ndHdv=1"\n') == [
+        ".env:1: B is new",
+        ".env:2: KEY differs",
+        ".env: A was removed",
+    ]
+    assert own_files.compare(".env", "A=1", 'A="open') == [".env:1: this line differs"]
+
+
+def test_no_file_is_read_through_a_link(tmp_path):
+    (tmp_path / "private").write_text("A=1")
+    (tmp_path / ".env").symlink_to("private")
+    assert own_files.read_text(tmp_path / ".env") is None
