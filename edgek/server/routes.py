@@ -167,6 +167,8 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
             _allow(method, ("POST",))
         case ("devices" | "data" | "updates",) | ("inspect" | "plan" | "autoscaling", *_):
             _allow(method, ("GET",))
+        case ("data", "next-point" | "point-size"):
+            _allow(method, ("GET",))
         case ("loops", *_):
             _allow(method, ("GET", "HEAD"))
         case ("backup", _) | ("edit", *_):

@@ -36,9 +36,13 @@ _WHY_NO_CLAIM = {
 class Covered:
     """A claim of which the point has a snapshot."""
 
-    name: str
+    place: Place
     volume: PersistentVolume
     left_out: tuple[str, ...] = ()  # sub-folders, relative to the volume's root
+
+    @property
+    def name(self) -> str:
+        return self.place.name
 
 
 @frozen
@@ -108,7 +112,7 @@ def of(namespace: str, snapshot: Snapshot) -> Coverage:
         elif why := snapshots.why_fixed(volume, snapshot):
             lacks.append(Lack(place, why))
         else:
-            claims.append(Covered(place.name, volume, sub_folders(place.name, kept)))
+            claims.append(Covered(place, volume, sub_folders(place.name, kept)))
     return Coverage(tuple(claims), tuple(lacks))
 
 

@@ -39,6 +39,7 @@ class Taking:
     notices: tuple[Notice, ...] = ()  # one for each workload that is updated
     refusal: str = ""  # why nothing is taken
     skipped: Mapping[ObjectKey, str] = field(factory=dict)  # why these are left out
+    updated: tuple[Workload, ...] = ()  # the workloads as the commit leaves them
 
 
 def take(
@@ -58,6 +59,7 @@ def take(
         return Taking(refusal=f"upgrade edgek on {', '.join(older)} first")
     writes: list[Write] = []
     notices: list[Notice] = []
+    updated: list[Workload] = []
     skipped: dict[ObjectKey, str] = {}
     for workload in workloads:
         offered = offers.of(workload, failed=named)
@@ -77,12 +79,13 @@ def take(
         if own and named:
             writes += edit(own, history.without(own, history.UNDONE, undone.values()))
         writes += edit(snapshot.find(workload.key) or workload, new, expected=True)
+        updated.append(new)
         changes = (
             f"{image} to {offer.version or offer.digest[:19]}" for image, offer in due.items()
         )
         notices.append(Notice(workload, "Normal", "Updating", f"Updating {', '.join(changes)}"))
     refusal = "" if writes else "; ".join(f"{key}: {why}" for key, why in skipped.items())
-    return Taking(tuple(writes), tuple(notices), refusal, skipped)
+    return Taking(tuple(writes), tuple(notices), refusal, skipped, tuple(updated))
 
 
 def _undone(

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import json
+import os
+from pathlib import PurePosixPath
 from urllib.parse import urlencode
 
 import click
 
 from edgek.cli import options
-from edgek.cli.client import kinds
+from edgek.cli.client import kinds, left_out, point_question
 from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 
 POLICY = "unprotected"  # the WorkloadPolicy that --waive writes
 
@@ -22,6 +25,7 @@ POLICY = "unprotected"  # the WorkloadPolicy that --waive writes
 edgek data -A
 edgek data -n blog -o json
 edgek data -n blog --waive /mnt/media
+edgek data -n blog --leave-out ./data/library
 """)
 )
 @click.option(
@@ -31,16 +35,37 @@ edgek data -n blog --waive /mnt/media
     multiple=True,
     help="Accept that this claim or path is not protected, for all workloads of the namespace.",
 )
+@click.option(
+    "--leave-out",
+    metavar="PLACE",
+    multiple=True,
+    help="Leave this place, or sub-folder of a claim, out of restore points. Backups keep it.",
+)
+@click.option("--once", is_flag=True, help="Leave the claim out of the next restore point alone.")
+@click.option("--include", metavar="PLACE", multiple=True, help="Withdraw a --leave-out.")
 @options.namespace_option
 @options.all_namespaces_option
 @cluster.form_option
-def data(waived: tuple[str, ...], namespace: str, everywhere: bool, form: str) -> None:
+def data(
+    waived: tuple[str, ...],
+    leave_out: tuple[str, ...],
+    once: bool,
+    include: tuple[str, ...],
+    namespace: str,
+    everywhere: bool,
+    form: str,
+) -> None:
     """List every place where workloads keep data, and what protects it.
 
     The last columns have the age of its newest snapshot, replica and off-site backup. Backup files
     are not counted. See `edgek help protecting-data`.
     """
-    if waived and everywhere:
+    changes = [places for places in (waived, leave_out, include) if places]
+    if len(changes) > 1:
+        raise click.UsageError("give only one of --waive, --leave-out and --include")
+    if once and not leave_out:
+        raise click.UsageError("--once needs --leave-out")
+    if changes and everywhere:
         raise Failure("a waiver belongs to one namespace", "name it with -n instead of -A")
     if waived:
         _waive(Client(), namespace, waived)
@@ -48,7 +73,13 @@ def data(waived: tuple[str, ...], namespace: str, everywhere: bool, form: str) -
     query = urlencode({} if everywhere else {"namespace": namespace}, errors="replace")
     report = Client().get(f"{cluster.BASE}/data?{query}")
     table, notes = report.pop("table"), report.pop("notes")
-    if form != "text":
+    if leave_out:
+        _leave_out(Client(), namespace, leave_out, report["items"], once=once)
+    elif include:
+        names = [_name_of(word, report["items"]) or word for word in include]
+        left_out.withdraw(Client(), namespace, names)
+        output.write(printable(f"restore points no longer leave out {', '.join(names)}\n"))
+    elif form != "text":
         cluster.show(report, form)
     elif table:
         below = "".join(f"\n{note}" for note in notes) + "\n" * bool(notes)
@@ -56,6 +87,50 @@ def data(waived: tuple[str, ...], namespace: str, everywhere: bool, form: str) -
     else:
         where = "" if everywhere else f" in namespace {namespace}; -A lists all namespaces"
         click.echo(f"No data found{where}.", err=True)
+
+
+def _leave_out(
+    client: Client, namespace: str, words: tuple[str, ...], places: list[Doc], *, once: bool
+) -> None:
+    """Leave the named places or sub-folders out of the next restore point, or of all."""
+    point = point_question.next_point(client, namespace)
+    if point is None:
+        raise Failure("this agent takes no restore points", "upgrade edgek on every host")
+    places = [*places, *({"name": it["name"], "claim": False} for it in point["lacks"])]
+    claims = {place["name"] for place in places if place["claim"]}
+    names = [_name_of(word, places) for word in words]
+    for word, name in zip(words, names, strict=True):
+        if not name:
+            raise Failure(
+                f"{word} is no place with data of namespace {namespace}, nor a folder in a claim",
+                f"`edgek data -n {namespace}` lists them, and -n names another project",
+            )
+        if once and name not in claims:
+            raise Failure(f"--once takes a whole claim, and {word} is none", "omit --once")
+    if once:
+        left_out.add(client, namespace, [], names, point["occasion"])
+    else:
+        left_out.add(client, namespace, names, [], point["occasion"])
+    subject = "the next restore point leaves" if once else "restore points leave"
+    output.write(printable(f"{subject} out {', '.join(names)}; backups are not affected\n"))
+
+
+def _name_of(word: str, places: list[Doc]) -> str:
+    """Return the stored name of a place or a claim's sub-folder, or "" if the word names neither.
+
+    A path becomes CLAIM/PATH, which stays right when the claim moves."""
+    claims = [place for place in places if place["claim"]]
+    if any(word.partition("/")[0] == claim["name"] for claim in claims):
+        return str(PurePosixPath(word))
+    for text in (word, os.path.abspath(word), os.path.realpath(word)):
+        if any(text == place["name"] for place in places):
+            return text
+        path = PurePosixPath(os.path.normpath(text))
+        holders = [it for it in claims if it["path"] and path.is_relative_to(it["path"])]
+        if holders:
+            claim = max(holders, key=lambda it: len(it["path"]))
+            return str(claim["name"] / path.relative_to(claim["path"]))
+    return ""
 
 
 def _waive(client: Client, namespace: str, places: tuple[str, ...]) -> None:

@@ -55,6 +55,10 @@ def ask(
         more = projects.leftovers(client, project, previews, prune=prune)
         leftovers += [it for it in more if it.key not in known]
     leftovers = pruning.judged(client, leftovers, previews) if leftovers else []
+    if names and first.get("nextPoints"):
+        from edgek.cli.client import point_question
+
+        point_question.before_apply(client, first["nextPoints"], dry_run=bool(how.get("dryRun")))
     response = _send(client, files, namespace, loaded, docs, **how)
     if not how.get("dryRun"):
         trust.remember()

@@ -9,7 +9,7 @@ import click
 from click.core import ParameterSource
 
 from edgek.cli import options
-from edgek.cli.client import complete, targets
+from edgek.cli.client import complete, point_question, targets
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline, timed_out
 from edgek.cli.cluster import common as cluster
@@ -78,6 +78,8 @@ def update(
         if dry_run:
             ask("/take", where)
             say(f"would update {', '.join(_at(it) for it in due if it['namespace'] == where)}")
+        elif _is_declined(client, where, names):
+            faults.append(f"{where} was not updated")
         else:
             deadline = Deadline(timeout_s)
             wait = ProbationWait(client, where, deadline, undo_open)
@@ -86,6 +88,17 @@ def update(
         cluster.show({"items": ask() if due and not dry_run else items}, form)
     if faults:
         raise Failure("; ".join(faults))
+
+
+def _is_declined(client: Client, project: str, workloads: Sequence[str]) -> bool:
+    """Ask about what the project's restore point would lack. Return whether the answer is no."""
+    try:
+        point_question.before_update(client, project, workloads)
+    except Failure as failure:
+        if failure.reason != point_question.DECLINED:
+            raise
+        return True
+    return False
 
 
 def _take(

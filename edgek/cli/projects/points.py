@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from edgek.cli import options
-from edgek.cli.client import kinds
+from edgek.cli.client import kinds, point_question
 from edgek.cli.client.http import Client
 from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
@@ -35,6 +35,7 @@ def snapshot(
         lines = [f"A restore point of {project} would have {', '.join(answer['claims'])}."]
         lines += (f"It would lack {place}." for place in answer["lacks"])
     else:
+        point_question.before_snapshot(client, project)
         request = agent.call(client, "POST", project, "snapshot")["request"]
         hint = f"`edgek project history {project}` lists the point when it is whole"
         state = agent.follow(client, project, request, Deadline(timeout_s), hint)

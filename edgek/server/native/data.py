@@ -7,6 +7,7 @@ of a copy that exists. As for `volume recover`, only an administrator's request 
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from functools import partial
@@ -28,6 +29,7 @@ from edgek.printers.ages import human
 from edgek.projects.project import Project
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
+from edgek.server.native import next_point
 from edgek.server.native.insight import DATA_KINDS, caught_up, visible_places
 from edgek.server.rest.events import cluster_events
 from edgek.server.routes import Route
@@ -36,6 +38,7 @@ from edgek.storage.offsite import layout, sender
 from edgek.storage.operations import snapshots
 from edgek.storage.operations.context import Items, is_administrator
 from edgek.store.api import Document
+from edgek.updates import coverage
 from edgek.util.humanize import binary_size
 
 LISTING_S = 20.0  # for the repositories; with the wait for the hosts, less than a client's minute
@@ -43,7 +46,9 @@ ANSWER_BYTES_MAX = 4 << 20
 _HEAD = ("NAMESPACE", "KIND", "PLACE", "USED BY", "NODE", "SIZE", "SNAPSHOT", "REPLICA", "BACKUP")
 
 
-async def serve(context: Context, _route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: Route, request: Request) -> Answer:
+    if route.rest:
+        return await next_point.serve(context, route, request)
     if namespace := request.query.get("namespace"):
         for kind in DATA_KINDS:
             context.require("list", ObjectKey(kind, namespace, ""))
@@ -148,6 +153,7 @@ def _item(
         "lastBackupKnown": is_known,
         "scheduled": bool(place.schedules),
         "waived": place.waived,
+        "leftOut": _left_out(context, place),
         "readOnly": place.read_only,
         "claim": place.claim is not None,
         "staleFolders": stale,
@@ -157,6 +163,12 @@ def _item(
         "crashConsistent": any(map(place.is_copied_by, schedules)),
         "toClaim": in_compose(place, context.cache.snapshot) if place.kind == FOLDER else "",
     }
+
+
+def _left_out(context: Context, place: Place) -> list[str]:
+    """Return the kept answers that leave the place, or sub-folders of it, out of restore points."""
+    names = coverage.left_out(place.namespace, context.cache.snapshot)
+    return sorted(name for name in names if place.name in (name, name.partition("/")[0]))
 
 
 def _row(item: Document, now: float) -> tuple[str, ...]:
@@ -190,6 +202,9 @@ def _row(item: Document, now: float) -> tuple[str, ...]:
 
 def _advice(items: Sequence[Document]) -> Iterator[str]:
     for item in items:
+        for name in item["leftOut"]:
+            include = f"edgek data -n {item['namespace']} --include {shlex.quote(name)}"
+            yield f"Restore points leave out {name}. To withdraw that, run: {include}"
         if item["awaitedFolder"]:
             why = f"edgek why pvc/{item['name']} -n {item['namespace']}"
             yield (

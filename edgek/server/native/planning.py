@@ -10,6 +10,7 @@ from typing import Any
 from edgek.api.codec import structure_lenient
 from edgek.api.machinery.decode import admit
 from edgek.api.meta import Object, ObjectKey
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.behaviours.registry import simulate_scheduling
 from edgek.errors import EdgekError
 from edgek.explain.dry_run import SchedulingDryRun
@@ -30,7 +31,12 @@ async def plan(context: Context, previews: Sequence[dict[str, Any]]) -> dict[str
         if result is not None:
             found.append(_entry(context, result))
         await turn.rest()
-    return {"pods": found, "lacks": await _lacks(context, objects)}
+    answer: dict[str, Any] = {"pods": found, "lacks": await _lacks(context, objects)}
+    if any(COMPOSE_PROJECT in obj.metadata.labels for obj in objects):
+        from edgek.server.native import next_point
+
+        answer["nextPoints"] = next_point.of_apply(context, objects)
+    return answer
 
 
 async def lacks_of_valid(context: Context, documents: Sequence[Any]) -> list[dict[str, Any]]:

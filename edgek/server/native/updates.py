@@ -63,12 +63,19 @@ def _chosen(context: Context, request: Request) -> list[Workload]:
     return [found[key] for key in named or listed]
 
 
+def taking(context: Context, request: Request) -> start_update.Taking:
+    """Return the commit that would take the offers of the chosen workloads."""
+    chosen = _chosen(context, request)
+    named = bool(request.query.get("workload"))
+    return start_update.take(chosen, context.cache.snapshot, context.config.node_name, named=named)
+
+
 async def _take(context: Context, request: Request) -> None:
     if not request.query.get("namespace"):
         raise BadRequest("take updates: projects update one at a time, so name a namespace")
     snapshot, node, now = context.cache.snapshot, context.config.node_name, context.now()
     chosen = _chosen(context, request)
-    result = start_update.take(chosen, snapshot, node, named=bool(request.query.get("workload")))
+    result = taking(context, request)
     for workload in (w for w in chosen if any(n.about.key == w.key for n in result.notices)):
         _require(context, Project(workload.key.namespace, snapshot).affected_by_update(workload))
     if result.refusal:

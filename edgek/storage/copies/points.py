@@ -27,6 +27,7 @@ from edgek.storage.copies.freeze import freeze_project
 from edgek.storage.copies.interface import Copy, Estimate, Pause, Progress
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import Snapshots, copy_name
+from edgek.storage.copies.sub_folders import Folder
 from edgek.storage.copies.together import LastPasses
 from edgek.storage.layout.on_disk import FREE_SPACE
 from edgek.storage.volumes.directories import STOPPED_POLL_S, Directories
@@ -220,6 +221,12 @@ class Points:
             left_out=left_out,
         )
         return Estimate(**cost)
+
+    async def sub_folders(self, volume: PersistentVolume, left_out: Sequence[str]) -> list[Folder]:
+        """Return the volume's largest folders, without those that are left out."""
+        what = f"measure the volume {volume.key.name}"
+        folder = await self._directory(volume)
+        return list(await self._copies.query(what, "sub_folders", folder=folder, left_out=left_out))
 
     # --- rewinding -----------------------------------------------------------------------------
 

@@ -20,6 +20,7 @@ from edgek.storage.copies import (
     rewind,
     sender,
     stored,
+    sub_folders,
 )
 from edgek.storage.copies.wire import Failed, Wire
 
@@ -30,6 +31,7 @@ QUERIES: dict[str, Callable[..., object]] = {
     "differing": differences.differing,
     "compare": differences.compare,
     "open_files": open_files.find,
+    "sub_folders": sub_folders.measure,
     "snapshot_cost": rewind.snapshot_cost,
     "rewind_cost": rewind.rewind_cost,
 }

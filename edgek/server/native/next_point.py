@@ -1,0 +1,100 @@
+"""What a command asks before a restore point is taken, below /apis/edgek.dev/v1/data.
+
+GET next-point?namespace=                   what the point would cover and lack
+    [&take=true&workload=KIND/NAME...]      the same once the newer images are taken
+GET point-size?namespace=&node=&claim=...   what one node would write, and whether that fits
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import orjson
+import trio
+
+from edgek.access import powers
+from edgek.access.authorizer import Access
+from edgek.api.meta import Object, ObjectKey
+from edgek.document import Document
+from edgek.errors import BadRequest, EdgekError
+from edgek.explain import next_point
+from edgek.server.context import Context
+from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
+from edgek.server.native.insight import DATA_KINDS, caught_up
+from edgek.server.routes import Route
+from edgek.server.streams import forward
+from edgek.updates import coverage
+
+KEEP_ALIVE_S = 5.0  # Measuring a large library takes longer than a client waits in silence.
+
+
+async def serve(context: Context, route: Route, request: Request) -> Answer:
+    project = request.query.get("namespace")
+    if not project:
+        raise BadRequest("describe a restore point: the query needs namespace=NAME")
+    for kind in DATA_KINDS:
+        context.require("list", ObjectKey(kind, project, ""))
+    await caught_up(context)
+    if route.rest == ("point-size",):
+        return await _size(context, request, project)
+    changed: Sequence[Object] = ()
+    if request.query.flag("take"):
+        from edgek.server.native import updates
+
+        changed = updates.taking(context, request).updated
+    return Reply.json(next_point.describe(project, context.cache.snapshot, changed))
+
+
+def of_apply(context: Context, objects: Sequence[Object]) -> list[Document]:
+    """Describe the points that an apply would lead to, as far as the client may see them."""
+    points = next_point.of_apply(objects, context.cache.snapshot)
+    return [point for point in points if _may_see(context, point["project"])]
+
+
+def _may_see(context: Context, project: str) -> bool:
+    """Return whether the client may learn where the project keeps its data."""
+    return all(context.may("list", ObjectKey(kind, project, "")) for kind in DATA_KINDS)
+
+
+async def _size(context: Context, request: Request, project: str) -> Answer:
+    """Measure the named claims on their node. The answer names folders, as `volume du` does."""
+    from edgek.server.volumes.answers import is_elsewhere
+    from edgek.storage.operations import point_size
+    from edgek.storage.operations.context import node_volumes
+
+    names = request.query.all("claim")
+    node = request.query.get("node", context.config.node_name)
+    if context.rights is not None and not context.rights.is_administrator:
+        for name in names:
+            key = ObjectKey("PersistentVolumeClaim", project, name)
+            context.rights.require(Access.to("get", key, "files"))
+            powers.refuse(key, context.rights)
+    if is_elsewhere(context, request, node, f"the data of {project}"):
+        return forward.stream(context, request, node)
+    volumes = await node_volumes(context)
+    snapshot = context.cache.snapshot
+    covered = coverage.of(project, snapshot).claims
+    claims = [claim for claim in covered if claim.name in names and claim.volume.node() == node]
+    answer = dict[str, Any]()
+    measured = trio.Event()
+
+    async def measure() -> None:
+        """Fill the answer with the sizes, or with the problem that leaves them unknown."""
+        try:
+            answer.update(await point_size.measure(volumes, claims, snapshot))
+        except (EdgekError, OSError) as error:
+            answer["problem"] = str(error)
+        measured.set()
+
+    async def produce(send: Send) -> None:
+        """Send white space while the claims are measured, and then the answer."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(measure)
+            while not measured.is_set():
+                await send(b"\n")
+                with trio.move_on_after(KEEP_ALIVE_S):
+                    await measured.wait()
+        await send(orjson.dumps(answer))
+
+    return Stream(produce)

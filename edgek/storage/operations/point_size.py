@@ -1,0 +1,113 @@
+"""Measures this node's part of a restore point. If it does not fit, finds what to leave out."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import PurePosixPath
+
+from edgek.cache.snapshot import Snapshot
+from edgek.classes import frozen
+from edgek.document import Document
+from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.updates import contents, coverage
+from edgek.updates.coverage import Covered
+
+OFFERS_MAX = 3  # An owner is asked to leave out at most this many folders of one node.
+
+
+@frozen
+class Candidate:
+    """A claim or a sub-folder that a point could leave out."""
+
+    name: str  # CLAIM or CLAIM/PATH
+    title: str
+    size_bytes: int
+    has_database: bool
+
+
+async def measure(volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Snapshot) -> Document:
+    """Return the bytes that a point of the claims would write, and any shortage of room.
+
+    With a shortage, the point would fit without "leaveOut", and also without the claims in "once".
+    """
+    written = dict[str, int]()
+    for claim in claims:
+        estimate = await volumes.points.bytes_to_take(claim.volume, claim.left_out)
+        written[claim.name] = estimate.written_bytes
+    shortages = await _shortages(volumes, claims, ())
+    answer = {"writtenBytes": sum(written.values()), "shortages": list(shortages.values())}
+    if not shortages:
+        return {**answer, "leaveOut": [], "once": []}
+    candidates = list[Candidate]()
+    on_short_disks = []
+    for claim in sorted(claims, key=lambda claim: -written[claim.name]):
+        disk = await volumes.disks.inspect(volumes.directory_for(claim.volume))
+        if disk.mount.device in shortages:
+            on_short_disks.append(claim.name)
+            candidates += await _candidates(volumes, claim, snapshot)
+    names = list[str]()
+    for choice in choices(candidates):
+        names = names or await _enough(volumes, claims, choice)
+    offers = [
+        {"name": c.name, "title": c.title, "sizeBytes": c.size_bytes, "isDatabase": c.has_database}
+        for c in candidates
+        if c.name in names
+    ]
+    return {**answer, "leaveOut": offers, "once": await _enough(volumes, claims, on_short_disks)}
+
+
+def choices(candidates: Sequence[Candidate]) -> list[list[str]]:
+    """Return lists of names to leave out, the least harmful list first and each by falling size.
+
+    Sub-folders without a database come first, then such claims, and then any sub-folders."""
+    sub_folders = [it for it in candidates if "/" in it.name]
+    pools = (
+        [it for it in sub_folders if not it.has_database],
+        [it for it in candidates if not it.has_database],
+        sub_folders,
+    )
+    return [_largest_outermost(pool) for pool in pools]
+
+
+def _largest_outermost(candidates: Sequence[Candidate]) -> list[str]:
+    """Return the names of the largest candidates that lie within no other."""
+    paths = {PurePosixPath(it.name) for it in candidates}
+    outermost = [it for it in candidates if paths.isdisjoint(PurePosixPath(it.name).parents)]
+    outermost.sort(key=lambda it: -it.size_bytes)
+    return [it.name for it in outermost[:OFFERS_MAX]]
+
+
+async def _candidates(volumes: NodeVolumes, claim: Covered, snapshot: Snapshot) -> list[Candidate]:
+    """Return the claim and its largest sub-folders, unless it is a single file."""
+    if claim.volume.only():
+        return []
+    place = claim.place
+    candidates = []
+    for folder in await volumes.points.sub_folders(claim.volume, claim.left_out):
+        path = folder["path"]
+        name = str(PurePosixPath(claim.name, path))
+        title = str(PurePosixPath(place.path, path)) if place.is_of_project() else name
+        has_database = folder["has_database"] or contents.is_database(place, snapshot, path)
+        candidates.append(Candidate(name, title, folder["size_bytes"], has_database))
+    return candidates
+
+
+async def _enough(volumes: NodeVolumes, claims: Sequence[Covered], names: list[str]) -> list[str]:
+    """Return the fewest leading names without which the point fits, or [] if it never does."""
+    for count in range(1, len(names) + 1):
+        if not await _shortages(volumes, claims, names[:count]):
+            return names[:count]
+    return []
+
+
+async def _shortages(
+    volumes: NodeVolumes, claims: Sequence[Covered], without: Sequence[str]
+) -> dict[str, str]:
+    """Describe, by device, the lack of room for a point without these claims and sub-folders."""
+    kept = [claim for claim in claims if claim.name not in without]
+    left_out = {
+        claim.volume.claim_uid(): (*claim.left_out, *coverage.sub_folders(claim.name, without))
+        for claim in kept
+    }
+    shortages = await volumes.room.shortages([claim.volume for claim in kept], left_out)
+    return {shortage.device: shortage.describe() for shortage in shortages}
