@@ -227,6 +227,7 @@ async def test_a_running_cluster_gets_the_backups_history_only_with_its_claims()
     async with project() as it:
         assert await restore_backup(it, docs, "shop") == set()
         (claim,) = it.world.store.list("PersistentVolumeClaim").docs
+        await as_agent(it, doc("PersistentVolumeClaim", "a", spec=SIZE))  # without its finalizer
         await commit(it, Delete(key_of(claim)))
         assert await restore_backup(it, docs, "shop") == {"a", "history", "edgek-saved-now"}
         assert history.undone(history_in(it)) == [UNDONE]
