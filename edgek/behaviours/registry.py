@@ -153,10 +153,10 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
             from edgek.explain import groups
 
             verdict = groups.verdict(obj, update, verdict, snapshot, now)
-        if takes_points(obj, snapshot):
-            from edgek.explain import undone
+    if isinstance(obj, Workload) and obj.REVISIONED and takes_points(obj, snapshot):
+        from edgek.explain import undone
 
-            verdict = undone.verdict(obj, update, verdict, snapshot)
+        verdict = undone.verdict(obj, verdict, snapshot)
     if isinstance(obj, Workload) and is_concerned(obj):
         from edgek.explain import restarts
 

@@ -1,20 +1,24 @@
-"""What an undone image in a workload's spec adds to its verdict."""
+"""What a project's history adds to a service's verdict, such as an undone image in its spec."""
 
 from __future__ import annotations
 
 from edgek.api.advice import command
-from edgek.api.updates import ROLLED_BACK, Update
+from edgek.api.updates import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.explain.settled import SETTLED, UNSETTLED, Settled
-from edgek.updates import probation, undone
+from edgek.updates import probation, services, undone
 
 
-def verdict(workload: Workload, update: Update, own: Settled, snapshot: Snapshot) -> Settled:
+def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
     """Return the verdict `own`, or that the workload's file names an undone version."""
+    if snapshot.presence.away and services.awaits_history(workload, snapshot):
+        reason = "only the hosts with its project's data know its version, and they are unreachable"
+        return Settled(UNSETTLED, reason, remedy="bring one back; `edgek members` lists them")
+    update = update_of(workload)
     edited = [n for n in undone.named_by(workload, snapshot) if n.image.image != n.running.image]
-    if not edited:
+    if not (update and edited):
         return own
     names = " and ".join(named.image.image for named in edited)
     runs = " and ".join(named.running.image for named in edited)

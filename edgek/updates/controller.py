@@ -14,6 +14,7 @@ from edgek.api.policies import WorkloadPolicy
 from edgek.api.restarts import is_concerned
 from edgek.api.updates import OFF, PASSED, group_of, update_of, wanted
 from edgek.api.workload import Workload
+from edgek.cache.node_liveness import BACK_S
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.partition.home import Gate
 from edgek.controllers.policies import policy_for, rollback_of, takes_points
@@ -34,6 +35,8 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         if workload and _is_service(workload, snapshot):
             from edgek.updates import services
 
+            if services.awaits_history(workload, snapshot):
+                return Result(requeue_after_s=BACK_S)
             if writes := services.take_up(workload, snapshot, now, node_name):
                 return Result(writes)
         if workload and (
@@ -130,9 +133,12 @@ def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
     """Return the workload's step as a member of a group, or None if it updates by itself."""
     group = group_of(workload)
     if takes_points(workload, snapshot):
-        from edgek.updates import services
+        from edgek.updates import restored_by_hand, services
 
-        if services.is_plain_edit(workload, snapshot) and not (group and group.is_led):
+        is_led = group is not None and group.is_led
+        if not is_led and restored_by_hand.goes_back(workload, snapshot):
+            return Result(restored_by_hand.follow(workload, snapshot, now, me))
+        if not is_led and services.is_plain_edit(workload, snapshot):
             return Result(services.record_good(workload, wanted(workload), now, me))
     elif not (group or policy_for(workload, "together", snapshot)):
         return None

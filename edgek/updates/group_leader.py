@@ -68,6 +68,7 @@ from edgek.updates import (
     probation,
     project_attempts,
     restore_plan,
+    restored_by_hand,
     rewind_limits,
     versions,
     waiting_edits,
@@ -237,7 +238,9 @@ class Leader:
         asked = evolve(attempt, parts=parts)
         pairs = zip(attempt.parts, parts, strict=True)
         withdrawn = [old for old, new in pairs if old.changes and not new.changes]
-        if withdrawn and group.claims and not self.waits:  # It must not get the new data.
+        by_hand = (restored_by_hand.goes_back(part.workload, snapshot) for part in withdrawn)
+        may_revert = not self.waits or any(by_hand)
+        if withdrawn and group.claims and may_revert:  # It must not get the new data.
             return self._revert(withdrawn[0], "its new template was withdrawn during the probation")
         if not group.claims and attempt.keeps_images() and not asked.keeps_images():
             plan = groups.planned(attempt.namespace, group.policy, snapshot)

@@ -44,7 +44,7 @@ from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import places
 from edgek.controllers.workloads import deployment, history
-from edgek.updates import coverage, probation, services, undone
+from edgek.updates import coverage, probation, restored_by_hand, services, undone
 from edgek.updates.history import entry_to_take_up, takes_points
 
 COMPOSE_POLICY = "images"  # the name of the policy that makes a Compose project a group
@@ -293,7 +293,9 @@ def part_of(workload: Workload, snapshot: Snapshot) -> Part:
     update = update_of(workload)
     new = wanted(undone.kept_off(workload, snapshot, ""))
     good = good_of(workload, snapshot) or new
-    if services.is_plain_edit(workload, snapshot):
+    is_early = not (update and update.group and update.group.runs_new)
+    goes_back = is_early and restored_by_hand.goes_back(workload, snapshot)
+    if goes_back or services.is_plain_edit(workload, snapshot):
         good = new
     fault = update.fault if update and probation.is_current(update, workload) else ""
     return Part(workload, template_hash(new), good, good if fault else new, fault)

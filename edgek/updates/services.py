@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from edgek.api import digests, updates
 from edgek.api.groups import FETCHING, STOPPING, WAITING, Group
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory, WorkloadVersion
 from edgek.api.pod import PodTemplateSpec
 from edgek.api.updates import OFF, PASSED, Update, update_of, wanted
 from edgek.api.workload import Workload
+from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.policies import rollback_of
@@ -41,6 +43,19 @@ def take_up(workload: Workload, snapshot: Snapshot, now: float, me: str) -> tupl
         return *with_digests, *probation.record(workload, evolve(resumed, since=now), me).writes
     good = versions.with_restart_of(workload, versions.last_run(entry).template)
     return *with_digests, *record_good(workload, good, now, me)
+
+
+def awaits_history(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether a service that was created again must wait, because the hosts with its
+    project's data may have updated or restored that without this node's knowledge."""
+    entry = history.entry_to_take_up(workload, snapshot)
+    if entry is None or entry.uid == workload.metadata.uid:
+        return False
+    presence = snapshot.presence
+    own = snapshot.list(PersistentVolumeClaim, workload.key.namespace)
+    hosts = {volume.node() for claim in own for volume in claims.volumes_of(claim, snapshot)}
+    is_unheard = all(host in presence.away or host in presence.back for host in hosts)
+    return bool(hosts) and (is_unheard or presence.starting)
 
 
 def is_plain_edit(workload: Workload, snapshot: Snapshot) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import TypeVar
@@ -15,6 +15,7 @@ from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.classes import field, frozen
+from edgek.controllers.storage import switch
 from edgek.controllers.storage.folders import entry_name, placed_note
 from edgek.controllers.storage.known_copies import TRASH, KnownCopy
 from edgek.controllers.storage.recovery import short_name
@@ -30,8 +31,8 @@ from edgek.storage.operations.context import (
 )
 from edgek.storage.programs import Send
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.store.api import Document
-from edgek.updates import point_requests
+from edgek.store.api import Document, Write
+from edgek.updates import point_requests, restored_by_hand
 
 FREEZE_S, FREEZE_S_MAX = 30, 3600
 ARCHIVE = (*programs.PYTHON, archive.__file__)
@@ -165,8 +166,15 @@ class Snapshot:
                     hint=f"`edgek project restore {project} {self.name}` leaves that as it is",
                 )
             fill = partial(self.volumes.copies.activate, copy.name, keep=True, trashes=True)
-            await self.reporter.working("Restoring", partial(snapshots.replace, self.volume, fill))
+            replace = partial(snapshots.replace_all, [self.volume], fill, self._switch_to)
+            await self.reporter.working("Restoring", replace)
         return {**_described(self.name, copy), **replaced(self.context, self.volume)}
+
+    def _switch_to(self, restored: Sequence[PersistentVolume]) -> Sequence[Write]:
+        """Return the commit that gives the claim its restored volume, and tells its project."""
+        objects = self.context.cache.snapshot
+        noted = restored_by_hand.note(self._point_key(self.name), objects)
+        return *switch.switch(restored, objects, keep=False), *noted
 
     async def clone(
         self, source: PersistentVolumeClaim, to: ObjectKey, class_name: str | None = None
