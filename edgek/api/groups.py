@@ -62,6 +62,9 @@ class Group:
     target: str = ""  # the point that a restore goes back to
     discards: bool = False  # The restore does not save the present.
     gaps: tuple[str, ...] = ()  # "SINCE UNTIL" of the spans that restores have cut out of the data
+    without: tuple[str, ...] = ()  # what it leaves out after a failed snapshot: CLAIM or CLAIM/PATH
+    why_without: str = ""  # that failure
+    lacks: tuple[str, ...] = ()  # the places of which an update has no copy, with no kept answer
 
     def stored(self) -> dict[str, object]:
         """Return the record as JSON values. One that a release could have written has no other

@@ -52,6 +52,8 @@ class Marks:
     problem: str = ""  # why the last snapshot or restore failed
     # The remaining fields are only for restore points. Releases cannot read marks that have them.
     lacks_room: bool | None = None  # The problem is a lack of room.
+    scope: str | None = None  # identifies the update's point that lacks the room
+    fits_without: Sequence[str] | None = None  # the sub-folders, or else claims, that it could omit
     is_unsaved: bool | None = None  # The problem only keeps a restore from saving the present.
     restored: str | None = None  # names the last restore that has put the data back
 
@@ -65,7 +67,9 @@ class Marks:
         return taken.revision not in ("", self.revision)
 
     def without_problem(self) -> Marks:
-        return evolve(self, problem="", lacks_room=None, is_unsaved=None)
+        return evolve(
+            self, problem="", lacks_room=None, scope=None, fits_without=None, is_unsaved=None
+        )
 
     def encoded(self) -> str:
         """Return the annotation's text, without the fields that are None."""

@@ -14,14 +14,15 @@ from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses
 from edgek.explain import rewinds
-from edgek.explain.settled import SETTLING, UNSETTLED, Settled
-from edgek.updates import group_state, groups
+from edgek.explain.settled import SETTLING, UNSETTLED, Caution, Settled
+from edgek.updates import group_state, groups, partial_points
 
 
 def verdict(
     workload: Workload, update: Update, own: Settled, snapshot: Snapshot, now: float
 ) -> Settled:
     """`own` is the verdict that the member would have alone."""
+    own = evolve(own, warnings=(*own.warnings, *_lack_warnings(workload, update, snapshot)))
     state = (
         group_state.state_of(workload, snapshot)
         if update.group and not update.group.is_over
@@ -51,6 +52,24 @@ def verdict(
     if state.phase == PROBATION or (state.phase == WAITING and own.state == UNSETTLED):
         return own
     return Settled(SETTLING, reason, since_s, warnings=own.warnings)
+
+
+def _lack_warnings(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[Caution]:
+    """Yield, for one member of the group, the warning that its update had no whole point."""
+    group = update.group
+    namespace = workload.key.namespace
+    if not group or group.fault or workload.metadata.uid not in (group.judged or group.members)[:1]:
+        return
+    if names := partial_points.unanswered(namespace, group, snapshot):
+        text = f"the last update of {namespace} went ahead with no copy of {', '.join(names)}"
+        if group.why_without:
+            text += f" ({group.why_without})"
+        remedy = "see `edgek help protecting-data`"
+        claims = {claim.key.name for claim in snapshot.list(PersistentVolumeClaim, namespace)}
+        if claims.isdisjoint(names):
+            leave_out = partial_points.leave_out_command(namespace, names)
+            remedy += f"; if no database is there, accept that with `{leave_out}`"
+        yield Caution(text, remedy)
 
 
 def rolled_back(namespace: str, update: Update, snapshot: Snapshot) -> tuple[ObjectKey, ...]:

@@ -80,9 +80,13 @@ def _remedy(workload: Workload, attempt: Attempt) -> str:
     if not attempt.group.claims:
         changed = [part.workload for part in attempt.changed()] or [workload]
         back = command("rollout undo", changed[0].key)
+    caveat = ""
+    if attempt.group.lacks:
+        caveat = f", which runs the old version on the newer {', '.join(attempt.group.lacks)}"
     logs = command("logs", workload.key)
     accept = command("rollout accept", workload.key)
     return (
-        f"to go back, run `{back}`; if it is still starting (see `{logs}`), it passes by itself; "
+        f"to go back, run `{back}`{caveat}; "
+        f"if it is still starting (see `{logs}`), it passes by itself; "
         f"to keep it as it is, run `{accept}`"
     )

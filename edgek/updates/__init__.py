@@ -48,6 +48,7 @@ groups.py         a group's members, claims and attempt
 group_waits.py    what an attempt waits for
 group_state.py    the summary of an attempt that users see
 coverage.py       what a project's next restore point covers and lacks
+partial_points.py what becomes of an update whose point would not be whole
 contents.py       whether a place seems to hold a media library or a database
 group_leader.py   takes a group from phase to phase
 leader_choice.py  which node does that

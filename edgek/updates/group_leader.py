@@ -64,6 +64,7 @@ from edgek.updates import (
     history,
     migrations,
     new_points,
+    partial_points,
     point_requests,
     probation,
     project_attempts,
@@ -163,6 +164,8 @@ class Leader:
         if group.phase == STOPPING:
             problems = (groups.problem_of(v, group) for v in attempt.volumes(snapshot).values())
             if problem := next(filter(None, problems), ""):
+                if again := partial_points.after_failure(plan, attempt, snapshot):
+                    return self._begin(again)
                 self.group = evolve(
                     group, cause=attempt.changed()[0].uid, fault=problem, reason=FAILED
                 )
@@ -173,8 +176,8 @@ class Leader:
             if requests:
                 return Result(tuple(requests))
         running = [part for part in attempt.parts if part.workload.desired()]
-        judged = [part for part in running if part.changes or part.is_up(snapshot)]
-        needed_s = STARTING_S if group.claims and judged != running else QUIET_S
+        judged = [part for part in running if part.changes or self._is_up(part)]
+        needed_s = self._delay_s(all_up=judged == running)
         left_s = times.left_s(max(attempt.since, snapshot.presence.changed), needed_s, self.now)
         if self.waits or left_s:
             return Result(requeue_after_s=left_s or probation.RECHECK_S)
@@ -186,12 +189,29 @@ class Leader:
             group,
             judged=tuple(part.uid for part in judged if group.claims or part.changes),
             snapshot=f"update-{attempt.number}-{short_hash(group.members, self.now, length=8)}",
+            lacks=partial_points.lacks(attempt, snapshot),
             jobs=tuple(job.metadata.uid or "" for job in ended),
             migrations=tuple(job.key.name for job in migrations.established(attempt, snapshot)),
         )
         if group.purpose:
             return self._take_point()
         return self._enter(STOPPING) if group.claims else self._switch()
+
+    def _is_up(self, part: Part) -> bool:
+        """Return whether the member's pods are available, on nodes that the update reaches."""
+        nodes = {pod.spec.node_name for pod in part.pods(self.snapshot)}
+        skipped = groups.skipped_hosts(self.attempt, self.snapshot)
+        return part.is_up(self.snapshot) and nodes.isdisjoint(skipped)
+
+    def _delay_s(self, *, all_up: bool) -> float:
+        """Return how long the attempt stays in Fetching at least.
+
+        An edited file waits for no member, and only for a node with data that may be rebooting."""
+        if not groups.goes_ahead(self.attempt, self.snapshot):
+            return STARTING_S if self.group.claims and not all_up else QUIET_S
+        claims = coverage.of(self.attempt.namespace, self.snapshot).claims
+        is_away = any(claim.volume.node() in self.snapshot.presence.away for claim in claims)
+        return STARTING_S if is_away else QUIET_S
 
     def _take_point(self) -> Result:
         """Enter Stopping for a new restore point, unless a node has just had one taken."""
@@ -200,7 +220,10 @@ class Leader:
             return Result(requeue_after_s=home.RETRY_S)
         name = project_attempts.point_name(self.group.policy, attempt.number, self.now)
         is_on_one_host = len(attempt.hosts(self.snapshot)) <= 1
-        self.group = evolve(self.group, snapshot=name, freezes=is_on_one_host)
+        # While a member is down, another one that needs it would not start again.
+        all_up = all(part.changes or self._is_up(part) for part in attempt.parts)
+        must_run_on = groups.goes_ahead(attempt, self.snapshot) and not all_up
+        self.group = evolve(self.group, snapshot=name, freezes=is_on_one_host or must_run_on)
         point = new_points.taken_for(attempt, self.snapshot, self.now)
         if point is None:
             return self._enter(STOPPING)

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from shlex import quote
 from typing import NamedTuple
 
@@ -21,22 +20,17 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.workloadpolicy import RESTORE
-from edgek.api.pod import Pod, PodSpec
+from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.policies import rollback_of
 from edgek.controllers.storage import places
 from edgek.controllers.workloads import next_images, snapshots
-from edgek.updates import groups, probation
+from edgek.updates import contents, coverage, groups, history, partial_points, probation
 from edgek.updates.groups import Attempt, Part
 
-# The last part of a path that holds a library or its intake. No version has its own format there.
-MEDIA = re.compile(
-    r"(.*[/:_. -])?(media|movies?|films?|tv|(tv)?(shows|series)|anime|videos?|music|podcasts"
-    r"|(audio|e)?books|comics|photos|pictures|downloads?|torrents)/?",
-    re.IGNORECASE,
-)
+_MOVE_FIRST = "apply this change with the images that run now first"
 
 
 class Wait(NamedTuple):
@@ -53,6 +47,9 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     if group.is_over:
         return
     hosts = attempt.hosts(snapshot) if group.claims or group.phase in (WAITING, FETCHING) else ()
+    if group.phase not in (PROBATION, REVERTING):
+        skipped = groups.skipped_hosts(attempt, snapshot)
+        hosts = [name for name in hosts if name not in skipped]
     for name in (group.leader, *hosts):
         if name in snapshot.presence.away and snapshot.get(Node, "", name):
             remedy = f"bring it back; if it is gone for good, run `edgek node remove {name}`"
@@ -105,37 +102,9 @@ def _obstacles(
 ) -> Iterator[Wait]:
     """Yield what keeps the attempt from stopping or replacing its first pod."""
     changed = attempt.changed()
-    stops = bool(attempt.group.claims)
-    moves = groups.only_moves_data(attempt, snapshot)
-    held = (job for job in attempt.jobs(snapshot) if not job.status.conditions)
-    due = {
-        name for job in held for name in groups.containers(job.template().spec)
-    }  # They run in it.
-    for part in attempt.parts:
-        key = part.workload.key
-        rule = rollback_of(part.workload, snapshot) or attempt.group.rule()
-        data = rule.data
-        if part.changes and probation.to_update(part.workload) < part.workload.desired():
-            yield Wait(f"{part.name} has a partition", f"remove it with `{command('edit', key)}`")
-        if part.changes and probation.is_by_hand(part.workload):
-            yield Wait(f"{part.name} has the strategy OnDelete", f"run `{command('edit', key)}`")
-        if data is None and probation.has_claims(part.workload):
-            yield Wait(
-                f"{part.name} has a claim", "set its policy's rollback.data to Restore or Keep"
-            )
-        if data == RESTORE and not moves:
-            yield from _unrestorable_places(attempt, part, snapshot)
-        if part.workload.desired() and (stops or part.changes):
-            yield from _unready_dependencies(attempt, part, due, snapshot)
-    if changed and not any(part.workload.desired() for part in changed):
-        yield _stopped(changed[0])
-    there = {
-        name for job in attempt.jobs(snapshot) for name in groups.containers(job.template().spec)
-    }
-    for name in sorted(attempt.awaited_jobs() - there):
-        yield Wait(
-            f"the Job {name}, which must run first, does not exist", "apply the project again"
-        )
+    if not groups.goes_ahead(attempt, snapshot):
+        yield from _lacks(attempt, snapshot)
+        yield from _unfit_members(attempt, snapshot)
     for name, volume in volumes.items():
         if why := snapshots.why_fixed(volume, snapshot):
             yield Wait(
@@ -143,6 +112,10 @@ def _obstacles(
             )
         elif volume.metadata.annotations.keys() & {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}:
             yield Wait(f"the claim {name} is being moved or restored", "")
+        elif partial_points.awaits_room(attempt, volume, snapshot):
+            problem = groups.marks_of(volume, attempt.group).problem.partition(": ")[2]
+            remedy = partial_points.room_remedy(attempt, volume)
+            yield Wait(problem, f"it goes on by itself once there is room; {remedy}")
     for part in changed:
         for pod in part.pods(snapshot):
             error = next_images.unanswered(pod)
@@ -153,16 +126,76 @@ def _obstacles(
                 yield Wait(fetching, "")
 
 
+def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield a Wait for each member or Job that would keep the update from being judged."""
+    changed = attempt.changed()
+    jobs = attempt.jobs(snapshot)
+    due = _containers_of(job for job in jobs if not job.status.conditions)  # They run in it.
+    for part in attempt.parts:
+        key = part.workload.key
+        if part.changes and probation.to_update(part.workload) < part.workload.desired():
+            yield Wait(f"{part.name} has a partition", f"remove it with `{command('edit', key)}`")
+        if part.changes and probation.is_by_hand(part.workload):
+            yield Wait(f"{part.name} has the strategy OnDelete", f"run `{command('edit', key)}`")
+        if _data_rule(attempt, part, snapshot) is None and probation.has_claims(part.workload):
+            remedy = "set its policy's rollback.data to Restore or Keep"
+            yield Wait(f"{part.name} has a claim", remedy)
+        if part.workload.desired() and (attempt.group.claims or part.changes):
+            yield from _unready_dependencies(attempt, part, due, snapshot)
+    if changed and not any(part.workload.desired() for part in changed):
+        yield _stopped(changed[0])
+    for name in sorted(attempt.awaited_jobs() - _containers_of(jobs)):
+        awaited = f"the Job {name}, which must run first, does not exist"
+        yield Wait(awaited, "apply the project again")
+
+
+def _containers_of(jobs: Iterable[Job]) -> set[str]:
+    """Return the names of the Jobs' containers."""
+    return {name for job in jobs for name in groups.containers(job.template().spec)}
+
+
+def _data_rule(attempt: Attempt, part: Part, snapshot: Snapshot) -> str | None:
+    """Return what a rollback does to the member's data: Restore, Keep, or None if nobody says."""
+    return (rollback_of(part.workload, snapshot) or attempt.group.rule()).data
+
+
+def _lacks(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield a Wait for the members' data that a rollback could not restore, except for media."""
+    if groups.only_moves_data(attempt, snapshot):
+        return
+    restored = [part for part in attempt.parts if _data_rule(attempt, part, snapshot) == RESTORE]
+    if not history.of(attempt.namespace, snapshot):
+        for part in restored:
+            yield from _unrestorable_places(attempt, part, snapshot)
+        return
+    specs = {part.workload.key: part.new.spec for part in restored}
+    if restored:
+        specs |= {job.key: job.template().spec for job in attempt.jobs(snapshot)}
+    lacks = []
+    how = "see `edgek help protecting-data`"
+    for lack in coverage.of(attempt.namespace, snapshot).unanswered():
+        users = [specs[key] for key in lack.place.users if key in specs]
+        if not all(contents.is_media(lack.place, spec) for spec in users):
+            lacks.append(lack)
+            if all(places.is_left(lack.place, spec) for spec in users):
+                how = _MOVE_FIRST
+    if lacks:
+        leave_out = partial_points.leave_out_command(attempt.namespace, [it.name for it in lacks])
+        yield Wait(
+            f"its restore point would lack {'; and '.join(it.sentence() for it in lacks)}",
+            f"{how}; or, to go on without that, run `{leave_out}`",
+        )
+
+
 def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> Iterator[Wait]:
-    """Yield a Wait for each place with the member's data that a rollback could not restore."""
+    """Yield a Wait for each place of a member without restore points that needs a waiver."""
     for place in places.of(snapshot, part.workload):
-        if place.claim is None and not (place.waived or _is_media(place, part.new.spec)):
-            how = "make it a claim (see `edgek help protecting-data`); or, "
+        if place.claim is None and not (place.waived or contents.is_media(place, part.new.spec)):
+            how = "make it a claim (see `edgek help protecting-data`)"
             if places.is_left(place, part.new.spec):
-                how = "apply this change with the images that run now first; or, "
-            yield Wait(
-                f"edgek could not restore {place.title()}", how + _waiver(attempt, place.name)
-            )
+                how = _MOVE_FIRST
+            remedy = f"{how}; or, {_waiver(attempt, place.name)}"
+            yield Wait(f"edgek could not restore {place.title()}", remedy)
 
 
 def _unready_dependencies(
@@ -187,18 +220,3 @@ def _stopped(part: Part) -> Wait:
 def _waiver(attempt: Attempt, place: str) -> str:
     """Return the advice on how to update without protecting this place."""
     return f"to go on without it, run `edgek data -n {attempt.namespace} --waive {quote(place)}`"
-
-
-def _is_media(place: places.Place, spec: PodSpec) -> bool:
-    """Return whether the place is named like a media library, and so needs no waiver.
-
-    A path on a host or a share counts by its own name, or by the one in the container."""
-    sources = dict[str, str]()
-    for volume in spec.volumes:
-        if volume.host_path:
-            sources[volume.name] = volume.host_path.path
-        elif volume.nfs:
-            sources[volume.name] = f"{volume.nfs.server}:{volume.nfs.path}"
-    mounts = (mount for container in spec.containers for mount in container.volume_mounts)
-    inside = [m.mount_path for m in mounts if sources.get(m.name, "").rstrip("/") == place.name]
-    return place.kind != places.IMAGE and any(map(MEDIA.fullmatch, (place.name, *inside)))

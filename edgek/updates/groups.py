@@ -13,7 +13,9 @@ from edgek.api import digests
 from edgek.api.apps import ReplicaSet
 from edgek.api.core import Node
 from edgek.api.groups import (
+    FETCHING,
     REVERTING,
+    STOPPING,
     UPDATE,
     Group,
 )
@@ -45,7 +47,7 @@ from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import places
 from edgek.controllers.workloads import deployment, history
 from edgek.updates import coverage, probation, restored_by_hand, services, undone
-from edgek.updates.history import entry_to_take_up, takes_points
+from edgek.updates.history import entry_to_take_up, is_edited_file, takes_points
 
 COMPOSE_POLICY = "images"  # the name of the policy that makes a Compose project a group
 
@@ -132,7 +134,9 @@ class Attempt:
         """Return the pods that this phase stops or replaces, in a group with claims."""
         keeps_unchanged = self.group.freezes and self.group.phase != REVERTING
         parts = self.changed() if keeps_unchanged else self.parts
-        return [pod for part in parts for pod in part.pods(snapshot)]
+        skipped = skipped_hosts(self, snapshot) if self.group.phase != REVERTING else set()
+        pods = (pod for part in parts for pod in part.pods(snapshot))
+        return [pod for pod in pods if pod.spec.node_name not in skipped]
 
     def awaited_jobs(self) -> set[str]:
         """Return the container names of the Jobs whose completion a member waits for."""
@@ -229,6 +233,8 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     group = evolve(group, claims=tuple(every.volumes(snapshot)))
     if group.claims and snapshot.get(ProjectHistory, namespace, HISTORY):
         group = _with_point(group, namespace, snapshot)
+        if goes_ahead(attempt, snapshot):
+            group = _with_best_point(evolve(attempt, group=group), snapshot)
     return evolve(attempt, group=group)
 
 
@@ -237,6 +243,41 @@ def _with_point(group: Group, namespace: str, snapshot: Snapshot) -> Group:
     covered = tuple(sorted(claim.name for claim in coverage.of(namespace, snapshot).claims))
     rewound = tuple(name for name in group.claims if name in covered)
     return evolve(group, purpose=UPDATE, claims=covered, rewound=rewound)
+
+
+def goes_ahead(attempt: Attempt, snapshot: Snapshot) -> bool:
+    """Return whether the update is an edited file without a rollback policy, which waits neither
+    for a whole restore point nor for the other services."""
+    changed = attempt.changed()
+    return bool(changed) and all(is_edited_file(part.workload, snapshot) for part in changed)
+
+
+def skipped_hosts(attempt: Attempt, snapshot: Snapshot) -> set[str]:
+    """Return the unreachable nodes without which the update goes ahead.
+
+    It skips none if a changed member has its data there, since that member could not start."""
+    away = set(snapshot.presence.away)
+    if not (away and goes_ahead(attempt, snapshot)):
+        return set()
+    needed = {at.node for part in attempt.changed() for at in places.of(snapshot, part.workload)}
+    return set() if away & needed else away
+
+
+def _with_best_point(attempt: Attempt, snapshot: Snapshot) -> Group:
+    """Return the group without the claims that are unreachable, or whose snapshot has failed."""
+    group = attempt.group
+    last = recorded(attempt.namespace, group.policy, snapshot)
+    if last and last.group.phase in (FETCHING, STOPPING):
+        group = evolve(group, without=last.group.without, why_without=last.group.why_without)
+    skipped = skipped_hosts(attempt, snapshot)
+    away = (name for name, volume in attempt.volumes(snapshot).items() if volume.node() in skipped)
+    return without_claims(group, {*away, *group.without})
+
+
+def without_claims(group: Group, names: set[str]) -> Group:
+    """Return the group of an attempt that neither saves nor rewinds these claims."""
+    claims = tuple(name for name in group.claims if name not in names)
+    return evolve(group, claims=claims, rewound=tuple(n for n in group.rewound if n in claims))
 
 
 def _is_record_due(member: Workload, snapshot: Snapshot) -> bool:

@@ -7,7 +7,7 @@ from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.cache.snapshot import Snapshot
 from edgek.updates import coverage, project_attempts
-from edgek.updates.groups import Attempt
+from edgek.updates.groups import Attempt, skipped_hosts
 
 
 def leading_node(attempt: Attempt, snapshot: Snapshot, me: str) -> str:
@@ -20,6 +20,8 @@ def leading_node(attempt: Attempt, snapshot: Snapshot, me: str) -> str:
     if attempt.group.purpose:
         hosts = [*_project_leaders(attempt.namespace, snapshot), *hosts]
     names = [recorded, *hosts, *(node.key.name for node in snapshot.list(Node))]
+    skipped = skipped_hosts(attempt, snapshot) - {recorded}
+    names.sort(key=lambda name: name in skipped)
     if _joined_after(recorded, attempt.since, snapshot):
         names.sort(key=lambda name: name == recorded)
     return next((name for name in names if snapshot.get(Node, "", name)), me)

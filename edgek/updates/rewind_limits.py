@@ -47,6 +47,8 @@ def needs_exits(attempt: Attempt, snapshot: Snapshot) -> bool:
 def why_off(attempt: Attempt, snapshot: Snapshot, now: float) -> str:
     """Return why no failure of this attempt on probation rewinds its data any more, or ""."""
     history = snapshot.get(ProjectHistory, attempt.namespace, HISTORY)
+    if attempt.group.lacks:
+        return f"no restore point from before the update has {', '.join(attempt.group.lacks)}"
     if history is None or not attempt.group.claims:
         return ""
     point, _, reason = history.metadata.annotations.get(NO_REWIND, "").partition(" ")

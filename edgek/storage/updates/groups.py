@@ -17,7 +17,7 @@ import trio
 from edgek import released_texts
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import Node
-from edgek.api.groups import PROBATION, PROJECT, REVERTING, STOPPING, Group
+from edgek.api.groups import FETCHING, PROBATION, PROJECT, REVERTING, STOPPING, Group
 from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.kinds.daemonset import DaemonSet
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -41,7 +41,7 @@ from edgek.storage.updates.points import PointWork
 from edgek.storage.volumes.mover import with_hint
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
-from edgek.updates import group_pods, groups, point_steps, project_attempts
+from edgek.updates import group_pods, groups, partial_points, point_steps, project_attempts
 from edgek.util.backoff import backoff_s
 
 log = logging.getLogger(__name__)
@@ -93,6 +93,8 @@ def step_of(namespace: str, policy: str, node: str, snapshot: Snapshot) -> Step 
 
     def is_due(claim: str, volume: PersistentVolume) -> bool:
         """Return whether this phase has yet to take, remove or restore a snapshot of the volume."""
+        if group.purpose and group.phase == FETCHING:
+            return partial_points.awaits_room(attempt, volume, snapshot)
         if group.purpose:
             return point_steps.is_due(claim, volume, group)
         if group.phase == PROBATION:
@@ -238,6 +240,9 @@ class Groups:
     ) -> None:
         """Log a failed step. A failed snapshot or restore is also noted on the volumes."""
         group = step.group
+        if group.phase == FETCHING:  # The lack of room is noted already.
+            return
+        fits_without = await work.fits_without() if work and isinstance(error, NoRoom) else None
         verb = {STOPPING: "take", REVERTING: "restore"}.get(step.group.phase)
         if work and group.target and not work.is_saving_present:
             verb = "restore"
@@ -257,6 +262,8 @@ class Groups:
                 if work:
                     lacks_room = isinstance(error, NoRoom)
                     marks = evolve(marks, lacks_room=lacks_room, is_unsaved=work.is_saving_present)
+                    scope = work.scope if step.attempt.parts else None
+                    marks = evolve(marks, scope=scope, fits_without=fits_without)
                 edits += edit(volume, groups.with_marks(volume, group, marks), expected=True)
             return edits
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import trio
 
-from edgek.api.groups import RESTORE, STOPPING
+from edgek.api.groups import FETCHING, RESTORE, STOPPING, UPDATE
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.pod import Pod
 from edgek.api.point_requests import PROGRESS_PREFIX
@@ -19,9 +19,10 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Conflict, EdgekError, Unavailable
 from edgek.storage.context import Context
 from edgek.storage.copies.interface import Copy, Progress
+from edgek.storage.operations import point_size
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
-from edgek.updates import coverage, history, point_steps
+from edgek.updates import coverage, groups, history, partial_points, point_steps
 from edgek.updates.groups import Attempt
 from edgek.util.nursery import tasks
 
@@ -46,16 +47,20 @@ class PointWork:
         self._volumes = volumes
         self._is_due = is_due
         self._copied_bytes = 0
-        answers = coverage.left_out(attempt.namespace, context.snapshot)
+        answers = partial_points.left_out(attempt, context.snapshot)
         self._left_out = {
             volume.claim_uid(): coverage.sub_folders(claim, answers)
             for claim, volume in volumes.items()
         }
         self.is_saving_present = False  # A discard would avoid a failure from now on.
+        self.scope = partial_points.scope(attempt.namespace, context.snapshot)
 
     async def run(self) -> None:
         """Save the claims in Stopping, or begin their rewind in Reverting."""
         group = self._group
+        if group.phase == FETCHING:
+            await self._check_room_again()
+            return
         if group.phase != STOPPING:
             await self._rewind()
             return
@@ -71,6 +76,39 @@ class PointWork:
                 await self._take()
             except OSError as error:  # The nursery would wrap it in a group.
                 raise Unavailable(str(error)) from error
+
+    async def fits_without(self) -> list[str] | None:
+        """Return the sub-folders without a database, or else the claims, that an update's point
+        must leave out to fit. Return None if that is not known."""
+        if (self._group.purpose, self._group.phase) != (UPDATE, STOPPING):
+            return None
+        snapshot = self._context.snapshot
+        covered = coverage.of(self._attempt.namespace, snapshot).claims
+        claims = [claim for claim in covered if claim.name in self._volumes]
+        try:
+            size = await point_size.measure(self._local, claims, snapshot)
+        except (EdgekError, OSError):
+            return None
+        offers = size["leaveOut"]
+        if offers and all("/" in offer["name"] and not offer["isDatabase"] for offer in offers):
+            return [offer["name"] for offer in offers]
+        return list(size["once"])
+
+    async def _check_room_again(self) -> None:
+        """End the update's wait for room. Raises Unavailable while the point still does not fit."""
+        for shortage in await self._local.room.shortages([*self._volumes.values()], self._left_out):
+            raise Unavailable(shortage.describe())
+
+        def without_problem() -> Sequence[Write]:
+            """Return the commit that takes the lack of room off the volumes' marks."""
+            self._check_due()
+            writes = list[Write]()
+            for volume in map(self._local.snapshots.current, self._volumes.values()):
+                marks = groups.marks_of(volume, self._group).without_problem()
+                writes += edit(volume, groups.with_marks(volume, self._group, marks), expected=True)
+            return writes
+
+        await self._local.snapshots.commit(without_problem)
 
     async def _take(self) -> None:
         """Take the snapshots at one instant, and record them."""
