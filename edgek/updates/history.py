@@ -47,7 +47,18 @@ def is_edited_file(workload: Workload, snapshot: Snapshot) -> bool:
     """Return whether a change of the workload is a mere edit of a Compose file, with no rollback
     policy and no `edgek update`."""
     is_asked = policies.policy_for(workload, "rollback", snapshot) or digests.is_taken(workload)
-    return takes_points(workload, snapshot) and not is_asked
+    return takes_points(workload, snapshot) and not (is_asked or _wants_moved_tag(workload))
+
+
+def _wants_moved_tag(workload: Workload) -> bool:
+    """Return whether a tag's new digest has yet to pass, even if the file was edited since."""
+    update = update_of(workload)
+    if not (update and update.good):
+        return False
+    before = digests.run_by(update.good, digests.record_of(workload))
+    after = digests.every(workload)
+    common = before.keys() & after.keys() & set(digests.pullable(update.good))
+    return any(before[image] != after[image] for image in common)
 
 
 def running(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec:
