@@ -44,8 +44,10 @@ class Project:
             "command": ["/bin/sh", "-c", script],
             "volumes": ["data:/data"],
         }
-        services = {name: service | {"image": f"{self.name}-{name}:1"} for name in names}
-        text = json.dumps({"services": services, "volumes": {"data": {}}})
+        # A first peer on its network would give a service another template.
+        services = {n: service | {"image": f"{self.name}-{n}:1", "networks": [n]} for n in names}
+        networks = {name: {} for name in names}
+        text = json.dumps({"services": services, "networks": networks, "volumes": {"data": {}}})
         (self.folder / "compose.yaml").write_text(text)
         self.host.edgek("apply", "-f", str(self.folder))
 

@@ -19,7 +19,7 @@ from tests.soak.observations import Span
 
 COMMAND_S = 300.0
 TIME = r"\d{4}-\d\d-\d\dT[\d:]{8}Z"
-LOSS = re.compile(rf"any writes from ({TIME}) to ({TIME})")
+LOSS = re.compile(rf"(?:any writes|(?<=Z) and) from ({TIME}) to ({TIME})")
 REWIND = re.compile(rf"(?:restored from snapshot \S+|with the data) of ({TIME})")
 
 
