@@ -12,8 +12,9 @@ from edgek.api import digests
 from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.codec import structure_lenient
-from edgek.api.groups import PASSED, PROBATION, UNDO, Group
+from edgek.api.groups import REVERTING, ROLLED_BACK, UNDO, Group
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import ObjectKey
@@ -90,26 +91,34 @@ def _shares_data(request: Request, workload: Workload) -> bool:
 def _check_group(request: Request, group: Group, *, is_last: bool) -> None:
     """The group's leader checks the snapshots (`updates/group_undo.py`)."""
     namespace, see = request.key.namespace, f"see `{command('why', request.key)}`"
-    if not group.claims:
+    if not (group.claims or group.is_led):
         _deny(request, "its group has no claim", "undo it without --with-data")
-    if group.phase == PROBATION:
-        hint = (
-            "undo the changed member without --with-data; until it passes, the data goes back too"
-        )
-        _deny(request, "its group's update is on probation", hint)
-    if group.phase != PASSED or not group.leader:
+    if group.phase in (REVERTING, ROLLED_BACK) or not group.leader:
         _deny(request, "its group's last change is not an update that has passed", see)
     if not is_last or request.doc["spec"] != (request.old or {}).get("spec"):
         _deny(request, "a group can only undo its last update", "run it without --to-revision")
     if group.leader in request.view.presence.away:
         _deny(request, f"node {group.leader} is unreachable", "bring it back first")
     if request.rights is not None:
+        if group.purpose:
+            _require_restore(request, group)
         for each in (w for cls in WORKLOADS.values() for w in request.view.list(cls, namespace)):
             if each.metadata.uid in group.members:
                 request.rights.require(Access.to("patch", each.key))
         for name in group.claims:
             key = ObjectKey(PersistentVolumeClaim.KIND, namespace, name)
             request.rights.require(Access.to("update", key, "files"))
+
+
+def _require_restore(request: Request, group: Group) -> None:
+    """Require the rights for restoring the update's point, which affects the whole project."""
+    from edgek.access import project_rights
+
+    point = request.view.find(ObjectKey(RestorePoint.KIND, request.key.namespace, group.snapshot))
+    if isinstance(point, RestorePoint):
+        project_rights.require_restore(point, request.rights)
+    else:
+        project_rights.require_snapshot(request.key.namespace, request.rights)
 
 
 def _with(request: Request, stated: dict[str, str]) -> Request:

@@ -25,7 +25,7 @@ from edgek.api.podspec import state as podstate
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.policies import rollback_of
-from edgek.controllers.storage import places
+from edgek.controllers.storage import move, places
 from edgek.controllers.workloads import next_images, snapshots
 from edgek.updates import contents, coverage, groups, history, partial_points, probation
 from edgek.updates.groups import Attempt, Part
@@ -76,6 +76,10 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
                 yield Wait(f"it cannot be rolled back: {why}", _waiver(attempt, name))
             elif group.phase == REVERTING:
                 yield Wait(f"the claim {name} is being restored", "")
+        elif group.phase == REVERTING and pv.FROM_COPY in volume.metadata.annotations:
+            state, is_stalled = move.state(volume, snapshot)
+            remedy = f"see `edgek why pvc/{name} -n {attempt.namespace}`" if is_stalled else ""
+            yield Wait(f"the claim {name} is being restored: {state}", remedy)
     if group.claims and group.phase not in (WAITING, FETCHING, STOPPING, PROBATION):
         for pod in (*attempt.replaced_pods(snapshot), *_job_pods(attempt, snapshot)):
             if podstate.is_deleting(pod) or groups.has_run(pod):

@@ -242,8 +242,11 @@ def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: st
     known = _revisions(client, target, namespace)
     doc = client.get(target.kind.path(namespace, target.name))
     update = update_of(doc)
-    if group := update.group if update and update.group and update.group.claims else None:
+    group = update.group if update and update.group and update.group.claims else None
+    if group or with_data:
         from edgek.cli.objects import group_undo
+    if with_data and not to_revision and group_undo.by_point(client, target, doc):
+        return
     if update and group and with_data and not to_revision:
         group_undo.with_data(client, target, namespace, update.number, group)
         return
@@ -272,7 +275,9 @@ def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: st
     _patch(client, target, namespace, patch, "application/json-patch+json")
     output.write(f"{target} rolled back to revision {to_revision}\n")
     if with_data and to_revision != runs:
-        output.write("its claims are being restored, and their present data goes to the trash\n")
+        when = "are being restored" if doc["spec"].get("replicas") else "are restored at its start"
+        output.write(f"its claims {when}, and their present data goes to the trash\n")
+        group_undo.await_own_claims(client, target, namespace)
 
 
 @rollout.command(epilog=options.examples("edgek rollout retry deploy/web"))

@@ -173,10 +173,15 @@ class GroupWorld(UpdateWorld):
             claim = manifests.folder_claim(APP, APP, self.hosts[APP])
             self.hosts[WORKER] = self.hosts[APP]
         db = self._placed(manifests.stateful_set(DB, 1, FIRST, claims=True))
-        self.operators.apply(self.agents[0], policy, claim, db, *self._manifests(FIRST))
+        self.unchanging = self.adapted(policy), db
+        self.operators.apply(self.agents[0], self.unchanging[0], claim, db, *self._manifests(FIRST))
         self.await_(lambda: self.running() == [FIRST] * 2, "the first version does not start")
         self.net.run(PROBATION_S + 5.0)
         self.ledger.passed.add(FIRST)
+
+    def adapted(self, policy: Doc) -> Doc:
+        """Return the group's policy, which a subclass may change."""
+        return policy
 
     def _placed(self, doc: Doc) -> Doc:
         name, spec = doc["metadata"]["name"], doc["spec"]["template"]["spec"]

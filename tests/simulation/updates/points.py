@@ -14,9 +14,14 @@ from collections.abc import Callable
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import BEFORE_RESTORE, BEFORE_UPDATE, RestorePoint
+from edgek.api.kinds.workloadpolicy import WorkloadPolicy
+from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.api.point_requests import DONE, REFUSED, PointRequest
-from edgek.updates import history, point_requests, project_attempts, versions
+from edgek.classes import evolve
+from edgek.controllers.runtime.writes import edit
+from edgek.updates import groups, history, point_requests, project_attempts, versions
 from tests.simulation.cluster_agent import Agent, Machine
+from tests.simulation.cluster_manifests import Doc
 from tests.simulation.cluster_pods import Container
 from tests.simulation.cluster_stateful_trials import expect
 from tests.simulation.cluster_world import small_limits
@@ -29,7 +34,8 @@ from tests.simulation.updates.world import APP, FIRST
 
 PROJECT = "default"
 SECOND = "sound:2"
-ONE_HOST = "one-host"  # as FILES, with all members on the same host
+# These shapes are as FILES, but a Compose project without a rollback rule.
+COMPOSE, ONE_HOST = "compose", "one-host"
 
 
 class PointData(ProjectData):
@@ -72,12 +78,31 @@ class PointWorld(GroupWorld):
 
     def __init__(self, seed: int, shape: str) -> None:
         self.is_on_one_host = shape == ONE_HOST
+        self.is_compose = shape in (COMPOSE, ONE_HOST)
+        self.is_down = False
+        self.image = FIRST  # the one in the person's file
         self._ids = itertools.count()
         super().__init__(seed, shape)
 
     def choose_hosts(self) -> list[str]:
         names = super().choose_hosts()
         return names[:1] * 3 if self.is_on_one_host else names
+
+    def adapted(self, policy: Doc) -> Doc:
+        if self.is_compose:
+            policy["metadata"]["name"] = groups.COMPOSE_POLICY
+            del policy["spec"]["rollback"]
+        return policy
+
+    def _placed(self, doc: Doc) -> Doc:
+        if self.is_compose:
+            labels = {COMPOSE_PROJECT: PROJECT, COMPOSE_SERVICE: doc["metadata"]["name"]}
+            doc["metadata"]["labels"] = doc["metadata"].get("labels", {}) | labels
+        return super()._placed(doc)
+
+    def apply(self, agent: Agent, image: str) -> None:
+        self.image = image
+        super().apply(agent, image)
 
     def set_up(self) -> None:
         super().set_up()
@@ -134,7 +159,9 @@ class PointWorld(GroupWorld):
         return request.point
 
     def await_running(self, image: str) -> None:
-        self.await_(lambda: self.running() == [image] * 2, f"{image} does not run")
+        self.await_(
+            lambda: not self.is_down and self.running() == [image] * 2, f"{image} does not run"
+        )
 
     def update(self) -> str:
         """Start the second version, which a person will undo. Return the point before it."""
@@ -142,6 +169,40 @@ class PointWorld(GroupWorld):
         self.ledger.undone_by_hand.add(SECOND)
         self.await_running(SECOND)
         return self.points(BEFORE_UPDATE)[-1]
+
+
+def down_and_up(world: PointWorld, machine: Machine) -> None:
+    """A person deletes all but the claims, as `edgek delete -f` does, and applies again."""
+    agent = machine.agent
+    agent.pump()
+    world.note("a person takes the project down")
+    world.is_down = True
+    for obj in (*groups.workloads(PROJECT, agent.snapshot), *agent.snapshot.list(WorkloadPolicy)):
+        world.operators.delete(agent, obj)
+
+    def up() -> None:
+        world.operators.apply(agent, *world.unchanging)
+        world.apply(agent, world.image)
+        world.is_down = False
+
+    world.net.after(world.rng.choice(trials.AWAY_S), up)
+
+
+def stop_and_start(world: PointWorld, machine: Machine) -> None:
+    """A person stops the project, and starts it again later."""
+
+    def scale(replicas: int) -> None:
+        agent = machine.agent
+        agent.pump()
+        world.note(f"a person scales the project to {replicas}")
+        for workload in groups.workloads(PROJECT, agent.snapshot):
+            scaled = evolve(workload, spec=evolve(workload.spec, replicas=replicas))
+            agent.commit(*edit(workload, scaled), who="person")
+        agent.pump()
+        world.is_down = not replicas
+
+    scale(0)
+    world.net.after(world.rng.choice(trials.AWAY_S), lambda: scale(1))
 
 
 def there_and_back(world: PointWorld, accident: Callable | None = None, at: int = 0) -> int:

@@ -106,9 +106,13 @@ def test_a_stopped_project_is_undone_and_starts_with_the_old_version():
     assert (bench.steps, bench.running()) == (["Stopping", "Reverting"], OLD)
 
 
-def test_it_is_refused_on_probation_and_for_a_chosen_revision():
-    with pytest.raises(Forbidden, match="on probation"):
-        undo(on_probation())
+def test_an_update_is_undone_during_its_probation():
+    bench = on_probation()
+    assert undo(bench) == ""
+    assert (bench.steps, bench.running()) == (["Stopping", "Reverting"], OLD)
+
+
+def test_it_is_refused_for_a_chosen_revision():
     with pytest.raises(Forbidden, match="only undo its last update"):
         undo(passed(), change=lambda new: evolve(new, spec=evolve(new.spec, replicas=2)))
 
