@@ -27,6 +27,7 @@ from edgek.storage.volumes import monitor, room
 from edgek.storage.volumes.disks import Disks
 from edgek.store.api import Create, Delete
 from edgek.updates import point_requests, retention
+from edgek.updates.history import with_undone
 from tests.support.podman_rig import NODE
 from tests.support.rollbackkit import rollback_policy
 
@@ -128,19 +129,19 @@ async def site(node, tmp_path, monkeypatch, autojump_clock):
 
 @pytest.fixture
 async def history(site):
-    spec = kinds.ProjectHistorySpec(undone=(kinds.ImageVersion(image="app:bad"),))
-    await site.commit(create(kinds.ProjectHistory(metadata=meta(kinds.HISTORY), spec=spec)))
+    empty = kinds.ProjectHistory(metadata=meta(kinds.HISTORY))
+    await site.commit(create(with_undone(empty, [kinds.ImageVersion(image="app:bad")])))
     return site.snapshot.get(kinds.ProjectHistory, "default", kinds.HISTORY)
 
 
-async def test_a_folder_without_points_needs_the_room_for_three_copies(site):
+async def test_a_folder_without_points_needs_the_room_for_three_copies(site, autojump_clock):
     await site.update()
     write(site.top / "other.bin", 20)
     with pytest.raises(NoRoom, match="must stay free for a rollback"):
         await site.update()
 
 
-async def test_the_claims_of_a_disk_are_counted_together(site):
+async def test_the_claims_of_a_disk_are_counted_together(site, autojump_clock):
     write(site.top / "logs/file.bin", 6)
     site.rig.claim("logs", hostPath={"path": str(site.top / "logs")})
     await trio.sleep(1)
@@ -149,7 +150,7 @@ async def test_the_claims_of_a_disk_are_counted_together(site):
         await site.update("logs")
 
 
-async def test_earlier_snapshots_block_neither_an_update_nor_its_rollback(site):
+async def test_earlier_snapshots_block_neither_an_update_nor_its_rollback(site, autojump_clock):
     for name in "abcde":
         await site.update()
         await site.add_update_snapshot(name, 22)
@@ -158,7 +159,7 @@ async def test_earlier_snapshots_block_neither_an_update_nor_its_rollback(site):
     assert await site.kept() == {"e"}
 
 
-async def test_nothing_gives_way_in_vain(site, history):
+async def test_nothing_gives_way_in_vain(site, history, autojump_clock):
     await site.add_point("old", 50)
     await site.add_point("new")
     os.link(site.place("old") / "1/data/file.bin", site.place("new") / "1/data/shared.bin")
@@ -167,7 +168,9 @@ async def test_nothing_gives_way_in_vain(site, history):
     assert await site.kept() == {"old", "new"}
 
 
-async def test_a_disk_that_fills_loses_its_oldest_points_but_none_that_is_needed(site, history):
+async def test_a_disk_that_fills_loses_its_oldest_points_but_none_that_is_needed(
+    site, history, autojump_clock
+):
     await site.add_point("manual", 5, kinds.MANUAL)
     await site.add_point("target", 5)
     await site.add_point("rewound", 5, kinds.BEFORE_RESTORE)
@@ -187,7 +190,9 @@ async def test_a_disk_that_fills_loses_its_oldest_points_but_none_that_is_needed
         assert {point.key.name for point in site.snapshot.list(kinds.RestorePoint)} == every - gone
 
 
-async def test_only_a_tombstone_removes_a_snapshot_also_after_its_disk_was_away(site, history):
+async def test_only_a_tombstone_removes_a_snapshot_also_after_its_disk_was_away(
+    site, history, autojump_clock
+):
     await site.add_point("deleted")
     await site.add_snapshot("without-a-point", 0)
     away = site.rig.directory.rename(site.top / "away")
@@ -197,7 +202,9 @@ async def test_only_a_tombstone_removes_a_snapshot_also_after_its_disk_was_away(
     assert await site.kept() == {"without-a-point"}
 
 
-async def test_a_busy_day_does_not_displace_last_week_unless_a_policy_says_so(site, history):
+async def test_a_busy_day_does_not_displace_last_week_unless_a_policy_says_so(
+    site, history, autojump_clock
+):
     def surplus():
         return [point.key.name for point in retention.surplus("default", site.snapshot)]
 
