@@ -153,7 +153,11 @@ def _remedy(name: str, volume: PersistentVolume, attempt: Attempt) -> str:
         return remedy
     if groups.marks_of(volume, group).is_unsaved:
         discard = f"edgek project restore {attempt.namespace} {group.target} --discard-present"
-        return f"{remedy}; or, to lose the present data for good, run `{discard}`"
+        copy = f"edgek volume cp {attempt.namespace}/CLAIM:/ FOLDER"
+        return (
+            f"{remedy}; or, to lose the present data for good, run `{discard}`. To keep it on "
+            f"another disk, first stop the project and run `{copy}` for {', '.join(group.rewound)}"
+        )
     return f"{remedy}; or restore another point; or, {_without(name, attempt)}"
 
 

@@ -37,6 +37,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Result
+from edgek.controllers.runtime.writes import delete
 from edgek.store.api import Write
 from edgek.updates import (
     coverage,
@@ -46,6 +47,7 @@ from edgek.updates import (
     probation,
     project_attempts,
     restore_plan,
+    retention,
     rewind,
 )
 from edgek.updates.group_waits import Wait
@@ -184,7 +186,8 @@ class ProjectLeader:
     def _finish(self, attempt: Attempt) -> tuple[Write, ...]:
         """Return the writes that end the attempt as Passed, and its request as done."""
         group = attempt.group
-        writes = self._enter(attempt, PASSED)
+        surplus = retention.surplus(self.namespace, self.snapshot)
+        writes = (*self._enter(attempt, PASSED), *map(delete, surplus))
         if request := self.requests.get(group.request):
             done = evolve(request, outcome=SERVED, point="" if group.discards else group.snapshot)
             writes += point_requests.answer(self.history, done)

@@ -17,13 +17,13 @@ from edgek.api.kinds.restorepoint import (
     RestorePoint,
 )
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
-from edgek.api.machinery import times
 from edgek.api.updates import update_of
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.cache.update_marks import Taken
 from edgek.controllers.storage import losses
-from edgek.updates import groups, history, point_requests
+from edgek.updates import groups, history, last_update, point_requests
+from edgek.updates.new_points import taken_at
 
 NEWEST_KEPT = 10  # unless a policy has keepSnapshots
 DAYS_KEPT = 14  # before the newest point; the first point of each is kept too
@@ -32,7 +32,7 @@ DAY_S = 24 * 3600
 
 def expendable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
     """Return the project's points that may give way when room is short, oldest first."""
-    points = sorted(snapshot.list(RestorePoint, namespace), key=time_of)
+    points = sorted(snapshot.list(RestorePoint, namespace), key=taken_at)
     needed = {point.key.name for point in (*points[-1:], *_before_last_change(points, snapshot))}
     needed |= point_requests.points_in_use(namespace, snapshot)
     for claim in snapshot.list(PersistentVolumeClaim, namespace):
@@ -42,7 +42,7 @@ def expendable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
 
 def surplus(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
     """Return the points that exceed the number which a project keeps, oldest first."""
-    points = sorted(filter(_is_automatic, snapshot.list(RestorePoint, namespace)), key=time_of)
+    points = sorted(filter(_is_automatic, snapshot.list(RestorePoint, namespace)), key=taken_at)
     rules = (policy.spec.rollback for policy in snapshot.list(WorkloadPolicy, namespace))
     limits = [rule.keep_snapshots for rule in rules if rule and rule.keep_snapshots]
     kept = points[-max(limits) :] if limits else [*points[-NEWEST_KEPT:], *_daily(points)]
@@ -69,7 +69,7 @@ def update_snapshots(
             ordered = update_marks.ordered(workload, update, marks)
             needed |= {taken.name for taken in ordered if marks.has_left(taken)}
     covering = (p for p in points if any(c.uid == volume.claim_uid() for c in p.spec.claims))
-    last_point_at = max((time_of(p) for p in covering if p.spec.next_images), default=0.0)
+    last_point_at = max((taken_at(p) for p in covering if p.spec.next_images), default=0.0)
     for key in volume.metadata.annotations:
         every = update_marks.marks_of(volume, key.removeprefix(UPDATES_PREFIX)).snapshots
         for taken in every:
@@ -78,27 +78,22 @@ def update_snapshots(
                 yield taken
 
 
-def time_of(point: RestorePoint) -> float:
-    """Return when the point was taken, in seconds since the epoch."""
-    return times.to_epoch(point.spec.taken_at) if point.spec.taken_at else 0.0
-
-
 def _is_automatic(point: RestorePoint) -> bool:
     return point.spec.reason in (BEFORE_UPDATE, BEFORE_RESTORE)
 
 
 def _before_last_change(points: Sequence[RestorePoint], snapshot: Snapshot) -> list[RestorePoint]:
-    """Return the last point before other images started, and the last one before images that were
+    """Return the point before the last change of version, and that before the last one which was
     not undone. They differ after a failed update."""
-    changes = [p for p in points if p.spec.reason == BEFORE_UPDATE and p.spec.next_images]
-    lasting = [point for point in changes if not _was_undone(point, snapshot)]
-    return [*changes[-1:], *lasting[-1:]]
+    lasting = [point for point in points if not _was_undone(point, snapshot)]
+    before = (last_update.point_before(among, snapshot) for among in (points, lasting))
+    return list(filter(None, before))
 
 
 def _daily(points: Sequence[RestorePoint]) -> list[RestorePoint]:
     """Return the first point of each of the last days. They count from the newest point, so that
     the mere passing of time removes nothing."""
-    first_by_day = {time_of(point) // DAY_S: point for point in reversed(points)}
+    first_by_day = {taken_at(point) // DAY_S: point for point in reversed(points)}
     newest_day = max(first_by_day, default=0.0)
     return [point for day, point in first_by_day.items() if day > newest_day - DAYS_KEPT]
 

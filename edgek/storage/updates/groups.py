@@ -219,6 +219,7 @@ class Groups:
 
         if group.phase == STOPPING:
             names = {volume.claim_uid(): group.snapshot for volume in volumes}
+            await self._volumes().room.require_for_update(volumes)
             await snapshots.take_stopped(volumes, names, snapshotted)
             context.emit(step.subject, "Normal", "SnapshotTaken", f"Took {what}")
         elif group.phase == PROBATION:
@@ -229,6 +230,7 @@ class Groups:
             if self._step(key) == step:
                 raise Conflict("an old snapshot is in use")
         else:
+            await self._volumes().room.free_for_rollback(volumes)
             await snapshots.replace_all(
                 volumes, fill, lambda new: _restored(step, new, context.snapshot, time.time())
             )

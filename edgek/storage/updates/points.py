@@ -64,12 +64,10 @@ class PointWork:
         if group.phase != STOPPING:
             await self._rewind()
             return
-        if group.purpose == RESTORE:
-            await self._check_restorable()
+        await self._require_room()
         if group.discards:
             await self._local.snapshots.commit(lambda: self._saved({}))
             return
-        self.is_saving_present = group.purpose == RESTORE
         async with tasks() as nursery:
             nursery.start_soon(self._report_progress)
             try:
@@ -113,6 +111,7 @@ class PointWork:
     async def _take(self) -> None:
         """Take the snapshots at one instant, and record them."""
         group = self._group
+        self._local.room.leftovers.expect_point(self._volumes.values(), group.snapshot)
         await self._local.points.take(
             [*self._volumes.values()],
             group.snapshot,
@@ -132,12 +131,20 @@ class PointWork:
             with suppress(EdgekError):
                 await self._local.snapshots.commit(self._progress_writes)
 
-    async def _check_restorable(self) -> None:
-        """Raise an error unless every claim here can be rewound, while none has been yet."""
-        for claim, volume in self._volumes.items():
-            if claim in self._group.rewound:
-                left_out = self._left_out[volume.claim_uid()]
-                await self._local.points.bytes_to_restore(volume, self._group.target, left_out)
+    async def _require_room(self) -> None:
+        """Raise an error unless there is room for the point, and a restore can rewind every claim
+        here. Nothing has been copied or stopped yet."""
+        group = self._group
+        room = self._local.room
+        volumes = [*self._volumes.values()]
+        if group.purpose != RESTORE:
+            await room.require_for_point(volumes, self._left_out)
+            return
+        rewound = [volume for claim, volume in self._volumes.items() if claim in group.rewound]
+        growth = await room.require_for_restore(rewound, group.target, self._left_out)
+        if not group.discards:
+            self.is_saving_present = True
+            await room.require_for_present(volumes, self._left_out, growth)
 
     async def _rewind(self) -> None:
         """Switch the claims to the target. The volumes' mover then writes the files."""

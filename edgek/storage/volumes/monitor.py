@@ -185,7 +185,7 @@ class Monitor:
     async def _sweep_snapshots(self, _: str) -> None:
         await self._volumes.snapshots.sweep()
         if self._context.snapshot.has(ProjectHistory):
-            await self._volumes.room.sweep()
+            await self._volumes.room.leftovers.sweep()
 
     def _start(self, check: Callable[[str], Awaitable[None]], subject: str) -> None:
         """Run `check` in the background, or once more if it is running."""

@@ -10,13 +10,9 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-import trio
-
-from edgek.api.core import Namespace, Node
+from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
-from edgek.api.meta import ObjectKey
 from edgek.cache import claims
 from edgek.classes import evolve, frozen
 from edgek.controllers.runtime.writes import delete
@@ -28,9 +24,10 @@ from edgek.storage.copies.snapshots import Snapshots, copy_name
 from edgek.storage.layout.on_disk import COPIES, FREE_SPACE
 from edgek.storage.volumes import room
 from edgek.storage.volumes.directories import Directories
+from edgek.storage.volumes.point_leftovers import Leftovers
 from edgek.storage.volumes.room import Need, Shortage
 from edgek.store.api import Write
-from edgek.updates import point_requests, retention
+from edgek.updates import new_points, retention
 
 # A rollback first saves what the new version has changed, which cannot be known in advance. Room is
 # kept for the files that are open for writing, and at least for this share of the data.
@@ -63,7 +60,7 @@ class PointRoom:
         self._volumes = volumes
         self._snapshots = snapshots
         self._points = points
-        self._removing = trio.Lock()
+        self.leftovers = Leftovers(context, volumes.state, snapshots)
 
     async def shortages(
         self, volumes: Sequence[PersistentVolume], left_out: LeftOut
@@ -81,9 +78,10 @@ class PointRoom:
         await self._warn_of_other_disks(volumes)
 
     async def require_for_restore(
-        self, volumes: Sequence[PersistentVolume], name: str, left_out: LeftOut, *, saves: bool
-    ) -> None:
-        """Make room for the restore of the point `name`, and if it `saves`, for the present."""
+        self, volumes: Sequence[PersistentVolume], name: str, left_out: LeftOut
+    ) -> list[Need]:
+        """Make room for the volumes to grow back to the point `name`, and return that need. It also
+        raises an error if a volume cannot be restored."""
         growth = []
         for volume in volumes:
             skipped = left_out.get(volume.claim_uid(), ())
@@ -92,10 +90,15 @@ class PointRoom:
                 path = self._volumes.beside(volume.path()) or self._volumes.reach(volume.path())
                 growth.append(Need(directory=path, way_back=estimate.growth_bytes))
         await self._require(growth, volumes, "restore the point")
-        if saves:
-            needs = await self._needs_of_point(volumes, left_out)
-            present = [Need(directory=need.directory, way_back=need.size) for need in needs]
-            await self._require([*growth, *present], volumes, "save the present data")
+        return growth
+
+    async def require_for_present(
+        self, volumes: Sequence[PersistentVolume], left_out: LeftOut, growth: Sequence[Need]
+    ) -> None:
+        """Make room for the point that a restore takes first, beside that restore's `growth`."""
+        needs = await self._needs_of_point(volumes, left_out)
+        present = [Need(directory=need.directory, way_back=need.size) for need in needs]
+        await self._require([*growth, *present], volumes, "save the present data")
 
     async def require_for_update(self, volumes: Sequence[PersistentVolume]) -> None:
         """Make room for whole snapshots before an update without a point, and for their restore.
@@ -128,28 +131,6 @@ class PointRoom:
                 return
             if not await self._remove_oldest(old, disk.mount.device):
                 return
-
-    async def sweep(self) -> None:
-        """Remove the snapshots of the points that have a tombstone. Those of a claim or a namespace
-        that is being deleted are left for the trash."""
-        snapshot = self._context.snapshot
-        async with self._removing:
-            for claim in snapshot.list(PersistentVolumeClaim):
-                uid = claim.metadata.uid or ""
-                for name in self._snapshots.names(uid):
-                    if self._is_left_over(claim, name):
-                        with suppress(Conflict, NotFound):  # It is being read, or its disk is away.
-                            await self._snapshots.remove(uid, name)
-
-    def _is_left_over(self, claim: PersistentVolumeClaim, name: str) -> bool:
-        """Return whether the claim's snapshot belonged to a point that was deleted on its own."""
-        snapshot = self._context.snapshot
-        if not snapshot.is_deleted(ObjectKey(RestorePoint.KIND, claim.key.namespace, name)):
-            return False
-        namespace = snapshot.get(Namespace, "", claim.key.namespace)
-        if namespace is None or any(it.metadata.deletion_timestamp for it in (namespace, claim)):
-            return False
-        return name not in point_requests.points_in_use(claim.key.namespace, snapshot)
 
     # --- what is needed ------------------------------------------------------------------------
 
@@ -187,7 +168,7 @@ class PointRoom:
         if not await room.shortages(self._volumes, needs):
             return
         await self._discard_unfinished(volumes)
-        await self.sweep()
+        await self.leftovers.sweep()
         remaining = await self._remaining(needs, self._expendable())
         if not remaining:
             remaining = await self._free(needs)
@@ -229,7 +210,7 @@ class PointRoom:
         for namespace in sorted({point.key.namespace for point in snapshot.list(RestorePoint)}):
             for point in retention.expendable(namespace, snapshot):
                 uids = tuple(claim.uid for claim in point.spec.claims if claim.node == me)
-                taken_at = retention.time_of(point)
+                taken_at = new_points.taken_at(point)
                 old.append(_Expendable(namespace, point.key.name, taken_at, uids, is_point=True))
         for volume in self._volumes.here():
             claim = claims.claim_of(volume, snapshot)
@@ -264,7 +245,7 @@ class PointRoom:
             point = context.snapshot.get(RestorePoint, old.namespace, old.name)
             return [delete(point)] if point else []
 
-        async with self._removing:
+        async with self.leftovers.removing:
             await self._snapshots.commit(deletion)
             for uid in old.claim_uids:
                 with suppress(NotFound):

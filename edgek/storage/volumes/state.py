@@ -36,13 +36,21 @@ class VolumeState:
         # name of a snapshot's copy -> the uid of its claim. "" marks an unfinished or temporary
         # one, or the path of an unfinished import. The copy of a move has that move's id.
         self.snapshots: dict[str, str] = stored.get("snapshots", {})
+        # the copies that were taken for a restore point which this node has not seen yet
+        self.attempted: set[str] = set(stored.get("attempted", ()))
 
     async def save(self) -> None:
         """Write the state durably if it has changed. Raises StoreUnavailable."""
         async with self._writing:
-            parts = {"directories": self.directories, "static": self.static, "trash": self.trash}
+            parts: dict[str, Any] = {
+                "directories": self.directories,
+                "static": self.static,
+                "trash": self.trash,
+            }
             if self.snapshots:
                 parts |= {"snapshots": self.snapshots}
+            if self.attempted:
+                parts |= {"attempted": sorted(self.attempted)}
             data = files.dump(parts, FORMAT)
             if data != self._saved and (self._saved or any(parts.values())):
                 await trio.to_thread.run_sync(files.write_private, self._path, data)

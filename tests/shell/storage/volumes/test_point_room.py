@@ -202,6 +202,18 @@ async def test_only_a_tombstone_removes_a_snapshot_also_after_its_disk_was_away(
     assert await site.kept() == {"without-a-point"}
 
 
+async def test_an_attempt_that_ends_without_a_point_leaves_no_snapshot(
+    site, history, autojump_clock
+):
+    site.volumes.room.leftovers.expect_point([site.rig.volume()], "given-up")
+    await site.add_snapshot("given-up", 0)
+    site.volumes.room.leftovers.expect_point([site.rig.volume()], "whole")
+    await site.add_point("whole")
+    await site.rig.restart()
+    await trio.sleep(4 * monitor.CHECK_S)
+    assert await site.kept() == {"whole"}
+
+
 async def test_a_busy_day_does_not_displace_last_week_unless_a_policy_says_so(
     site, history, autojump_clock
 ):
