@@ -54,5 +54,6 @@ group_leader.py   takes a group from phase to phase
 leader_choice.py  which node does that
 group_pods.py     whether a member's pod may run
 group_undo.py     reopens a passed update for `edgek rollout undo --with-data`
+retention.py      which restore points and snapshots may be removed
 migrations.py     the Jobs that run again with a member's new image
 """

@@ -70,6 +70,7 @@ from edgek.updates import (
     project_attempts,
     restore_plan,
     restored_by_hand,
+    retention,
     rewind_limits,
     versions,
     waiting_edits,
@@ -421,7 +422,9 @@ class Leader:
         type_, text = probation.EVENTS[phase]
         subjects = subjects if phase == PASSED else subjects[:1]
         notices = (Notice(p.workload, type_, phase, text + self._fault_of(p)) for p in subjects)
-        return evolve(self._enter(phase), notices=tuple(notices))
+        surplus = retention.surplus(attempt.namespace, self.snapshot)
+        writes = (*self._enter(phase).writes, *map(delete, surplus))
+        return Result(writes, notices=tuple(notices))
 
     def _enter(self, phase: str) -> Result:
         """Record the phase on every member. In a group with claims, entering Switching or Reverting
