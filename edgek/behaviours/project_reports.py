@@ -158,16 +158,24 @@ def described_plan(project: Project, point: RestorePoint, plan: restore_plan.Pla
     claims = snapshot.list(PersistentVolumeClaim, project.name)
     folders = {claim.key.name: claim.folder() for claim in claims}
     kept = (f"{place} is not in the point, and keeps its present data" for place in item["lacks"])
-    own = history.of(project.name, snapshot)
-    done = [r for r in requests_of(own) if r.target and r.outcome == DONE] if own else []
+    done = _restore_in_force(point, snapshot)
     return {
         "project": project.name,
         "point": item,
         "claims": [{"name": name, "folder": folders[name]} for name in plan.claims],
         "changes": list(_changes(point, plan, snapshot)),
         "notes": [*plan.notes, *kept],
-        "doneRequest": done[-1].id if done and done[-1].target == point.key.name else "",
+        "doneRequest": done.id if done else "",
+        "doneUndoPoint": done.point if done else "",
     }
+
+
+def _restore_in_force(point: RestorePoint, snapshot: Snapshot) -> PointRequest | None:
+    """Return the project's last finished restore, if it went to this point."""
+    own = history.of(point.key.namespace, snapshot)
+    requests = requests_of(own) if own else []
+    done = [request for request in requests if request.target and request.outcome == DONE]
+    return done[-1] if done and done[-1].target == point.key.name else None
 
 
 def _changes(point: RestorePoint, plan: restore_plan.Plan, snapshot: Snapshot) -> Iterator[Doc]:

@@ -62,12 +62,16 @@ def of_workload(workload: Workload, update: Update, running: Settled) -> Settled
     is_restored = update.state == ROLLED_BACK and is_by_hand(update)
     if not (is_restored and probation.is_current(update, workload)):
         return None
+    return evolve(running, warnings=(*running.warnings, caution(workload)))
+
+
+def caution(workload: Workload) -> Caution:
+    """Return the warning that a restored workload differs from its spec."""
     retry = command("rollout retry", workload.key)
-    caution = Caution(
+    return Caution(
         "it runs the version and settings of a restore point, and not those that were applied last",
         f"apply the version that you want, or run the newer one again: {retry}",
     )
-    return evolve(running, warnings=(*running.warnings, caution))
 
 
 def _rewinds(project: str, snapshot: Snapshot) -> list[Loss]:

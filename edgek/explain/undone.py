@@ -7,7 +7,8 @@ from edgek.api.updates import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
-from edgek.explain.settled import SETTLED, UNSETTLED, Settled
+from edgek.explain import rewinds
+from edgek.explain.settled import SETTLED, UNSETTLED, Caution, Settled
 from edgek.updates import probation, services, undone
 
 
@@ -30,4 +31,7 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
     if own.state != SETTLED:
         return own
     remedy = f"{put_back}, or try {names} again: {command('rollout retry', workload.key)}"
+    if rewinds.is_by_hand(update):  # It runs what a person asked for.
+        others = (warning for warning in own.warnings if warning != rewinds.caution(workload))
+        return evolve(own, warnings=(*others, Caution(reason, remedy)))
     return Settled(UNSETTLED, reason, remedy=remedy, warnings=own.warnings)

@@ -78,7 +78,7 @@ def restore(
     query = {"point": point["name"], "discard": "true" if discard_present else ""}
     plan = agent.call(client, "POST", project, "restore", dryRun="All", **query)
     # Whoever repeats --before-update wants the update undone, and not to lose the writes since.
-    is_repeated = before_update and bool(plan["doneRequest"]) and not plan["request"]
+    is_repeated = before_update and _is_done(plan)
     request = plan["doneRequest"] if is_repeated else plan["request"]
     if is_repeated:
         again = f"To rewind its data once more, run: {_command(project, point['name'])}"
@@ -133,16 +133,28 @@ def _point_at(history: Doc, moment: datetime) -> Doc:
     raise Failure(f"{project} has no restore point that is so old", hint)
 
 
+def _is_done(plan: Doc) -> bool:
+    """Return whether the last restore went to the plan's point, whose images still run."""
+    has_images = all(change["from"] == change["to"] for change in plan["changes"])
+    return bool(plan["doneRequest"]) and not plan["request"] and has_images
+
+
 def _plan_lines(plan: Doc, *, discards: bool) -> Iterator[str]:
     point = plan["point"]
+    if _is_done(plan) and plan["doneUndoPoint"]:
+        earlier = plan["doneUndoPoint"]
+        yield f"The last restore went to this point too, and {earlier} has what it rewound."
     yield f"This stops {plan['project']} and puts it back to {common.title(point)}:"
     for claim in plan["claims"]:
-        yield f"  {claim['folder'] or claim['name']}: everything written since then is rewound"
+        place = claim["folder"] or f"claim {claim['name']}"
+        yield f"  {place}: everything written since then is rewound"
     for change in plan["changes"]:
         before = common.versions(change["from"])
         after = common.versions(change["to"])
         text = "its settings of then" if before == after else f"{before} -> {after}"
         yield f"  {change['workload']}: {text}"
+    if not plan["changes"]:
+        yield "  no version changes"
     yield from (f"  {note}" for note in plan["notes"])
     if discards:
         yield "The present data is NOT saved. What was written since then is lost for good."
