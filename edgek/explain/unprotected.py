@@ -27,6 +27,7 @@ from edgek.controllers.workloads.snapshots import restoring
 from edgek.explain.settled import UNSETTLED, Caution, Settled
 from edgek.mounts import folders
 from edgek.projects.project import compose_name
+from edgek.updates import coverage
 
 WAIVER_LEVEL = 4
 _AS_CLAIM = "make it a claim, as `edgek help protecting-data` shows"
@@ -134,5 +135,7 @@ def _undo(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
     """A claim that cannot be restored holds the update back, and `rollback.py` says so then."""
     asks = isinstance(obj, Workload) and policy_for(obj, "rollback", snapshot)
     if asks and isinstance(obj, Workload) and restoring(obj, snapshot):
-        for place in (place for place in own if place.claim is None):
-            yield place, "would not be restored by a rollback", _AS_CLAIM
+        left_out = coverage.left_out(obj.key.namespace, snapshot)
+        for place in own:
+            if place.claim is None and place.name not in left_out:
+                yield place, "would not be restored by a rollback", _AS_CLAIM

@@ -1,7 +1,7 @@
 """Says what a project's next restore point covers, and what it lacks. The functions are pure.
 
-The owner's answers are in the `restorePoints` of the namespace's WorkloadPolicies. Only this module
-reads them, so they change nothing about backups, replicas or their warnings.
+The owner's answers are in the `restorePoints` of the namespace's WorkloadPolicies. They
+change nothing about backups, replicas or their warnings.
 """
 
 from __future__ import annotations

@@ -134,7 +134,7 @@ def _ask(gaps: Gaps) -> Answer:
     _say(f"A restore point of {point['project']} would lack:")
     for lack in lacks:
         _say(f"  - {lack['text']}{_database_note(lack)}")
-        if lack["toCover"]:
+        if lack["toCover"] and not lack["isMedia"]:
             _say(f"    To cover it: {lack['toCover']}.")
     for shortage in gaps.shortages:
         _say(f"  - {shortage}")
@@ -144,8 +144,8 @@ def _ask(gaps: Gaps) -> Answer:
     is_harmless = all(lack["isMedia"] and not lack["isDatabase"] for lack in lacks)
     if gaps.shortages:
         return _ask_about_room(gaps, names, is_harmless=is_harmless)
-    question = f"Leave {', '.join(names)} out of its restore points from now on?"
-    if not click.confirm(printable(question), default=is_harmless, err=True):
+    question = "Go on, and leave that out of its restore points from now on?"
+    if not click.confirm(question, default=is_harmless, err=True):
         raise Failure("Nothing was changed.", reason=DECLINED)
     return Answer(point, names, [])
 

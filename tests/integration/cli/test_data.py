@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 
+from edgek.cli.inspect import data
 from edgek.cli.objects import renames
 from tests.integration.cli.test_verbs import edgek  # noqa: F401
 from tests.support.offsitekit import writer
@@ -68,3 +69,24 @@ def test_apply_repeats_only_the_warning_about_its_new_claims():
 
     said = "\n".join(renames.lines(Client(), [{"namespace": "site", "name": "db"}]))
     assert ("site/db " in said, "db2" in said) == (True, False)
+
+
+async def test_places_are_left_out_of_restore_points_and_included_again(edgek):  # noqa: F811
+    await edgek("apply", "-f", "-", stdin=f"{claim_yaml()}\n---\n{app('data', '/srv/a')}".encode())
+    await edgek("data", "--leave-out", "/srv/a/", "--leave-out", "data/it's here/")
+    assert "no place" in await edgek("data", "--leave-out", "/srv/b", code=1)
+    assert "CLAIM/PATH" in await edgek("data", "--leave-out", "data/../x", code=1)
+    assert "whole claim" in await edgek("data", "--leave-out", "data/x", "--once", code=1)
+    listing = await edgek("data")
+    commands = re.findall("run: edgek (data .*)", listing)
+    assert (len(commands), "waived" in listing) == (2, False)
+    for line in commands:
+        await edgek(*shlex.split(line))
+    assert "leaves out nothing" in await edgek("data", "--include", "/srv/a", code=1)
+
+
+def test_a_path_in_a_projects_folder_is_stored_by_its_claim(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    places = [{"name": "folder-data", "claim": True, "path": str(tmp_path / "data")}]
+    names = [data._name_of(word, places) for word in ("./data/library/", "data", "./database")]
+    assert names == ["folder-data/library", "folder-data", ""]

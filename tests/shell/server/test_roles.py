@@ -229,10 +229,12 @@ async def test_a_rollback_gives_an_editor_no_powers():
     [
         ("ReplicaSet", "rebalance"),
         *(("Deployment", f) for f in ("rebalance", "restartOnChange", "together")),
+        ("Deployment", "restorePoints"),
     ],
 )
 async def test_an_editor_cannot_have_a_protected_workload_moved_or_restarted(kind, field):
-    policy = doc("WorkloadPolicy", spec={"targets": {"selector": {}}, field: True})
+    value = {"leaveOut": ["data"]} if field == "restorePoints" else True
+    policy = doc("WorkloadPolicy", spec={"targets": {"selector": {}}, field: value})
     async with cluster() as it:
         await it.put(workload(kind, "web", hostNetwork=True))
         await it.refuses("ed", policy, "hostNetwork")
