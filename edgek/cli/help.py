@@ -19,7 +19,7 @@ GROUPS = {
         workloads statefulsets daemonsets updates image-updates jobs containers images manifests
         compose from-docker python-apps git autoscaling quotas grants folders devices shares
         monitoring volumes volume-files moving-volumes
-        protecting-data snapshots replicas backup offsite host-state recovery
+        protecting-data restore-points snapshots replicas backup offsite host-state recovery
         networking ingress gateway annotations logins certificates firewalls lan
         remote-access kubernetes-clients helm roles service-accounts
         dashboard notifications troubleshooting moving-to-kubernetes
