@@ -37,7 +37,7 @@ from edgek.store.reading import ReadSide
 from edgek.store.replica import ReplicaSide
 from tests.fakes.store import MemoryStore
 from tests.simulation import cluster_agent
-from tests.simulation.mutants import groups, recovery, stateful, updates
+from tests.simulation.mutants import groups, points, recovery, stateful, updates
 
 Change = tuple[Any, Any, Any]
 
@@ -226,6 +226,7 @@ MUTANTS: dict[str, tuple[Change, ...]] = {
     **recovery.MUTANTS,
     **updates.MUTANTS,
     **groups.MUTANTS,
+    **points.MUTANTS,
 }
 
 
@@ -263,8 +264,10 @@ def hunt(name: str, seeds_max: int = SEEDS_MAX) -> tuple[int, str] | None:
     trials = cluster_stateful_trials if is_stateful else cluster_trials
     with planted(name):
         for seed in range(seeds_max):
-            if bug := updates.BUGS.get(name) or groups.BUGS.get(name):
+            if bug := updates.BUGS.get(name) or groups.BUGS.get(name) or points.BUGS.get(name):
                 trial = groups.group.run if name in groups.BUGS else updates.trials.run
+                if name in points.BUGS:
+                    trial = points.points.run
                 if broken := trial(seed, *bug[1][1:]):
                     return seed, broken.partition("\n")[0]
                 continue

@@ -9,25 +9,37 @@ The checks of every cluster apply too, so rewound writes must be reported, and k
 
 from __future__ import annotations
 
+import copy
 import itertools
+import os
 from collections.abc import Callable
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import BEFORE_RESTORE, BEFORE_UPDATE, RestorePoint
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.api.point_requests import DONE, REFUSED, PointRequest
 from edgek.classes import evolve
 from edgek.controllers.runtime.writes import edit
-from edgek.updates import groups, history, point_requests, project_attempts, versions
+from edgek.controllers.storage import losses
+from edgek.updates import (
+    groups,
+    history,
+    point_requests,
+    project_attempts,
+    rewind_limits,
+    versions,
+)
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_manifests import Doc
 from tests.simulation.cluster_pods import Container
 from tests.simulation.cluster_stateful_trials import expect
 from tests.simulation.cluster_world import small_limits
 from tests.simulation.host import Broken
-from tests.simulation.storage import drive
+from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.data import Data, Mount
+from tests.simulation.storage.keepers import COMMAND
 from tests.simulation.updates import trials
 from tests.simulation.updates.group import DB, GroupWorld, ProjectData, version_of
 from tests.simulation.updates.world import APP, FIRST
@@ -42,11 +54,15 @@ class PointData(ProjectData):
     def __init__(self, world: PointWorld) -> None:
         super().__init__(world)
         self._directories: dict[str, str] = {}  # by claim uid
+        self._held: dict[str, set[int]] = {}  # what was last read there
         self._states = {frozenset[int]()}  # all that the claims have ever held together
 
     def present(self) -> frozenset[int]:
-        """Return the writes that the claims hold now."""
-        return frozenset().union(*map(drive.read, self._directories.values()))
+        """Return the writes that the claims hold now. A move changes none of them."""
+        for uid, directory in self._directories.items():
+            if os.path.isdir(directory):
+                self._held[uid] = drive.read(directory)
+        return frozenset().union(*self._held.values())
 
     def mounted(self, agent: Agent, mount: Mount, volume: PersistentVolume) -> None:
         self._directories[mount.claim_uid] = agent.machine.drive.real(mount.path)
@@ -110,6 +126,16 @@ class PointWorld(GroupWorld):
         agent.pump()
         agent.commit(*versions.begin(PROJECT, agent.snapshot), who="person")
         self.net.run(5.0)
+
+    def _repair(self) -> str:
+        """A person reads about the rewound writes, and accepts their loss."""
+        agent = self.agents[0]
+        rewound = list(filter(losses.of, agent.snapshot.list(PersistentVolumeClaim)))
+        if not rewound:
+            return super()._repair()
+        for claim in rewound:
+            self.data.shown(claim)
+        return f"just dismissed: {terminal.run(agent, f'edgek project dismiss {PROJECT}')}"
 
     def points(self, reason: str) -> list[str]:
         """Return the names of the points with this reason that any agent knows, oldest first."""
@@ -240,8 +266,28 @@ def snapshot_by_hand(world: PointWorld, accident: Callable | None = None, at: in
 
 
 def failed_update(world: PointWorld, accident: Callable | None = None, at: int = 0) -> int:
-    """Let an update roll back by itself. Return the number of steps."""
-    return trials.steps(world, "serves-and-crashes", accident, at)
+    """Let an update roll back by itself. Return the number of steps.
+
+    After an accident during the probation, edgek leaves the restore to a person."""
+    broken = "serves-and-crashes:2"
+    steps = trials.plan_accident(world, accident, at)
+    world.apply(world.rng.choice(world.agents), broken)
+
+    def is_left_to_a_person() -> bool:
+        histories = (history.of(PROJECT, agent.snapshot) for agent in world.agents)
+        return any(rewind_limits.NO_REWIND in own.metadata.annotations for own in histories)
+
+    world.await_(lambda: world.was_rewound() or is_left_to_a_person(), "it is not rolled back")
+    if not world.was_rewound():
+        expect(accident is not None, "it is not rolled back by itself")
+        world.insist(world.points(BEFORE_UPDATE)[-1])
+    world.await_running(FIRST)
+    world.on_step = None
+    world.net.run(trials.AWAY_S[-1] + 30.0)
+    expect(len(world.points(BEFORE_RESTORE)) == 1, "the rewound data is not in exactly one point")
+    world.apply(world.agents[0], FIRST)
+    world.calm()
+    return len(steps)
 
 
 def restore_on_probation(world: PointWorld) -> None:
@@ -283,6 +329,27 @@ def slow_host(world: PointWorld) -> None:
     world.machines[max(world.hosts[DB], world.hosts[APP])].sync_s = 3.0
     point = world.insist()
     world.net.run(60.0)
+    world.insist(point)
+    world.await_running(FIRST)
+
+
+def moved_claim(world: PointWorld) -> None:
+    """A point is refused after its claim has moved, until the person follows the remedy."""
+    agent = world.agents[0]
+    database = copy.deepcopy(world.unchanging[1])
+    del database["spec"]["template"]["spec"]["nodeSelector"]
+    world.operators.apply(agent, database)
+    world.net.run(60.0)
+    point = world.insist()
+    world.net.run(10.0)
+    moved = terminal.run(agent, f"edgek volume move data-{DB}-0 {world.hosts[APP]}")
+    expect(not moved.failure, moved.failure)
+    world.net.run(60.0)
+    request = world.outcome(world.ask(point))
+    expect(request.outcome == REFUSED, f"it ends as {request}")
+    back = terminal.run(agent, COMMAND.search(request.remedy)[1])
+    expect(not back.failure, back.failure)
+    world.net.run(10.0)
     world.insist(point)
     world.await_running(FIRST)
 

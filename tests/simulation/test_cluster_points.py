@@ -1,0 +1,65 @@
+"""Simulated snapshots and restores of a project. `updates/points.py` lists the checks."""
+
+from random import Random
+
+import pytest
+
+from tests.simulation.mutants.cluster import planted
+from tests.simulation.mutants.points import BUGS
+from tests.simulation.seeds import seeds
+from tests.simulation.test_cluster_groups import long, name_of
+from tests.simulation.updates import points, trials
+from tests.simulation.updates.group import FILES, TAGS
+from tests.simulation.updates.points import COMPOSE, ONE_HOST
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize(
+    ("shape", "trial", "accident"),
+    [
+        (COMPOSE, points.there_and_back, trials.power_cut),
+        long(COMPOSE, points.there_and_back, points.down_and_up),
+        long(COMPOSE, points.there_and_back, points.stop_and_start),
+        long(TAGS, points.there_and_back, trials.partition),
+        long(ONE_HOST, points.there_and_back, trials.blackout),
+        long(FILES, points.snapshot_by_hand, trials.power_cut),
+        long(ONE_HOST, points.snapshot_by_hand, trials.crash),
+        long(FILES, points.failed_update, trials.power_cut),
+        long(COMPOSE, points.failed_update, points.down_and_up),
+        long(ONE_HOST, points.failed_update, points.stop_and_start),
+    ],
+    ids=name_of,
+)
+def test_a_project_survives_an_accident_at_any_step(shape, trial, accident):
+    """Each seed picks another step, so EDGEK_SEEDS=0..399 tries them all."""
+    counts = []
+    assert points.run(0, shape, lambda world: counts.append(trial(world))) == ""
+    order = Random(0).sample(range(counts[0]), counts[0])
+    chosen = seeds(5)
+    for step in order[chosen.start : chosen.stop]:
+        assert points.run(0, shape, trial, accident, step) == "", step
+
+
+@pytest.mark.parametrize(
+    ("shape", "trial"),
+    [
+        (ONE_HOST, points.database_runs_on),
+        long(ONE_HOST, points.restore_on_probation),
+        long(FILES, points.present_does_not_fit),
+        long(TAGS, points.slow_host),
+        long(COMPOSE, points.moved_claim),
+    ],
+    ids=name_of,
+)
+def test_a_project_ends_well(shape, trial):
+    for seed in seeds(1):
+        assert points.run(seed, shape, trial) == "", seed
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", BUGS)
+def test_the_right_checker_finds_a_planted_bug(name):
+    checker, *trial = BUGS[name][1]
+    with planted(name):
+        assert points.run(0, *trial).startswith(f"{checker}: ")
