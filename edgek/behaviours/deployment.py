@@ -71,7 +71,10 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
                 refusal = refused(d.key, reason, exceeded_quota(condition), since_s)
                 return evolve(refusal, quotes=quotes)
             remedy = found[1].remedy if found else ""
-            remedy = remedy or f"go back to the last template: {command('rollout undo', d.key)}"
+            back = "go back to the last template"
+            if any(volume.persistent_volume_claim for volume in d.template().spec.volumes):
+                back += ", which then runs on the data as the newer one has left it"
+            remedy = remedy or f"{back}: {command('rollout undo', d.key)}"
             return Settled(UNSETTLED, reason, since_s, remedy=remedy, quotes=quotes)
     pods = [p for p in _pods_of(d, snapshot) if not is_lost(p, snapshot, now)]
     bad_pod = worst_pod(pods, snapshot, now)

@@ -73,7 +73,8 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
             )
             why = why or snapshots.why_fixed(volume, snapshot)
             if why:
-                yield Wait(f"it cannot be rolled back: {why}", _waiver(attempt, name))
+                risk = "a rollback then starts the older version on the newer data"
+                yield Wait(f"it cannot be rolled back: {why}", f"{_waiver(attempt, name)}; {risk}")
             elif group.phase == REVERTING:
                 yield Wait(f"the claim {name} is being restored", "")
         elif group.phase == REVERTING and pv.FROM_COPY in volume.metadata.annotations:

@@ -102,6 +102,8 @@ def history(name: str | None, namespace: str | None, form: str) -> None:
     listing = agent.get_if_allowed(client, "volumes/snapshots", project)
     for silent in listing.get("silent", ()):
         click.echo(f"Warning: node {silent['node']} is left out: {silent['message']}", err=True)
+    for note in sorted({item["note"] for item in listing.get("items", ()) if "note" in item}):
+        click.echo(f"Warning: {note}", err=True)
     claims_of = {point["name"]: point["claims"] for point in answer["items"]}
     singles = [
         s for s in listing.get("items", ()) if s["claim"] not in claims_of.get(s["name"], ())

@@ -24,7 +24,7 @@ TO_TRASH = "trash.json"  # in a generation of a copy that is to be kept: its rec
 SPARE_BYTES = 16 << 20  # are left free by a copy, because the agent's database may be on its disk
 FREE_SPACE = (
     "free some space there: `edgek volume purge ENTRY` removes an entry that `edgek volume trash` "
-    "lists, and `edgek volume delete-snapshot` a snapshot"
+    "lists, `edgek volume delete-snapshot` a snapshot, and `edgek project delete-point` a point"
 )
 VOLUME_MODE = 0o777  # any user of a container may write
 FICLONE = 0x40049409  # ioctl_ficlone(2)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TypeVar
 
@@ -57,12 +57,17 @@ async def _own_items(context: Context, namespace: str, name: str) -> Items:
     if context.volumes is None or not wanted:
         return []
     volumes = await context.volumes()
+    notes = {}
+    for volume in volumes.here():
+        if volume.claim_uid() in wanted and volume.is_folder():
+            with suppress(Unavailable):
+                notes[volume.claim_uid()] = await volumes.other_disk_note(volume)
     items = Items()
     for snapshot, copy in await volumes.snapshots.kept():
         if key := wanted.get(copy.claim_uid):
-            items.append(
-                {"namespace": key.namespace, "claim": key.name, **_described(snapshot, copy)}
-            )
+            item = {"namespace": key.namespace, "claim": key.name, **_described(snapshot, copy)}
+            note = notes.get(copy.claim_uid)
+            items.append({**item, "note": note} if note else item)
     return items
 
 

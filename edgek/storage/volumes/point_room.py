@@ -67,7 +67,8 @@ class PointRoom:
     ) -> list[Shortage]:
         """Return the disks that would lack the room for a point even if older ones gave way."""
         needs = await self._needs_of_point(volumes, left_out)
-        return await self._remaining(needs, self._expendable())
+        remaining = await self._remaining(needs, self._expendable())
+        return [await self._with_notes(shortage, volumes) for shortage in remaining]
 
     async def require_for_point(
         self, volumes: Sequence[PersistentVolume], left_out: LeftOut
@@ -276,10 +277,16 @@ class PointRoom:
         self, shortage: Shortage, volumes: Sequence[PersistentVolume], what: str
     ) -> NoRoom:
         """Return the error for a shortage, with its remedies."""
-        notes = [await self._volumes.other_disk_note(volume) for volume in volumes]
-        hint = "; or ".join((*sorted(set(notes) - {""}), FREE_SPACE))
+        shortage = await self._with_notes(shortage, volumes)
         message = f"{what}: {shortage.describe()}"
-        return NoRoom(message, hint=hint, needed=shortage.needed, usable=shortage.free)
+        return NoRoom(message, hint=FREE_SPACE, needed=shortage.needed, usable=shortage.free)
+
+    async def _with_notes(
+        self, shortage: Shortage, volumes: Sequence[PersistentVolume]
+    ) -> Shortage:
+        """Return the shortage with the remedy for each folder whose own disk is not used."""
+        notes = [await self._volumes.other_disk_note(volume) for volume in volumes]
+        return evolve(shortage, notes=tuple(filter(None, notes)))
 
     async def _warn_of_other_disks(self, volumes: Sequence[PersistentVolume]) -> None:
         """Emit an Event for each folder whose snapshots do not go to its own disk."""

@@ -37,6 +37,7 @@ class Shortage:
     way_back: int
     free: int
     spare: int  # must stay free beside the snapshots, unless the way back needs more
+    notes: tuple[str, ...] = ()  # how folders get their snapshots onto another disk
 
     @property
     def needed(self) -> int:
@@ -52,7 +53,8 @@ class Shortage:
         if self.size:
             rest = binary_size(self.needed - self.size)
             text = f"it needs {binary_size(self.size)}, and {rest} must stay free for a rollback"
-        return f"{text}, but the disk of {self.directory} has {binary_size(self.free)} free"
+        text += f", but the disk of {self.directory} has {binary_size(self.free)} free"
+        return "; ".join((text, *self.notes))
 
 
 async def shortages(volumes: Directories, needs: Iterable[Need]) -> list[Shortage]:
