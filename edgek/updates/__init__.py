@@ -30,6 +30,11 @@ A group without claims skips Stopping and Switching. For a workload outside a gr
 `probation.py:step` decides in place of the leader, `steps.py:next_step` plans the snapshots and
 restores, and `storage/updates/task.py:Updates` carries them out.
 
+In a project with a history, Stopping ends with a restore point (`new_points.py:write`), and on one
+host the unchanged members keep their pods. Step 8 is then a restore of that point, the same as a
+person's: `project_leader.py:ProjectLeader` has the present saved as another point,
+`rewind.py:begin` puts the versions back, and `storage/updates/points.py:PointWork` the data.
+
 followed_tags.py  which workloads follow their tags, and the record of their offers
 rounds.py         when tags are checked, and which unattended update is next
 start_update.py   takes the offered digests, or says why not
@@ -56,4 +61,23 @@ group_pods.py     whether a member's pod may run
 group_undo.py     reopens a passed update for `edgek rollout undo --with-data`
 retention.py      which restore points and snapshots may be removed
 migrations.py     the Jobs that run again with a member's new image
+
+point_requests.py    asks for a project's snapshot or restore, and says how far it is
+restore_plan.py      what a restore would rewind, or why it is refused
+last_update.py       the point before the last change of version
+project_attempts.py  the record of a snapshot or a restore, and what it waits for
+project_leader.py    takes a snapshot or a restore from phase to phase
+point_steps.py       a node's part in an attempt with a point
+new_points.py        makes an attempt's point, or finds one that an update can use
+rewind.py            the commit that puts the versions back and reports the loss
+history.py           which images have run on the data, and which were undone
+on_apply.py          what an apply adds to the history
+history_keeper.py    copies the services' records into the history
+portable_history.py  the part of a history that goes to another cluster
+services.py          a Compose service's good template, also after it is created again
+versions.py          captures a point's versions and puts them back
+saved_files.py       a point's copy of the project's own files
+undone.py            keeps undone images off the data
+waiting_edits.py     lets other edits pass an update that waits
+restored_by_hand.py  follows a person who restores single claims
 """

@@ -15,12 +15,20 @@ from edgek.api.groups import (
     WAITING,
 )
 from edgek.api.kinds.job import Job
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.updates import as_run, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.updates import group_state, groups, migrations, probation, project_attempts
+from edgek.updates import (
+    group_state,
+    groups,
+    migrations,
+    point_requests,
+    probation,
+    project_attempts,
+)
 
 
 class Hold(NamedTuple):
@@ -35,6 +43,8 @@ def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> Hold:
     knows is never older than its own data."""
     if why := _why_project_stops(pod, top, snapshot):
         return Hold(why, stops=True)
+    if _would_spoil_point(pod, top, snapshot):
+        return Hold("its project is being saved", stops=True)
     if isinstance(top, Job):
         return Hold(_why_job_waits(top, snapshot), stops=False)
     group = group_of(top)
@@ -70,6 +80,20 @@ def _why_project_stops(pod: Pod, top: Object, snapshot: Snapshot) -> str:
     if group.phase == REVERTING or _is_saved_beside(pod, attempt, snapshot):
         return "its project is being " + ("restored" if group.purpose == RESTORE else "saved")
     return ""
+
+
+def _would_spoil_point(pod: Pod, top: Object, snapshot: Snapshot) -> bool:
+    """Return whether a pod outside the group would write between two hosts' snapshots of an
+    update's restore point."""
+    own = group_of(top)
+    is_member = own is not None and own.phase == STOPPING
+    if is_member or not (pod.claim_names() and snapshot.has(ProjectHistory, pod.key.namespace)):
+        return False
+    attempt = point_requests.update_in_the_way(pod.key.namespace, snapshot)
+    if attempt is None or attempt.group.phase != STOPPING or attempt.group.freezes:
+        return False
+    uses_claims = not set(attempt.group.claims).isdisjoint(pod.claim_names())
+    return uses_claims and _is_saved_beside(pod, attempt, snapshot)
 
 
 def _is_saved_beside(pod: Pod, attempt: groups.Attempt, snapshot: Snapshot) -> bool:

@@ -67,7 +67,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
         taken = groups.taken_of(volume, group)
         if group.phase == STOPPING and not groups.is_saved(volume, group):
             yield Wait(f"the snapshot of the claim {name} is being taken", "")
-        elif group.phase == PROBATION or (group.phase == REVERTING and taken):
+        elif group.phase == PROBATION or (group.phase == REVERTING and taken and not group.purpose):
             why = update_marks.why_not_restorable(name, volume, taken) or groups.problem_of(
                 volume, group
             )

@@ -166,5 +166,4 @@ def _without(name: str, attempt: Attempt) -> str:
     leave_out = f"`edgek data -n {attempt.namespace} --leave-out {name}`"
     if attempt.group.purpose != RESTORE:
         return f"to go on without it, run {leave_out} and try again"
-    restore = f"`edgek project restore {attempt.namespace} {attempt.group.target}`"
-    return f"to run the earlier versions on that claim as it is, run {leave_out} and {restore}"
+    return f"to run the earlier versions on that claim as it is, run {leave_out}"

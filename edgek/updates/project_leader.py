@@ -128,7 +128,7 @@ class ProjectLeader:
             if wait and wait.remedy:
                 return self._give_up(attempt, wait)
         if wait:
-            return self._replace(attempt) if wait.remedy else _LATER
+            return self._unblock(attempt) if wait.remedy else _LATER
         if group.phase == FETCHING:
             heard = home.acknowledged(self.history, self.snapshot)
             return Result(self._enter(attempt, STOPPING)) if heard.open else heard.result
@@ -157,6 +157,20 @@ class ProjectLeader:
             writes += new_points.write(attempt, BEFORE_RESTORE, self.snapshot, self.now)
         writes += rewind.begin(self.history, attempt, target, self.snapshot, self.now, self.me)
         return Result(tuple(writes))
+
+    def _unblock(self, stuck: Attempt) -> Result:
+        """Go on without the claims that a person has left out since, or else try `_replace`."""
+        group = stuck.group
+        lacks = coverage.of(self.namespace, self.snapshot).lacks
+        left_out = {lack.name for lack in lacks if lack.is_accepted}
+        if left_out.isdisjoint(group.claims):
+            return self._replace(stuck)
+        fewer = evolve(
+            group,
+            claims=tuple(name for name in group.claims if name not in left_out),
+            rewound=tuple(name for name in group.rewound if name not in left_out),
+        )
+        return Result(self._enter(evolve(stuck, group=fewer, number=stuck.number + 1), group.phase))
 
     def _replace(self, stuck: Attempt) -> Result:
         """Let a person's restore take the place of one that is stuck and cannot be given up.

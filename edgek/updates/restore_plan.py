@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.core import Node
+from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint
@@ -86,6 +87,8 @@ def _workload_notes(point: RestorePoint, snapshot: Snapshot) -> Iterator[str]:
     present = {workload.key for workload in groups.workloads(namespace, snapshot)}
     for key in sorted(present - earlier):
         yield f"{key.kind} {key.name} was added since, and keeps its version"
+    for schedule in snapshot.list(CronJob, namespace):
+        yield f"CronJob {schedule.key.name} keeps its version"
     for key in sorted(earlier):
         if key.kind != Job.KIND and snapshot.find(key) is None:
             yield f"{key.kind} {key.name} has been deleted since, and returns only with an apply"

@@ -1,0 +1,198 @@
+"""The snapshots and restores of a project, with a node that only marks its volumes."""
+
+import pytest
+from attrs import evolve
+
+from edgek.api.apps import Deployment
+from edgek.api.groups import PROJECT, REVERTING, STOPPING
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
+from edgek.api.kinds.workloadpolicy import WorkloadPolicy
+from edgek.api.point_requests import DONE, REFUSED
+from edgek.cache.update_marks import Taken
+from edgek.controllers.runtime.writes import edit
+from edgek.controllers.storage import losses
+from edgek.storage.updates.groups import step_of
+from edgek.updates import (
+    groups,
+    history,
+    new_points,
+    point_requests,
+    point_steps,
+    project_attempts,
+    restore_plan,
+    versions,
+)
+from tests.support.controllerkit import NODE
+from tests.support.groupkit import Project, database, group_policy, member
+from tests.unit.updates.test_groups import OLD, web
+
+pytestmark = pytest.mark.slow
+
+NEW = {"db:1", "web:2"}
+
+
+class WithHistory(Project):
+    def __init__(self, policy=None):
+        self.fails_in = ""  # the phase in which the node cannot do its part of a restore
+        self.restored = []  # the targets
+        super().__init__(*database(), web(1), policy=policy)
+        self.commit(*versions.begin("default", self.snapshot))
+        self.settle()
+
+    def _turn(self):
+        steps = (step_of("default", policy, NODE, self.snapshot) for policy in (PROJECT, "project"))
+        step = next(filter(None, steps), None)
+        writes = self._writes_of(step) if step else ()
+        if writes:
+            self.commit(*writes)
+        return bool(writes) or super()._turn()
+
+    def _writes_of(self, step):
+        group = step.group
+        volume = step.volumes["tables"]
+        marks = groups.marks_of(volume, group)
+        if group.target and group.phase == self.fails_in and not group.discards:
+            problem = f"{group.snapshot} {group.phase}: the disk is full"
+            marks = evolve(marks, problem=problem, is_unsaved=group.phase == STOPPING)
+        elif group.phase == STOPPING:
+            taken = Taken(name=group.snapshot, epoch=volume.epoch(), at=self.now, attempt=1)
+            return point_steps.saved(step.attempt, {"tables": taken}, self.snapshot)
+        else:
+            self.restored.append(group.target)
+            marks = evolve(marks, problem="", restored=project_attempts.restore_id(group))
+        return edit(volume, groups.with_marks(volume, group, marks))
+
+    def ask(self, how, *arguments, **options):
+        """Store a request, let the node work, and return the request's state."""
+        id = str(int(self.now))
+        self.commit(*how(history.of("default", self.snapshot), id, self.now, *arguments, **options))
+        self.work()
+        return point_requests.state_of("default", id, self.snapshot)
+
+    def take(self, *images):
+        next_images = [ImageVersion(image=image) for image in images]
+        return self.ask(point_requests.ask_snapshot, next_images).request.point
+
+    def restore(self, point, **options):
+        return self.ask(point_requests.ask_restore, point, **options)
+
+    def update(self):
+        self.apply(web(2))
+        self.work()
+        assert self.running() == NEW
+
+    def points(self):
+        ordered = sorted(self.snapshot.list(RestorePoint), key=new_points.taken_at)
+        return [point.key.name for point in ordered]
+
+    def losses(self):
+        return losses.of(self.snapshot.get(PersistentVolumeClaim, "default", "tables"))
+
+
+@pytest.mark.parametrize(
+    ("image", "later_s", "is_used"),
+    [("web:2", 5, True), ("tool:1", 5, False), ("web:2", new_points.REUSE_S + 5, False)],
+)
+def test_an_update_goes_back_to_the_point_just_taken_for_its_image(image, later_s, is_used):
+    bench = WithHistory()
+    point = bench.take(image)
+    bench.work(later_s)
+    bench.update()
+    bench.crash("web")
+    bench.work()
+    (target,) = bench.restored
+    assert (target == point, bench.running()) == (is_used, OLD)
+
+
+def test_plain_manifests_go_back_without_a_policy_and_an_added_workload_stays():
+    bench = WithHistory(group_policy(ruled=False))
+    bench.delete(WorkloadPolicy, "project")
+    point = bench.take()
+    bench.update()
+    bench.apply(member("tool"))
+    bench.work()
+    (note,) = restore_plan.named("default", point, bench.snapshot).notes
+    assert "tool was added since" in note
+    assert bench.restore(point).request.outcome == DONE
+    assert bench.running() == {*OLD, "tool:1"}
+    bench.apply(web(3))
+    bench.work()
+    assert (bench.running(), len(bench.points())) == ({"db:1", "web:3", "tool:1"}, 2)
+
+
+def test_a_project_without_workloads_is_saved_and_restored():
+    bench = WithHistory()
+    for name in ("web", "db"):
+        bench.delete(Deployment, name)
+    point = bench.take()
+    assert (bench.restore(point).request.outcome, bench.restored) == (DONE, [point])
+
+
+def test_a_restore_that_cannot_save_the_present_changes_nothing():
+    bench = WithHistory()
+    bench.update()
+    (point,) = bench.points()
+    bench.fails_in = STOPPING
+    request = bench.restore(point).request
+    assert request.outcome == REFUSED
+    assert f"{point} --discard-present" in request.remedy
+    assert (bench.running(), bench.restored, bench.losses()) == (NEW, [], [])
+
+
+def test_a_rollback_that_cannot_save_the_present_waits_for_a_discard():
+    bench = WithHistory()
+    bench.update()
+    (point,) = bench.points()
+    bench.fails_in = STOPPING
+    bench.crash("web")
+    bench.work(600)
+    assert f"{point} --discard-present" in bench.state().remedy
+    assert all(map(bench.why_held, bench.live()))
+    assert bench.restore(point, discards=True).request.outcome == DONE
+    assert (bench.running(), bench.points()) == (OLD, [point])
+    assert [loss.point for loss in bench.losses()] == [""]
+
+
+def test_a_restore_that_has_begun_to_rewind_is_not_cancelled_but_can_get_another_target():
+    bench = WithHistory()
+    first = bench.take()
+    bench.update()
+    second = bench.take()
+    bench.fails_in = REVERTING
+    stuck = bench.restore(first).request
+    bench.commit(*point_requests.cancel(history.of("default", bench.snapshot), stuck.id))
+    bench.work(600)
+    assert bench.running() == set()
+    bench.restore(second)
+    bench.fails_in = ""
+    bench.work()
+    assert (bench.restored, bench.running()) == ([second], NEW)
+
+
+def test_a_stuck_restore_goes_on_without_a_claim_that_is_left_out():
+    bench = WithHistory()
+    bench.update()
+    bench.fails_in = REVERTING
+    assert "--leave-out tables" in bench.restore(bench.points()[0]).remedy
+    bench.apply(group_policy(restorePoints={"leaveOut": ["tables"]}))
+    bench.work()
+    assert (bench.restored, bench.running()) == ([], OLD)
+
+
+def test_writes_that_an_undo_has_regained_are_reported_when_they_are_lost_again():
+    bench = WithHistory()
+    start = bench.take()
+    written_at = bench.now
+
+    def is_reported():
+        return any(loss.since < written_at < loss.until for loss in bench.losses())
+
+    bench.work()
+    with_write = bench.restore(start).request.point
+    without_write = bench.take()
+    assert is_reported()
+    bench.restore(with_write)
+    assert not is_reported()
+    bench.restore(without_write)
+    assert is_reported()
