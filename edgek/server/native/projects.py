@@ -109,7 +109,10 @@ async def _restore(context: Context, project: Project, request: Request) -> Doc:
             return {**answer, "request": under_way.id}
         command = f"edgek project restore {project.name}"
         hint = f"follow it with `{command} {under_way.target}`, or run `{command} --cancel`"
-        raise Conflict(f"a restore to {under_way.target} is under way", hint=hint)
+        state = _request_state(context, project, under_way.id)
+        is_stuck = state["phase"] == groups.REVERTING and state["remedy"]
+        if not is_stuck:  # Otherwise the new restore takes its place.
+            raise Conflict(f"a restore to {under_way.target} is under way", hint=hint)
     if plan.refusal:
         raise Conflict(f"nothing was changed: {plan.refusal}", hint=plan.remedy)
     if dry_run(request):
