@@ -29,11 +29,9 @@ from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import Snapshots, copy_name
 from edgek.storage.copies.sub_folders import Folder
 from edgek.storage.copies.together import LastPasses
-from edgek.storage.layout.on_disk import FREE_SPACE
 from edgek.storage.volumes.directories import STOPPED_POLL_S, Directories
 from edgek.storage.volumes.folder_restore import FolderRestore, advising_grant
 from edgek.store.api import Write
-from edgek.util.humanize import binary_size
 
 log = logging.getLogger(__name__)
 
@@ -234,7 +232,10 @@ class Points:
         self, volume: PersistentVolume, name: str, left_out: Sequence[str] = ()
     ) -> Estimate:
         """Estimate what a rewind to the snapshot `name` would write. Raises if it is impossible."""
-        return await self._cost(volume, await self._plan(volume, name, "", left_out))
+        job = await self._job(volume, await self._plan(volume, name, "", left_out))
+        with advising_grant(volume, volume.path()):
+            cost = await self._copies.query(f"restore {volume.data_path()}", "rewind_cost", **job)
+        return Estimate(**cost)
 
     async def restore(
         self,
@@ -250,6 +251,7 @@ class Points:
         The snapshot `saved` must have their present files, which are discarded if it is "". The
         sub-folders that either snapshot lacks stay as they are, and so do those in `left_out`.
         `finish` returns the commit that switches to the successors. The mover then calls `write`.
+        Ask `bytes_to_restore` first whether the rewind is possible.
         """
         snapshots = self._snapshots
         keys = [copy_name(v.claim_uid(), used) for v in volumes for used in (name, saved)]
@@ -267,7 +269,6 @@ class Points:
                 for volume in volumes:
                     unsaved = left_out.get(volume.claim_uid(), ())
                     plans[volume.key.name] = await self._plan(volume, name, saved, unsaved)
-                    await self._check(volume, plans[volume.key.name])
                 await stop()
                 await snapshots.commit(begin)
 
@@ -311,23 +312,6 @@ class Points:
             left_out=sorted(lacking),
             note=await self._folders.spared_note(volume.path(), directory, source, scope),
         )
-
-    async def _check(self, volume: PersistentVolume, plan: Rewind) -> None:
-        """Raise Unavailable if a rewind lacks the right to a file, or the room."""
-        needed = (await self._cost(volume, plan)).growth_bytes
-        if not needed:
-            return
-        disk = await self._folders.writable_disk(volume)
-        if disk.size and needed > disk.free:
-            sizes = f"{binary_size(needed)}, and {binary_size(disk.free)} are free"
-            raise Unavailable(f"restore {volume.data_path()}: it needs {sizes}", hint=FREE_SPACE)
-
-    async def _cost(self, volume: PersistentVolume, plan: Rewind) -> Estimate:
-        """Have a worker estimate and check a rewind."""
-        job = await self._job(volume, plan)
-        with advising_grant(volume, volume.path()):
-            cost = await self._copies.query(f"restore {volume.data_path()}", "rewind_cost", **job)
-        return Estimate(**cost)
 
     async def _job(self, volume: PersistentVolume, plan: Rewind) -> dict[str, Any]:
         """Return the arguments that a rewind's worker and that of its estimate have in common."""
