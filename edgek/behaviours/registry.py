@@ -13,6 +13,7 @@ from typing import Any
 from edgek.api import digests
 from edgek.api.core import Event
 from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.offers import known as known_offers
@@ -25,7 +26,7 @@ from edgek.behaviours.base import Behaviour, Host
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve, frozen
 from edgek.controllers.lifecycle import gc
-from edgek.controllers.policies import is_rebalanced, takes_points
+from edgek.controllers.policies import is_rebalanced
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.types import Controller
 from edgek.explain import dry_run, findings, why
@@ -153,7 +154,11 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
             from edgek.explain import groups
 
             verdict = groups.verdict(obj, update, verdict, snapshot, now)
-    if isinstance(obj, Workload) and obj.REVISIONED and takes_points(obj, snapshot):
+    if (
+        isinstance(obj, Workload)
+        and obj.REVISIONED
+        and snapshot.has(ProjectHistory, obj.key.namespace)
+    ):
         from edgek.explain import undone
 
         verdict = undone.verdict(obj, verdict, snapshot)

@@ -139,7 +139,7 @@ def lines(workload: Workload, update: Update, snapshot: Snapshot, now: float) ->
         yield f"since {at} it runs the last good template, and not the one in its spec"
         if names := _unsaved(workload, snapshot):
             yield f"a rollback does not undo a change of {names}: every pod that starts gets it"
-    elif update.state == PASSED:
+    elif update.state == PASSED and (update.group or rule):
         yield f"its template passed its probation at {at}, and is not rolled back any more"
     elif rule is None:
         return

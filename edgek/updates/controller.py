@@ -8,11 +8,12 @@ from attrs import evolve
 
 from edgek.api.cluster import Member
 from edgek.api.core import ConfigMap, Secret
+from edgek.api.digests import record_of
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.restarts import is_concerned
-from edgek.api.updates import OFF, PASSED, group_of, update_of, wanted
+from edgek.api.updates import OFF, PASSED, RETRY, RETRY_UNDONE, group_of, update_of, wanted
 from edgek.api.workload import Workload
 from edgek.cache.node_liveness import BACK_S
 from edgek.cache.snapshot import Snapshot
@@ -153,8 +154,11 @@ def _group_step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> 
 
 
 def _is_tracked(workload: Workload, snapshot: Snapshot) -> bool:
-    """Return whether the workload has a rollback rule, or an update record that is not Off."""
+    """Return whether the workload has a rollback rule, a stand-in for an undone image, a request
+    to retry one, or an update record that is not Off."""
     if workload.metadata.deletion_timestamp is not None:
         return False
+    if record_of(workload).stand_ins or workload.metadata.annotations.get(RETRY) == RETRY_UNDONE:
+        return True
     update = update_of(workload)
     return bool((update and update.state != OFF) or rollback_of(workload, snapshot))

@@ -2,7 +2,8 @@
 
 Values are saved while the spec has the template and a ready pod runs on them. They must have stood
 for a moment, because an apply writes them before the template that they belong to. A change that
-makes no new template is saved once the pods have had it for a probation. The functions are pure.
+makes no new template is saved once the pods have had it for a probation. A Compose service
+with restore points and no rollback policy saves its file's values at once. The functions are pure.
 """
 
 from __future__ import annotations
@@ -52,6 +53,8 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
         if snapshot.presence.back or snapshot.presence.starting:  # It may not know of a need yet.
             return Result(requeue_after_s=BACK_S)
         return Result(tuple(map(delete, surplus)))
+    if first := tuple(_save(workload, _applied_with(workload, snapshot), snapshot)):
+        return Result(first)
     due, needed_s = _due(workload, snapshot) if saves else ([], 0.0)
     if not due:
         return Result(edit(workload, with_annotations(workload, {mine: None})))
@@ -70,8 +73,12 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
 def is_saving(workload: Workload, snapshot: Snapshot) -> bool:
     """Return whether the workload's configuration is saved: it takes restore points, or a policy
     gives its group a rollback rule."""
-    if workload.REVISIONED and history.takes_points(workload, snapshot):
-        return True
+    takes_points = workload.REVISIONED and history.takes_points(workload, snapshot)
+    return takes_points or _has_group_rule(workload, snapshot)
+
+
+def _has_group_rule(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether a policy gives a member of the workload's group a rollback rule."""
     policy = policy_for(workload, "together", snapshot)
     if not (policy and policy.spec.together and workload.REVISIONED):
         return False
@@ -132,11 +139,22 @@ def _is_left(workload: Workload, template: PodTemplateSpec) -> bool:
 
 
 def _is_tied(workload: Workload, key: ObjectKey, snapshot: Snapshot) -> bool:
-    """Return whether a change of the object comes with a new template."""
+    """Return whether a change of the object comes with a new template that is on probation."""
+    if history.takes_points(workload, snapshot) and not _has_group_rule(workload, snapshot):
+        return False
     obj = snapshot.find(key)
     is_hashed = CONFIG_HASH in workload.template().metadata.annotations
     is_of_project = is_hashed and obj is not None and bool(compose_name(obj))
     return is_of_project or f"{key.kind} {key.name}" in restarts_of(workload).versions
+
+
+def _applied_with(workload: Workload, snapshot: Snapshot) -> list[ObjectKey]:
+    """Return the unsaved objects that came with a service's template in one apply. They are saved
+    at once, because the service may be deleted or updated before it has been ready."""
+    if not history.takes_points(workload, snapshot) or _state(workload) == ROLLED_BACK:
+        return []
+    stored = filter(None, map(snapshot.find, unsaved(workload, wanted(workload), snapshot)))
+    return [o.key for o in stored if compose_name(o) and not _is_tied(workload, o.key, snapshot)]
 
 
 def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float]:

@@ -1,6 +1,7 @@
 """On a real host, a Compose project's data remembers its versions and what was undone."""
 
 import json
+import shutil
 
 import pytest
 
@@ -135,3 +136,26 @@ def test_an_undo_by_hand_never_runs_the_new_image_on_the_restored_data(host, nam
     project.has_run("one-a one-a")
     assert "app:two, which was undone" in project.up("two")
     project.down()
+
+
+def test_an_edit_passes_an_update_that_waits_for_its_image(host):
+    project = Project(host, "waiting")
+    project.up("missing")
+    project.says("update waits")
+    project.up("missing", "b")
+    project.has_run("one-a one-b")
+    project.up("bad", "c")
+    project.has_run("one-a one-b one-b")
+    project.down()
+
+
+def test_the_manifests_folder_keeps_an_image_undone_and_begins_a_new_history(host):
+    project = Project(host, "dropped")
+    project.up("bad")
+    project.has_run("one-a one-a")
+    project.down()
+    for name in ("dropped", "fresh"):
+        shutil.copytree(project.folder, host.manifests_dir / name)
+    project.has_run("one-a one-a one-a")
+    project.says("its file names app:bad, which was undone")
+    until(lambda: host.json("get", "projecthistories", "-n", "fresh")["items"], host)

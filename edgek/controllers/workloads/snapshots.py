@@ -20,7 +20,7 @@ from edgek.api.workload import Workload
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.cache.update_marks import marks_of, written_by
-from edgek.controllers.policies import rollback_of
+from edgek.controllers.policies import policy_for, rollback_of, takes_points
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folders
 from edgek.store.api import Write
@@ -35,7 +35,10 @@ def restoring(workload: Workload, snapshot: Snapshot) -> PolicyRollback | None:
         stops = workload.spec.strategy is not None and workload.spec.strategy.type == "Recreate"
     else:
         stops = isinstance(workload, StatefulSet) and workload.spec.update_strategy.type == ROLLING
-    rules = rollback_of(workload, snapshot) if stops and not group_of(workload) else None
+    together = policy_for(workload, "together", snapshot)
+    is_apart = together is not None and not together.spec.together
+    is_member = group_of(workload) or (takes_points(workload, snapshot) and not is_apart)
+    rules = rollback_of(workload, snapshot) if stops and not is_member else None
     return rules if rules is not None and rules.data == RESTORE else None
 
 

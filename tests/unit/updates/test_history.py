@@ -1,6 +1,8 @@
 """What a Compose project's data remembers of its versions, with the real controllers."""
 
+import json
 from base64 import b64decode
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -9,15 +11,16 @@ import yaml
 from edgek.api import digests
 from edgek.api.apps import Deployment
 from edgek.api.core import Secret
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.restarts import CONFIG_HASH
 from edgek.api.updates import RETRY, RETRY_UNDONE, ROLLED_BACK, update_of
 from edgek.controllers.runtime.writes import edit
-from edgek.store.api import Apply
+from edgek.store.api import Apply, Create
 from edgek.updates import history, on_apply, pins, saved_config
 from tests.support.controllerkit import NODE
-from tests.support.groupkit import Project, group_policy, member
+from tests.support.groupkit import Project, database, group_policy, member
 from tests.support.storagekit import manifest
 
 pytestmark = pytest.mark.slow
@@ -243,3 +246,41 @@ def test_edits_pass_an_update_that_waits_but_not_the_one_that_came_with_it():
     site.apply(group_policy(unprotected=["/srv/state"]))
     site.work()
     assert site.running() == NEW
+
+
+def test_values_are_saved_although_the_service_is_deleted_at_once():
+    site = Site()
+    site.up(service("web"))
+    site.apply(service("web", 1, "b"))
+    site.settle()
+    site.down()
+    site.up(service("db"), service("web", 2, "c"))
+    site.fail()
+    assert site.value() == "b"
+
+
+def test_a_secret_that_is_edited_by_hand_reaches_the_next_pod():
+    site = Site()
+    site.up(service("web"))
+    site.apply(manifest("Secret", "web", meta={"labels": LABELS}, stringData={"a": "mine"}))
+    assert site.value() == "mine"
+
+
+def test_a_project_whose_data_is_deleted_starts_afresh():
+    volume = {"persistentVolumeClaim": {"claimName": "tables"}}
+    site = Site(database()[0], service("db", volume=volume), service("web"))
+    site.up(service("web"))
+    site.down()
+    site.delete(PersistentVolumeClaim, "tables")
+    site.work()
+    assert not site.snapshot.owned(Secret, history.of("default", site.snapshot).metadata.uid)
+    site.up(database()[0], service("db", 2, volume=volume), service("web", 2))
+    assert (sorted(site.started), site.state()) == (["db:2", "web:2"], None)
+
+
+def test_the_first_format_of_a_history_keeps_its_image_undone():
+    site = Site(service("db"))
+    doc = json.loads((Path(__file__).parents[3] / "fixtures/history/v1.json").read_text())
+    site.commit(Create(ObjectKey(doc["kind"], "default", doc["metadata"]["name"]), doc))
+    site.up(service("web", 2, "c"))
+    assert site.started == ["web:1"]
