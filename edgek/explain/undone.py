@@ -27,7 +27,7 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
     put_back = f"put {runs} back into the file and apply it"
     is_rolled_back = update.state == ROLLED_BACK and probation.is_current(update, workload)
     if own.state == UNSETTLED and is_rolled_back:
-        return evolve(own, reason=f"{reason}; {own.reason}", remedy=f"{put_back}, {own.remedy}")
+        return evolve(own, reason=f"{reason}; {own.reason}", remedy=f"{put_back}; or {own.remedy}")
     if own.state != SETTLED:
         return own
     remedy = f"{put_back}, or try {names} again: {command('rollout retry', workload.key)}"

@@ -16,6 +16,7 @@ from attrs import evolve
 from edgek.admission.chain import Room
 from edgek.api import records, saved_config
 from edgek.api.core import Secret
+from edgek.api.groups import RESTORE
 from edgek.api.kinds.certificate import ISSUED_FOR
 from edgek.api.kinds.pod import CONFIG_CURRENT
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
@@ -23,6 +24,7 @@ from edgek.api.meta import Object, ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import references
 from edgek.api.podspec import state as podstate
+from edgek.api.point_requests import is_busy
 from edgek.api.restarts import CONFIG_HASH, restarts_of
 from edgek.api.updates import PASSED, ROLLED_BACK, update_of, wanted
 from edgek.api.workload import WORKLOADS, Workload
@@ -30,7 +32,7 @@ from edgek.cache.node_liveness import BACK_S, away_since
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.naming import short_hash
-from edgek.controllers.runtime.types import Result
+from edgek.controllers.runtime.types import DONE, Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit, with_annotations
 from edgek.mounts import staleness
 from edgek.projects.project import compose_name
@@ -45,16 +47,18 @@ ValuesByKey = dict[ObjectKey, saved_config.Values]
 
 def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
     """Return the writes that save and remove copies, if any are due."""
-    if handed := tuple(_hand_over(workload, snapshot)):
-        return Result(handed)
+    own = history.of(workload.key.namespace, snapshot)
+    if own and is_busy(own):  # A restore's copies arrive before the records that need them.
+        return DONE
+    for urgent in (_hand_over, _save_applied, _save_restored):
+        if writes := tuple(urgent(workload, snapshot)):
+            return Result(writes)
     saves = is_saving(workload, snapshot)
     mine = PREFIX + short_hash(me, length=10)
     if surplus := _surplus(workload, snapshot, saves):
         if snapshot.presence.back or snapshot.presence.starting:  # It may not know of a need yet.
             return Result(requeue_after_s=BACK_S)
         return Result(tuple(map(delete, surplus)))
-    if first := tuple(_save(workload, _applied_with(workload, snapshot), snapshot)):
-        return Result(first)
     due, needed_s = _due(workload, snapshot) if saves else ([], 0.0)
     if not due:
         return Result(edit(workload, with_annotations(workload, {mine: None})))
@@ -148,13 +152,37 @@ def _is_tied(workload: Workload, key: ObjectKey, snapshot: Snapshot) -> bool:
     return is_of_project or f"{key.kind} {key.name}" in restarts_of(workload).versions
 
 
-def _applied_with(workload: Workload, snapshot: Snapshot) -> list[ObjectKey]:
-    """Return the unsaved objects that came with a service's template in one apply. They are saved
-    at once, because the service may be deleted or updated before it has been ready."""
+def _save_applied(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
+    """Yield the copies of what came with a service's template in one apply, which may be deleted or
+    updated before it has been ready. An edit that passed a waiting update is in the good one."""
     if not history.takes_points(workload, snapshot) or _state(workload) == ROLLED_BACK:
-        return []
-    stored = filter(None, map(snapshot.find, unsaved(workload, wanted(workload), snapshot)))
-    return [o.key for o in stored if compose_name(o) and not _is_tied(workload, o.key, snapshot)]
+        return
+    template = history.running(workload, snapshot)
+    is_wanted = probation.is_same(template, wanted(workload))
+    if _has_stored_values(workload, template) and not (
+        is_wanted and _has_group_rule(workload, snapshot)
+    ):
+        stored = filter(None, map(snapshot.find, unsaved(workload, template, snapshot)))
+        values = {obj.key: _stored(obj.key, snapshot) for obj in stored if compose_name(obj)}
+        yield from keep(values, workload.key, template, snapshot, Room(snapshot))
+
+
+def _has_stored_values(workload: Workload, template: PodTemplateSpec) -> bool:
+    """Return whether the template was applied with the same values as the spec's."""
+    stored_for = workload.template().metadata.annotations.get(CONFIG_HASH)
+    return template.metadata.annotations.get(CONFIG_HASH) == stored_for
+
+
+def _save_restored(workload: Workload, snapshot: Snapshot) -> Iterator[Write]:
+    """Yield the copies that a restored workload lacks, from its restore point. A node that had not
+    heard of the restore may have removed them."""
+    update = update_of(workload)
+    group = update.group if update and update.state == ROLLED_BACK else None
+    if update and update.good and group and group.purpose == RESTORE:
+        lacking = unsaved(workload, update.good, snapshot)
+        of_target = of_point(workload.key, group.snapshot, snapshot)
+        values = {key: of_target[key] for key in lacking if key in of_target}
+        yield from keep(values, workload.key, update.good, snapshot, Room(snapshot))
 
 
 def _due(workload: Workload, snapshot: Snapshot) -> tuple[list[ObjectKey], float]:
@@ -226,8 +254,7 @@ def values_of(key: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot) -> 
     if not isinstance(workload, Workload):
         return _originals(_copies(key, template, snapshot).values())
     saved = _originals(in_force(workload, template, snapshot).values())
-    stored_for = workload.template().metadata.annotations.get(CONFIG_HASH)
-    if template.metadata.annotations.get(CONFIG_HASH) != stored_for:
+    if not _has_stored_values(workload, template):
         return saved
     return {used: _stored(used, snapshot) for used in _used(key, template, snapshot)} | saved
 

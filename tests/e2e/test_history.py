@@ -155,7 +155,8 @@ def test_the_manifests_folder_keeps_an_image_undone_and_begins_a_new_history(hos
     project.has_run("one-a one-a")
     project.down()
     for name in ("dropped", "fresh"):
-        shutil.copytree(project.folder, host.manifests_dir / name)
+        copy = shutil.copytree(project.folder, host.projects_dir / "linked" / name)
+        (host.manifests_dir / name).symlink_to(copy)
     project.has_run("one-a one-a one-a")
     project.says("its file names app:bad, which was undone")
     until(lambda: host.json("get", "projecthistories", "-n", "fresh")["items"], host)
