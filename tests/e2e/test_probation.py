@@ -24,7 +24,7 @@ from tests.e2e.test_many_hosts import until
 from tests.support import archives
 from tests.support.podman_host import root_archive
 
-NAME = "probation"
+NAME = "trial"
 S6 = ("s6-svscan", "s6-supervise")
 SERVE = "httpd -f -h /data -p"
 # What each version's web server does once it has stamped the data.
