@@ -53,9 +53,10 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
     if not _is_judged(workload, update):
         return DONE
     attempt = rewind_limits.attempt_of(workload, snapshot)
-    if attempt and rewind_limits.why_off(attempt, snapshot, now):
-        withdrawn = edit(workload, with_annotations(workload, {key: None}))
-        return Result((*rewind_limits.keep_off(attempt, snapshot, now), *withdrawn))
+    if attempt:
+        noted = rewind_limits.keep_off(attempt, snapshot, now, me)
+        if noted or rewind_limits.why_off(attempt, snapshot, now):
+            return Result((*noted, *edit(workload, with_annotations(workload, {key: None}))))
     if workload.metadata.annotations.get(key, "").startswith(f"{update.number} "):
         return DONE
     needs_exits = attempt is not None and rewind_limits.needs_exits(attempt, snapshot)

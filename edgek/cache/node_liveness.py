@@ -77,6 +77,7 @@ class NodeLiveness:
     stalls: bool = field(default=False, eq=False)  # membership expects a link to stall
     behind: Behind | None = None  # set by the cache while this node's store catches up
     replaying: frozenset[str] = frozenset()  # likewise, the ids of the peers that catch up
+    started: float = field(default=0.0, eq=False)  # when this agent started
 
     def stable_in_s(self, wait_s: float, now: float) -> float:
         """Return the seconds until the reachable members have been the same for `wait_s`."""
@@ -106,6 +107,7 @@ class LivenessTracker:
     def __init__(self, me: str, started: float) -> None:
         """`started`: when this agent began to listen, on the views' clock."""
         self._me = me
+        self._started = started
         self._grace_until = started + START_GRACE_S
         self._starting_until = started + BACK_S
         self._heard: frozenset[str] = frozenset()
@@ -168,6 +170,7 @@ class LivenessTracker:
             removed,
             self._clock_set,
             any(p.stalls for p in view.others()),
+            started=wall - (mono - self._started),
         )
 
     def due(self) -> float | None:

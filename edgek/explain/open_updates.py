@@ -83,7 +83,7 @@ def _remedy(workload: Workload, attempt: Attempt) -> str:
     caveat = ""
     if attempt.group.lacks:
         caveat = f", which runs the old version on the newer {', '.join(attempt.group.lacks)}"
-    logs = command("logs", workload.key)
+    logs = f"edgek logs {workload.KIND.lower()}/{workload.key.name} -n {attempt.namespace}"
     accept = command("rollout accept", workload.key)
     return (
         f"to go back, run `{back}`{caveat}; "

@@ -255,7 +255,7 @@ class Leader:
             if self.waits:
                 return Result(requeue_after_s=probation.RECHECK_S)
             return self._enter(PROBATION) if group.phase == SWITCHING else self._end(ROLLED_BACK)
-        if noted := rewind_limits.keep_off(attempt, snapshot, self.now):
+        if noted := rewind_limits.keep_off(attempt, snapshot, self.now, self.me):
             return Result(noted, requeue_after_s=home.RETRY_S)
         may_rewind = not rewind_limits.why_off(attempt, snapshot, self.now)
         parts, _ = groups.asked_of([part.workload for part in attempt.parts], snapshot)

@@ -13,6 +13,7 @@ import orjson
 
 from edgek.api import digests, records
 from edgek.api.digests import Digests
+from edgek.api.groups import PROBATION, Group
 from edgek.api.kinds.restorepoint import HISTORY, ImageVersion, ProjectHistory, WorkloadVersion
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import PodTemplateSpec
@@ -25,6 +26,8 @@ from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.store.api import Write
 
+# "POINT REASON", once no failure may rewind the project to that point.
+NO_REWIND = f"{records.PREFIX}no-rewind"
 STARTED = f"{records.PREFIX}started-"  # followed by a hash of the image's name
 UNDONE = f"{records.PREFIX}undone-"  # followed by a hash of the image
 
@@ -150,6 +153,13 @@ def stand_in(history: ProjectHistory, name: str) -> ImageVersion | None:
 def record_start(history: ProjectHistory, image: ImageVersion) -> tuple[Write, ...]:
     """Return the write which notes that the image starts on the data."""
     return edit(history, with_started(history, [image]))
+
+
+def forbid_rewind(history: ProjectHistory, group: Group | None, reason: str) -> tuple[Write, ...]:
+    """Return the write after which no failure rewinds the group, if its data is on probation."""
+    if not (group and group.claims and group.phase == PROBATION):
+        return ()
+    return edit(history, with_annotations(history, {NO_REWIND: f"{group.snapshot} {reason}"}))
 
 
 def with_started(history: ProjectHistory, images: Iterable[ImageVersion]) -> ProjectHistory:

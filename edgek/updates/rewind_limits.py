@@ -8,26 +8,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import records
 from edgek.api.groups import PROBATION
 from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
 from edgek.api.machinery import times
-from edgek.api.pod import ContainerStatus
+from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.updates import as_run, group_of, update_of
+from edgek.api.updates import as_run, group_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.policies import CUT_OFF
-from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.store.api import Write
 from edgek.updates import groups, probation
 from edgek.updates.groups import Attempt
-from edgek.updates.history import is_edited_file
+from edgek.updates.history import NO_REWIND, forbid_rewind, is_edited_file
 
-# On a ProjectHistory: "POINT REASON", once no failure may rewind the project to that point.
-NO_REWIND = f"{records.PREFIX}no-rewind"
 LATE_S = 1800.0  # This long after the deadline and the probation, nothing rewinds any more.
 KILLED = (130, 137, 143)  # the exit codes after SIGINT, SIGKILL and SIGTERM
+NOT_BY_A_PERSON = (CUT_OFF, "ContainerStatusUnknown", "OOMKilled")  # reasons of such an exit
 
 
 def attempt_of(workload: Workload, snapshot: Snapshot) -> Attempt | None:
@@ -59,14 +56,16 @@ def why_off(attempt: Attempt, snapshot: Snapshot, now: float) -> str:
     return next(_interruptions(attempt, snapshot), "")
 
 
-def keep_off(attempt: Attempt, snapshot: Snapshot, now: float) -> tuple[Write, ...]:
-    """Return the write that makes `why_off` outlast its evidence, such as a deleted pod."""
+def keep_off(attempt: Attempt, snapshot: Snapshot, now: float, me: str) -> tuple[Write, ...]:
+    """Return the write that makes `why_off` outlast its evidence, such as a deleted pod, or that
+    tells of a reboot of this node."""
     history = snapshot.get(ProjectHistory, attempt.namespace, HISTORY)
-    reason = why_off(attempt, snapshot, now)
-    if not (history and reason):
+    if history is None:
         return ()
-    text = f"{attempt.group.snapshot} {reason}"
-    return edit(history, with_annotations(history, {NO_REWIND: text}))
+    reason = why_off(attempt, snapshot, now)
+    if not reason and _has_rebooted(attempt, snapshot, me):
+        reason = f"node {me} restarted during the probation"
+    return forbid_rewind(history, attempt.group, reason) if reason else ()
 
 
 def _allowed_s(attempt: Attempt, snapshot: Snapshot) -> float:
@@ -80,34 +79,39 @@ def _allowed_s(attempt: Attempt, snapshot: Snapshot) -> float:
 
 
 def _interruptions(attempt: Attempt, snapshot: Snapshot) -> Iterator[str]:
-    """Yield what has stopped a judged member from outside since the probation began."""
+    """Yield how a person has stopped or killed a judged member since the probation began."""
     for part in attempt.parts:
-        update = update_of(part.workload)
-        if update is None or part.uid not in attempt.group.judged:
+        if part.uid not in attempt.group.judged:
             continue
-        created = part.workload.metadata.creation_timestamp
-        is_recreated = created is not None and times.to_epoch(created) > update.since
         pods = probation.pods_of(as_run(part.workload), snapshot).new
-        if is_recreated or not part.workload.desired() or any(map(podstate.is_deleting, pods)):
+        if not part.workload.desired() or any(map(podstate.is_deleting, pods)):
             yield f"{part.name} was stopped during the probation"
-        for container in (c for pod in pods for c in podstate.container_statuses(pod)):
-            if how := _outside_end(container, update.since, snapshot.presence.changed):
-                yield f"{part.name} {how} during the probation"
+        containers = (c for pod in pods for c in podstate.container_statuses(pod))
+        if any(_was_killed(container, attempt.since) for container in containers):
+            yield f"{part.name} was killed during the probation"
 
 
-def _outside_end(container: ContainerStatus, since: float, watched_since: float) -> str:
-    """Return how the container's last run was ended from outside after `since`, or "".
-
-    `watched_since` is when this agent started, or when a host last came or went."""
+def _was_killed(container: ContainerStatus, since: float) -> bool:
+    """Return whether a person's signal ended the container's last run after `since`."""
     end = container.state.terminated or container.last_state.terminated
-    if end is None:
-        return ""
-    running = container.state.running
-    moment = end.finished_at or (running.started_at if running else None)
-    if moment is None or times.to_epoch(moment) < int(since):
-        return ""
-    was_unwatched = since < watched_since and times.to_epoch(moment) < watched_since
-    if was_unwatched or end.finished_at is None or end.reason == "ContainerStatusUnknown":
-        return "went down with its host"
-    is_killed = end.exit_code in KILLED and end.reason not in (CUT_OFF, "OOMKilled")
-    return "was killed" if is_killed else ""
+    if not (end and end.finished_at) or times.to_epoch(end.finished_at) < int(since):
+        return False
+    return end.exit_code in KILLED and end.reason not in NOT_BY_A_PERSON
+
+
+def _has_rebooted(attempt: Attempt, snapshot: Snapshot, me: str) -> bool:
+    """Return whether this agent started during the probation, and a pod here did not outlive that.
+
+    The pod's status does not tell, because a power cut can lose all trace of a young container."""
+    started = snapshot.presence.started
+    if started <= attempt.since:
+        return False
+    judged = (part for part in attempt.parts if part.uid in attempt.group.judged)
+    here = (pod for part in judged for pod in part.pods(snapshot) if pod.spec.node_name == me)
+    return not all(_runs_since(pod, started) for pod in here)
+
+
+def _runs_since(pod: Pod, moment: float) -> bool:
+    """Return whether one of the pod's containers has been running since before `moment`."""
+    runs = filter(None, (c.state.running for c in podstate.container_statuses(pod)))
+    return any(run.started_at and times.to_epoch(run.started_at) < int(moment) for run in runs)

@@ -40,7 +40,9 @@ def take_up(workload: Workload, snapshot: Snapshot, now: float, me: str) -> tupl
     record = _digests_from(entry, own, workload)
     with_digests = edit(workload, digests.with_record(workload, record, me))
     if resumed := _resumed(entry, own, snapshot):
-        return *with_digests, *probation.record(workload, evolve(resumed, since=now), me).writes
+        recorded = probation.record(workload, evolve(resumed, since=now), me).writes
+        reason = "the project was taken down during the probation"
+        return *with_digests, *recorded, *history.forbid_rewind(own, resumed.group, reason)
     good = versions.with_restart_of(workload, versions.last_run(entry).template)
     return *with_digests, *record_good(workload, good, now, me)
 

@@ -16,6 +16,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import set_condition
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.updates import update_of
+from edgek.cache.node_liveness import NodeLiveness
 from edgek.controllers.runtime.writes import delete, put_status, with_annotations
 from edgek.errors import Forbidden
 from edgek.store.api import Replace
@@ -134,6 +135,17 @@ def stop_and_start(site):
     site.scale("db", 1)
 
 
+def reboot(site):
+    site.cache.present(NodeLiveness(started=site.now))
+    site.advance(5)
+    assert "no failure rolls it back" not in site.why(site.deployment("web")), "only the agent did"
+    site.run_pod(site.pod_of("db"))
+
+
+def leave_for_days(site):
+    site.move_to(site.mono + 3 * 86400)
+
+
 def down_and_up(site):
     site.down()
     site.up(db(), web(2))
@@ -143,11 +155,11 @@ def down_and_up(site):
     ("interrupt", "words"),
     [
         (stop_and_start, "db was stopped"),
-        (down_and_up, "was stopped"),
+        (down_and_up, "was taken down"),
         (lambda site: site.commit(delete(site.pod_of("db"))), "db was stopped"),
         (lambda site: site.end_run("db", exit_code=137), "db was killed"),
-        (lambda site: site.end_run("web", finished_at=None), "with its host"),
-        (lambda site: site.advance(3000), "open for too long"),
+        (reboot, "restarted during"),
+        (leave_for_days, "open for too long"),
     ],
 )
 def test_no_exit_rewinds_after_an_interruption_not_even_after_an_edit(interrupt, words):
@@ -165,7 +177,7 @@ def test_no_exit_rewinds_after_an_interruption_not_even_after_an_edit(interrupt,
 
 def test_an_image_after_a_stale_update_gets_its_own_point():
     site = Updated()
-    site.advance(3000)
+    leave_for_days(site)
     site.up(web(3))
     _, newer = sorted(site.snapshot.list(RestorePoint), key=lambda point: point.spec.taken_at)
     site.keep_crashing()
