@@ -15,7 +15,7 @@ GUIDE = cache.ROOT / "edgek/docs/from-docker.md"
 ENDLESS = ("--all -f", " -w", " attach ")
 # What a command must print, by some of its words.
 SHOWN = {
-    "render": "kind: Deployment", "get namespaces": "blog", "get pods": "1/1",
+    "render": "kind: Deployment", "project list": "blog", "get pods": "1/1",
     "describe": "8080/TCP", "-o wide": "postgres:17", "edgek data": "db", "--all -f": "to accept",
     "events": "Scheduled", "top pods": "cache-", "-- ps": "walwriter", "stop -n": "web stopped",
     " start -n blog deploy": "db started", "restart": "web restarted",

@@ -25,8 +25,8 @@ def snapshot(
 ) -> None:
     """Take a restore point now.
 
-    The project's containers are frozen for the last part of the copy. The point stays until you
-    delete it.
+    The project's containers are frozen for the last part of the copy. They are restarted instead
+    if that takes too long or the data is on several hosts. The point stays until you delete it.
     """
     client = Client()
     project = naming.project(client, name, namespace)
