@@ -76,8 +76,8 @@ def of_classes() -> Mapping[tuple[str, str], Fact]:
     A choice is listed if any kind allows it, and a default only if all kinds agree."""
     rows: dict[tuple[str, str], list[Fact]] = {}
     for kind in KINDS.kinds:
-        if kind.name == "ControllerRevision":  # its template was checked as part of its owner
-            continue
+        if kind.name in ("ControllerRevision", "RestorePoint", "ProjectHistory"):
+            continue  # Their templates were checked as parts of workloads.
         for steps, cls in types_in(kind.cls):
             facts = of_type(kind.cls, steps, cls)
             for field in fields.table(cls):

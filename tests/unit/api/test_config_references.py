@@ -21,6 +21,8 @@ from edgek.api.restarts import RELOADER
 # A field that looks like a reference must keep its object, unless it is listed here.
 KEEP_NOTHING = {
     "ControllerRevision",  # It is history.
+    "RestorePoint",  # This and the next have their own copies of the values.
+    "ProjectHistory",
     "ReferenceGrant",  # It permits a use.
     "Event",
     # These name other kinds, or no object.
