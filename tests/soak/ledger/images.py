@@ -10,6 +10,8 @@ import re
 import shutil
 import subprocess
 import tarfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.support.registry import CONFIG, LAYER, MACHINES, MANIFEST
@@ -57,6 +59,16 @@ class Images:
         self.content[tag] = json.dumps(manifest).encode()
         self._store(self.content[tag], MANIFEST)
         return version
+
+    @contextmanager
+    def withdrawn(self) -> Iterator[None]:
+        """Have the registry lack every image meanwhile."""
+        published = self.content
+        self.content = {}
+        try:
+            yield
+        finally:
+            self.content = published
 
     def _store(self, blob: bytes, media_type: str) -> dict[str, object]:
         self.content[digest(blob)] = blob

@@ -97,10 +97,11 @@ def delete_point(owner: Owner, which: str) -> None:
 
 
 def restore(owner: Owner, target: str) -> Done:
-    """Run `edgek project restore`, and remember the point that undoes it."""
+    """Run `edgek project restore` without a registry, and remember the point that undoes it."""
     began = time.time()
     version = owner.live_version()
-    done = owner.edgek(f"project restore ledger {target} --yes --timeout 4m")
+    with owner.laptop.images.withdrawn():
+        done = owner.edgek(f"project restore ledger {target} --yes --timeout 4m")
     owner.before_restore = None
     if not done.ok or owner.is_struck():  # A repeated restore saves what the first has restored.
         return done
