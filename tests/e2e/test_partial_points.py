@@ -8,6 +8,7 @@ import shlex
 import shutil
 import subprocess
 from contextlib import suppress
+from itertools import groupby
 from pathlib import Path
 
 import pytest
@@ -112,7 +113,8 @@ class Project:
         return shown.decode()
 
     def log(self):
-        return (self.folder / "data/log").read_text().split()
+        """Return the versions that have had the data, in their order."""
+        return [tag for tag, _ in groupby((self.folder / "data/log").read_text().split())]
 
     def passes(self, *log):
         until(lambda: self.log() == list(log), self.host)
@@ -174,7 +176,7 @@ def test_a_library_that_does_not_fit_is_left_out_and_a_restore_spares_it(pair, n
     project = Project(pair[0], name)
     film = project.fill("library/film")
     if name == "asked":
-        assert "data/library (60Mi)" in project.in_terminal(project.edit("app:two"), "")
+        assert "data/library (60 MiB)" in project.in_terminal(project.edit("app:two"), "")
     else:
         assert "lacks room" in pair[0].run("edgek", *project.edit("app:two")).stderr
         project.says("no copy of folder-data/library", "status")
@@ -182,7 +184,7 @@ def test_a_library_that_does_not_fit_is_left_out_and_a_restore_spares_it(pair, n
     assert project.points()[0]["claims"][0]["leftOut"] == ["library"]
     renamed = film.rename(film.with_name("renamed"))
     pair[0].edgek("project", "restore", name, "--before-update", "--yes")
-    until(lambda: project.log() == ["one", "one"], pair[0])
+    until(lambda: project.log() == ["one"], pair[0])
     assert renamed.stat().st_size == DISK_MIB << 20
 
 

@@ -191,6 +191,9 @@ def _warn(gaps: Gaps) -> None:
     if names:
         remedy = f"To leave that out from now on, run `{_command(project, '--leave-out', names)}`"
     warn(f"the restore point of {project} lacks {'; and '.join(texts)}. {outcome}. {remedy}")
+    for lack in lacks:
+        if lack["toCover"] and not lack["isMedia"]:
+            _say(f"  To cover {lack['name']} instead: {lack['toCover']}.")
 
 
 def _offer(folder: Doc) -> str:
