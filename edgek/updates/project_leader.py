@@ -103,6 +103,9 @@ class ProjectLeader:
         if plan.refusal:
             return Result(self.refuse(request, Wait(plan.refusal, plan.remedy)))
         saved = () if request.discards else coverage.of(self.namespace, self.snapshot).claims
+        if target := self.snapshot.get(RestorePoint, self.namespace, request.target):
+            # What the target lacks is not rewound, and may not fit on its disk twice.
+            saved = tuple(claim for claim in saved if claim.name not in target.spec.lacks)
         nodes = {claim.volume.node() for claim in saved}
         group = Group(
             policy=PROJECT,

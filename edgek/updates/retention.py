@@ -22,7 +22,7 @@ from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
 from edgek.cache.update_marks import Taken
 from edgek.controllers.storage import losses
-from edgek.updates import groups, history, last_update, point_requests
+from edgek.updates import coverage, groups, history, last_update, point_requests
 from edgek.updates.new_points import taken_at
 
 NEWEST_KEPT = 10  # unless a policy has keepSnapshots
@@ -35,6 +35,7 @@ def expendable(namespace: str, snapshot: Snapshot) -> list[RestorePoint]:
     points = sorted(snapshot.list(RestorePoint, namespace), key=taken_at)
     needed = {point.key.name for point in (*points[-1:], *_before_last_change(points, snapshot))}
     needed |= point_requests.points_in_use(namespace, snapshot)
+    needed |= _last_whole(namespace, points, snapshot)
     for claim in snapshot.list(PersistentVolumeClaim, namespace):
         needed |= {loss.point for loss in losses.of(claim)}
     return [point for point in points if _is_automatic(point) and point.key.name not in needed]
@@ -76,6 +77,19 @@ def update_snapshots(
             is_newest = taken == every[-1] and taken.at >= last_point_at
             if taken.name not in needed and (with_newest or not is_newest):
                 yield taken
+
+
+def _last_whole(namespace: str, points: Sequence[RestorePoint], snapshot: Snapshot) -> set[str]:
+    """Return the name of the newest point that lacks no claim's data without a kept answer."""
+    covered = coverage.of(namespace, snapshot)
+    wanted = {claim.name for claim in covered.claims}
+    wanted |= {lack.name for lack in covered.lacks if lack.is_once}
+    for point in reversed(points):
+        parts = (claim for claim in point.spec.claims if claim.name in wanted)
+        has_folders = all(set(it.left_out) <= set(covered.left_out(it.name)) for it in parts)
+        if has_folders and wanted.isdisjoint(point.spec.lacks):
+            return {point.key.name}
+    return set()
 
 
 def _is_automatic(point: RestorePoint) -> bool:

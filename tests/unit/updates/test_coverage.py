@@ -93,8 +93,7 @@ def test_a_sub_folder_must_be_a_plain_path_in_a_claim(name):
         running(answers(leaveOut=[name]))
 
 
-def test_no_part_of_a_database_is_the_first_choice(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+def test_no_part_of_a_database_is_the_first_choice(tmp_path):
     pages = {"a/PG_VERSION": 1, "a/base/1": 90, "b/main.sqlite": 50, "b/art/1": 5}
     pages |= {"c/2024/1": 20, "c/Thumbs.db": 1, "gone/1": 70}
     for name, count in pages.items():

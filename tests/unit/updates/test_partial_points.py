@@ -9,7 +9,7 @@ from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.restarts import CONFIG_HASH
 from edgek.controllers.runtime.writes import edit
 from edgek.storage.updates import groups as storage
-from edgek.updates import coverage, groups, partial_points
+from edgek.updates import coverage, groups, partial_points, retention
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import database
 from tests.support.storagekit import manifest
@@ -136,6 +136,17 @@ def test_an_edit_goes_ahead_after_a_failed_snapshot(failure, name, lacked):
     host.edit_tag()
     assert (host.running(), host.lacked()) == (NEW, [lacked])
     assert f"no copy of {name} (the disk is full)" in host.cautions()[0]
+
+
+def test_the_last_whole_point_does_not_give_way_to_partial_ones():
+    host = Host()
+    for number in (2, 3, 4):
+        host.up(service("web", number))
+        host.work(600)
+        host.failure = {"lacks_room": False}
+    assert host.lacked() == [(), ("tables",), ("tables",)]
+    expendable = retention.expendable("default", host.snapshot)
+    assert [point.spec.lacks for point in expendable] == [("tables",)]
 
 
 def test_a_lack_of_room_needs_an_answer_each_time():
