@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from edgek.api import digests
 from edgek.api.groups import PROBATION
 from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
 from edgek.api.machinery import times
@@ -16,10 +17,10 @@ from edgek.api.podspec import state as podstate
 from edgek.api.updates import as_run, group_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.policies import CUT_OFF
+from edgek.controllers.policies import CUT_OFF, policy_for
 from edgek.store.api import Write
 from edgek.updates import groups, probation
-from edgek.updates.groups import Attempt
+from edgek.updates.groups import Attempt, Part
 from edgek.updates.history import NO_REWIND, forbid_rewind, is_edited_file
 
 LATE_S = 1800.0  # This long after the deadline and the probation, nothing rewinds any more.
@@ -38,7 +39,19 @@ def attempt_of(workload: Workload, snapshot: Snapshot) -> Attempt | None:
 
 def needs_exits(attempt: Attempt, snapshot: Snapshot) -> bool:
     """Return whether only exits rewind: neither a policy nor `edgek update` has asked for more."""
-    return all(is_edited_file(part.workload, snapshot) for part in attempt.changed())
+    return all(
+        is_edited_file(part.workload, snapshot) or _is_plain_import(part, snapshot)
+        for part in attempt.changed()
+    )
+
+
+def _is_plain_import(part: Part, snapshot: Snapshot) -> bool:
+    """Return whether the member's new images were imported, and it has no rollback policy."""
+    record = digests.record_of(part.workload)
+    before = digests.run_by(part.good, record).values()
+    new = [own[0] for own in digests.run_by(part.new, record).values() if own not in before]
+    is_imported = bool(new) and all(map(record.is_import, new))
+    return is_imported and not policy_for(part.workload, "rollback", snapshot)
 
 
 def why_off(attempt: Attempt, snapshot: Snapshot, now: float) -> str:

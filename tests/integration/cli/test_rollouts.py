@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from edgek.api.codec import structure_lenient
+from edgek.api.decisions import ACCEPTED, EXTENDED
 from edgek.api.groups import PASSED, UNDO, Group
 from edgek.api.meta import ObjectKey
 from edgek.api.updates import PREFIX, RETRY, ROLLED_BACK, Update, wanted
@@ -128,6 +129,21 @@ async def test_status_retry_and_undo_after_a_rollback(world, tmp_path):
     assert world.store.get(key)["metadata"]["annotations"][RETRY] == "7"
     await edgek("rollout", "undo", "ds/app")
     assert structure_lenient(world.store.get(key)).template() == good
+
+
+async def test_an_open_update_is_extended_and_accepted(world, tmp_path):
+    edgek = Edgek(world, tmp_path)
+    key = ObjectKey("DaemonSet", "default", "app")
+    await edgek("apply", "-f", "-", stdin=manifest("ds", 1))
+    assert "no update on probation" in await edgek("rollout", "accept", "ds/app", code=1)
+    ds = structure_lenient(world.store.get(key))
+    record = Update(number=7, state="Probation", since=0, good=ds.template())
+    await world.store.commit(edit(ds, with_annotations(ds, {f"{PREFIX}n1": record.text()})))
+    assert "between 1 and" in await edgek("rollout", "extend", "ds/app", "--by", "0", code=1)
+    await edgek("rollout", "extend", "ds/app", "--by", "1h")
+    await edgek("rollout", "accept", "ds/app")
+    annotations = world.store.get(key)["metadata"]["annotations"]
+    assert (annotations[EXTENDED], annotations[ACCEPTED]) == ("7 3600", "7")
 
 
 async def test_an_undo_with_data_that_has_no_snapshots_changes_nothing(world, tmp_path):

@@ -8,7 +8,7 @@ from edgek.access.authorizer import Rights
 from edgek.access.principal import Principal
 from edgek.admission import chain
 from edgek.admission.request import Request
-from edgek.api import levels
+from edgek.api import digests, levels
 from edgek.api.codec import unstructure
 from edgek.api.decisions import ACCEPT, ACCEPTED, EXTEND
 from edgek.api.kinds.restorepoint import RestorePoint
@@ -17,14 +17,15 @@ from edgek.api.meta import set_condition
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.updates import update_of
 from edgek.cache.node_liveness import NodeLiveness
-from edgek.controllers.runtime.writes import delete, put_status, with_annotations
+from edgek.controllers.runtime.writes import delete, edit, put_status, with_annotations
 from edgek.errors import Forbidden
 from edgek.store.api import Replace
 from edgek.updates import port_check, project_attempts
+from tests.support.controllerkit import NODE
 from tests.support.groupkit import database
 from tests.support.rollbackkit import DEADLINE_S, PROBATION_S, Rollouts
 from tests.support.storagekit import manifest
-from tests.unit.updates.test_history import Site, service
+from tests.unit.updates.test_history import MOVED, Site, service
 from tests.unit.updates.test_partial_points import DOCUMENTS, db
 
 pytestmark = pytest.mark.slow
@@ -120,6 +121,21 @@ def test_under_a_policy_a_missing_port_rewinds_at_the_extended_deadline():
     assert site.is_open()
     site.advance(40)
     assert site.is_rewinding()
+
+
+@pytest.mark.parametrize("is_import", [True, False])
+def test_the_deadline_rewinds_a_moved_tag_but_no_import(is_import):
+    site = Updated()
+    decide(site, "web", ACCEPT)
+    old = site.deployment("web")
+    record = digests.record_of(old)
+    ids = {f"amd64 {MOVED}": MOVED.removeprefix("sha256:")} if is_import else {}
+    known = digests.with_record(old, evolve(record, ids=record.ids | ids), NODE)
+    site.commit(*edit(old, digests.taken(known, {"web:2": MOVED}, NODE)))
+    site.work()
+    site.report(CLOSED)
+    site.advance(610)
+    assert site.is_open() == is_import
 
 
 def test_exits_rewind_an_edit():
