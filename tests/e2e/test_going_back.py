@@ -12,7 +12,7 @@ from tests.e2e.conftest import NAME, Node, cluster, hosts
 from tests.e2e.test_many_hosts import until
 from tests.support import archives
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 CLUSTER = f"{NAME}b"
 # Each start of web adds its version to a folder and to the volume of db. Version 9 then crashes.
