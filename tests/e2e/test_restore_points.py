@@ -1,0 +1,88 @@
+"""An owner edits a tag, finds the data damaged, goes back with one command, and undoes that."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+from pathlib import Path
+
+from tests.e2e.conftest import Node
+from tests.support import archives
+
+COMPOSE = """\
+services:
+  web:
+    image: localhost/diary:1
+    restart: always
+    stop_grace_period: 0s
+    environment:
+      PASSWORD: ${PASSWORD}
+    command: [sh, -c, "[ $$MARK = 1 ] || echo damaged >/data/page; : >/up; exec sleep 9999"]
+    healthcheck: {test: "[ -e /up ]", interval: 1s}
+    volumes: ["./data:/data"]
+    x-edgek: {data: {/data: true}}
+"""
+
+
+def test_an_edited_tag_is_undone_with_its_data(node: Node, tmp_path: Path) -> None:
+    folder = node.projects_dir / "diary"
+    data = folder / "data"
+    page = data / "page"
+    data.mkdir(parents=True)
+    page.write_text("whole\n")
+    owner = node.state_dir.stat()
+    for path in (data, page):
+        os.chown(path, owner.st_uid, owner.st_gid)
+
+    def apply(version: str) -> None:
+        archive = tmp_path / "image.tar"
+        archive.write_bytes(archives.docker(f"localhost/diary:{version}", mark=version))
+        with archive.open("rb") as image:
+            node.edgek("image", "import", "-", stdin=image)
+        (folder / "compose.yaml").write_text(COMPOSE.replace("diary:1", f"diary:{version}"))
+        (folder / ".env").write_text(f"PASSWORD=secret-{version}\n")
+        node.edgek("apply", "-f", str(folder), "--wait")
+
+    def project(*words: str) -> str:
+        return node.run("env", "-C", str(data), "edgek", "project", *words).stdout
+
+    def running() -> list[str]:
+        script = "echo $MARK $PASSWORD; cat /data/page"
+        return node.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", script).split()
+
+    def remedies() -> list[str]:
+        causes = [cause for cause in node.json("status")["causes"] if cause["namespace"] == "diary"]
+        return [cause["remedy"] for cause in causes if cause["state"] == "Unsettled"]
+
+    try:
+        apply("1")
+        apply("2")
+        assert running() == ["2", "secret-2", "damaged"]
+        (data / "note").touch()
+        os.chown(data / "note", owner.st_uid, owner.st_gid)
+
+        printed = project("restore", "--before-update", "--yes")
+        assert running() == ["1", "secret-1", "whole"]
+        assert not (data / "note").exists()
+        assert "compose.yaml:3: image is localhost/diary:2, and was localhost/diary:1" in printed
+        assert ".env:1: PASSWORD differs" in printed
+        assert "secret-" not in printed
+        undo = printed.rpartition("To undo this, run: ")[2].strip()
+        (remedy,) = remedies()
+        assert "edgek project dismiss diary" in remedy
+        assert undo in remedy
+
+        page.write_text("after\n")
+        again = json.loads(project("restore", "--before-update", "--yes", "-o", "json"))
+        assert again["undoCommand"] == undo
+        assert page.read_text() == "after\n"
+        project("dismiss")
+        assert remedies() == []
+
+        node.run(*shlex.split(undo), "--yes")
+        assert running() == ["2", "secret-2", "damaged"]
+        assert (data / "note").exists()
+    finally:
+        node.edgek("delete", "namespace", "diary")
+    assert "diary" not in node.edgek("get", "restorepoints,projecthistories,secrets", "-A")
