@@ -1,0 +1,17 @@
+"""What `edgek apply` says about the size of a restore point."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from edgek.cli.client import point_question
+
+
+@pytest.mark.parametrize(("size", "is_told"), [(1 << 20, False), (1 << 30, True)])
+def test_the_size_of_a_large_first_point_is_told_for_all_nodes(capsys, size, is_told):
+    answer = {"writtenBytes": size, "shortages": [], "leaveOut": [], "once": []}
+    claims = [{"name": "a", "node": "n1"}, {"name": "b", "node": "n2"}]
+    point = {"project": "blog", "isFirst": True, "claims": claims, "lacks": []}
+    point_question.before_apply(SimpleNamespace(get=lambda _: answer), [point], dry_run=True)
+    said = capsys.readouterr().err
+    assert "first restore point of blog copies 2 GiB" in said if is_told else said == ""
