@@ -22,9 +22,8 @@ from edgek.store.api import Write
 class Rewind:
     """What a node must write into a volume. Paths are relative to the volume."""
 
-    name: str  # of the restore point
-    target: str  # the copy that is restored
-    saved: str  # the copy with the files that are replaced, or "" if they are discarded
+    target: str  # the snapshot that is restored
+    saved: str  # the snapshot with the files that are replaced, or "" if they are discarded
     parts: Sequence[str]  # these three as in `projects.spared_files.Scope`
     own: Sequence[str]
     spared: Sequence[str]
@@ -41,15 +40,15 @@ def of(volume: PersistentVolume) -> Rewind | None:
     lists = (plan.parts, plan.own, plan.spared, plan.left_out)
     if not all(isinstance(paths, list) for paths in lists):
         return None
-    texts = [plan.name, plan.target, plan.saved, plan.note]
+    texts = [plan.target, plan.saved, plan.note]
     texts += (path for paths in lists for path in paths)
     return plan if all(isinstance(text, str) for text in texts) else None
 
 
-def copies_in_use(snapshot: Snapshot) -> set[str]:
-    """Return the copies that unfinished rewinds need."""
-    plans = filter(None, map(of, snapshot.list(PersistentVolume)))
-    return {copy for plan in plans for copy in (plan.target, plan.saved)}
+def snapshots_in_use(volume: PersistentVolume) -> list[str]:
+    """Return the snapshots that the volume's unfinished rewind needs."""
+    plan = of(volume)
+    return [name for name in (plan.target, plan.saved) if name] if plan else []
 
 
 def last_target(volume: PersistentVolume) -> str:
@@ -68,7 +67,7 @@ def successor(
         pv.EPOCH: str(epoch),
         pv.FROM_COPY: pv.IN_DIRECTORY,
         pv.REWINDING: json.dumps(asdict(plan)),
-        pv.REWOUND: f"{epoch} {plan.name}",
+        pv.REWOUND: f"{epoch} {plan.target}",
         pv.REPLACED: str(int(now)),
         pv.PLACED: plan.note or None,
     }

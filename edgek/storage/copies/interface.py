@@ -36,6 +36,14 @@ class Copy:
     left_out: tuple[str, ...] = ()  # the volume's sub-folders that it lacks
 
 
+@frozen
+class Located:
+    """A complete copy on this node, and the directory that has its files and its listing."""
+
+    copy: Copy
+    generation: str
+
+
 @frozen(kw_only=True)
 class Estimate:
     """What a snapshot or a rewind will cost, judged by the sizes and times of the files."""

@@ -24,7 +24,7 @@ from edgek.mounts.cleanup import pause_pid
 from edgek.runtime.exec.nsexec import Session
 from edgek.storage.context import DIRECTORY, Context
 from edgek.storage.copies import relay, wire
-from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Pause, Progress
+from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Located, Pause, Progress
 from edgek.storage.layout import checks, on_disk, records
 from edgek.storage.volumes import room
 from edgek.storage.volumes.directories import Directories, directory_of
@@ -118,10 +118,18 @@ class NodeCopies:
         complete = [copy for copies in stored.values() for copy in copies.values() if copy]
         return sorted(map(_copy, complete), key=lambda copy: copy.name)
 
-    async def list_in(self, directory: str) -> Sequence[Copy]:
-        """Return the complete copies in one class directory."""
-        stored = await self._volumes.disks.change("copies", directory)
-        return [_copy(record) for record in stored.values() if record]
+    async def located(self, directory: str = "") -> dict[str, Located]:
+        """Return the complete copies by name, of one class directory or else of all."""
+        if directory:
+            stored = {directory: await self._volumes.disks.change("copies", directory)}
+        else:
+            stored = await self._stored()
+        return {
+            name: Located(_copy(record), f"{home}/{on_disk.COPIES}/{name}/{record['generation']}")
+            for home, copies in stored.items()
+            for name, record in copies.items()
+            if record
+        }
 
     async def path(self, name: str) -> Path:
         """Return the directory with the files of a complete copy. Raises NotFound."""

@@ -20,11 +20,11 @@ from edgek.api.pod import Pod
 from edgek.classes import evolve, field, frozen
 from edgek.controllers.storage import rewinds
 from edgek.controllers.storage.rewinds import Rewind
-from edgek.errors import Conflict, EdgekError, Unavailable
+from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.context import Context
 from edgek.storage.copies import together
 from edgek.storage.copies.freeze import freeze_project
-from edgek.storage.copies.interface import Copy, Estimate, Pause, Progress
+from edgek.storage.copies.interface import Copy, Estimate, Located, Pause, Progress
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import Snapshots, copy_name
 from edgek.storage.copies.sub_folders import Folder
@@ -155,13 +155,14 @@ class Points:
     async def _send(self, taking: _Taking, volume: PersistentVolume, pause: Pause) -> None:
         """Make or renew the snapshot of one volume."""
         uid = volume.claim_uid()
+        basis = await self._basis(volume)
         copy = await self._copies.send(
             volume,
             self._context.config.node_name,
             copy_name(uid, taking.name),
             pause=pause,
             progress=partial(taking.advance, uid),
-            basis=await self._basis(volume),
+            basis=basis.copy.name if basis else "",
             left_out=taking.left_out.get(uid, ()),
         )
         if earlier := taking.copies.get(uid):
@@ -169,21 +170,22 @@ class Points:
             copy = evolve(copy, written_bytes=written)
         taking.copies[uid] = copy
 
-    async def _basis(self, volume: PersistentVolume) -> str:
-        """Return the copy of the claim's newest snapshot that a new one can link to, or "".
+    async def _basis(self, volume: PersistentVolume) -> Located | None:
+        """Return the claim's newest snapshot that a new one can link to, if there is one.
 
         After a rewind, the snapshot that was restored is more like the volume than the newest.
         """
-        nearby = await self._copies.list_in(self._volumes.directory_for(volume))
+        nearby = await self._copies.located(self._volumes.directory_for(volume))
         uid = volume.claim_uid()
-        kept = [copy for copy in nearby if copy.claim_uid == uid and self._snapshots.is_kept(copy)]
+        copies = (located.copy for located in nearby.values())
+        kept = [copy for copy in copies if copy.claim_uid == uid and self._snapshots.is_kept(copy)]
         newest = max(kept, key=lambda copy: (copy.epoch, copy.taken_at), default=None)
         if newest is None:
-            return ""
+            return None
         restored = copy_name(uid, rewinds.last_target(volume))
         if newest.epoch < volume.epoch() and any(copy.name == restored for copy in kept):
-            return restored
-        return newest.name
+            return nearby[restored]
+        return nearby[newest.name]
 
     async def _stop(self, namespace: str, stops: Callable[[Pod], bool]) -> None:
         """Stop the selected pods of a project until the end of `take`, and wait for that."""
@@ -210,12 +212,13 @@ class Points:
     ) -> Estimate:
         """Estimate what the volume's snapshot in a new restore point would write."""
         await self._volumes.ensure(volume)
+        basis = await self._basis(volume)
         cost = await self._copies.query(
             f"measure the volume {volume.key.name}",
             "snapshot_cost",
             folder=await self._directory(volume),
             only=volume.only(),
-            basis=await self._generation(await self._basis(volume)),
+            basis=basis.generation if basis else "",
             left_out=left_out,
         )
         return Estimate(**cost)
@@ -232,7 +235,9 @@ class Points:
         self, volume: PersistentVolume, name: str, left_out: Sequence[str] = ()
     ) -> Estimate:
         """Estimate what a rewind to the snapshot `name` would write. Raises if it is impossible."""
-        job = await self._job(volume, await self._plan(volume, name, "", left_out))
+        await self._folders.writable_disk(volume)
+        stored = await self._find(volume, name)
+        job = await self._job(volume, await self._plan(volume, name, "", left_out, stored), stored)
         with advising_grant(volume, volume.path()):
             cost = await self._copies.query(f"restore {volume.data_path()}", "rewind_cost", **job)
         return Estimate(**cost)
@@ -268,7 +273,8 @@ class Points:
             async with snapshots.holding(volumes, holds.Cause.REPLACEMENT) as stop:
                 for volume in volumes:
                     unsaved = left_out.get(volume.claim_uid(), ())
-                    plans[volume.key.name] = await self._plan(volume, name, saved, unsaved)
+                    stored = await self._find(volume, name, saved)
+                    plans[volume.key.name] = await self._plan(volume, name, saved, unsaved, stored)
                 await stop()
                 await snapshots.commit(begin)
 
@@ -281,31 +287,49 @@ class Points:
             raise Unavailable("the record of its restore is damaged", hint=rewinds.give_up(volume))
         await self._volumes.wait_stopped(volume)
         is_remote = (await self._folders.writable_disk(volume)).mount.is_remote
-        job = await self._job(volume, plan)
-        job |= {"saved": await self._generation(plan.saved), "own": plan.own}
+        stored = await self._find(volume, plan.target, plan.saved)
+        job = await self._job(volume, plan, stored)
+        job |= {"saved": stored[plan.saved].generation if plan.saved else "", "own": plan.own}
         with advising_grant(volume, volume.path()):
             await self._copies.follow(
                 f"write {volume.data_path()}", "rewind", progress, is_remote=is_remote, **job
             )
         self._volumes.note_shrunk(volume)
 
-    async def _plan(
-        self, volume: PersistentVolume, name: str, saved: str, left_out: Sequence[str]
-    ) -> Rewind:
-        """Decide which paths of a volume a rewind replaces. Raises NotFound without a snapshot."""
+    async def _find(self, volume: PersistentVolume, *names: str) -> dict[str, Located]:
+        """Return the named snapshots of the volume's claim, ignoring "". Raises NotFound."""
         uid = volume.claim_uid()
+        keys = {name: copy_name(uid, name) for name in names if name}
+        stored = await self._copies.located(self._volumes.directory_for(volume))
+        if not all(key in stored for key in keys.values()):
+            stored = await self._copies.located()
+        for name, key in keys.items():
+            self._snapshots.check_not_removing(uid, name)
+            if key not in stored:
+                hint = "check that its disk is mounted; `edgek volume snapshots` lists them"
+                raise NotFound(
+                    f"the claim has no snapshot {name} on node {volume.node()}", hint=hint
+                )
+        return {name: stored[key] for name, key in keys.items()}
+
+    async def _plan(
+        self,
+        volume: PersistentVolume,
+        name: str,
+        saved: str,
+        left_out: Sequence[str],
+        stored: Mapping[str, Located],
+    ) -> Rewind:
+        """Decide which paths of a volume a rewind replaces. `stored` has its snapshots by name."""
         lacking = set(left_out)
-        for used in filter(None, (name, saved)):
-            async with self._snapshots.opened(uid, used) as copy:
-                lacking.update(copy.left_out)
-        await self._folders.writable_disk(volume)
-        source = str(await self._copies.path(copy_name(uid, name)))
+        for located in stored.values():
+            lacking.update(located.copy.left_out)
+        source = f"{stored[name].generation}/data"
         directory = await self._directory(volume)
         scope = await self._folders.rewound_scope(volume, directory)
         return Rewind(
-            name=name,
-            target=copy_name(uid, name),
-            saved=copy_name(uid, saved) if saved else "",
+            target=name,
+            saved=saved,
             parts=scope.parts,
             own=scope.own,
             spared=scope.spared,
@@ -313,12 +337,14 @@ class Points:
             note=await self._folders.spared_note(volume.path(), directory, source, scope),
         )
 
-    async def _job(self, volume: PersistentVolume, plan: Rewind) -> dict[str, Any]:
+    async def _job(
+        self, volume: PersistentVolume, plan: Rewind, stored: Mapping[str, Located]
+    ) -> dict[str, Any]:
         """Return the arguments that a rewind's worker and that of its estimate have in common."""
         return {
             "folder": await self._directory(volume),
             "only": volume.only(),
-            "target": await self._generation(plan.target),
+            "target": stored[plan.target].generation,
             "parts": plan.parts,
             "spared": plan.spared,
             "left_out": plan.left_out,
@@ -328,10 +354,6 @@ class Points:
         """Return where the volume's files have the owners that its pods see."""
         path = self._volumes.locate(volume)
         return await self._volumes.as_pods_see(path) if volume.is_folder() else path
-
-    async def _generation(self, copy: str) -> str:
-        """Return the directory with a copy's files and listing, or "" for the name ""."""
-        return str((await self._copies.path(copy)).parent) if copy else ""
 
 
 def _namespace(volumes: Sequence[PersistentVolume]) -> str:

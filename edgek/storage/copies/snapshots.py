@@ -167,10 +167,14 @@ class Snapshots:
     @asynccontextmanager
     async def opened(self, uid: str, name: str) -> AsyncIterator[Copy]:
         """Yield a snapshot, which cannot be removed during the block. Raises NotFound."""
-        if copy_name(uid, name) in self._removing:  # An export would silently lack files.
-            raise NotFound(f"the snapshot {name} is being deleted")
+        self.check_not_removing(uid, name)
         with self.using(copy_name(uid, name)):
             yield await self._find(uid, name)
+
+    def check_not_removing(self, uid: str, name: str) -> None:
+        """Raise NotFound if a snapshot is being removed. A reader would silently lack files."""
+        if copy_name(uid, name) in self._removing:
+            raise NotFound(f"the snapshot {name} is being deleted")
 
     async def remove(self, uid: str, name: str) -> None:
         """Remove a claim's snapshot for good.
@@ -493,7 +497,11 @@ class Snapshots:
 
     def _is_in_use(self, key: str) -> bool:
         """Return whether a command or an unfinished rewind needs a copy or a path."""
-        return key in self._busy or key in rewinds.copies_in_use(self._context.snapshot)
+        return key in self._busy or any(
+            key == copy_name(volume.claim_uid(), name)
+            for volume in self._volumes.here()
+            for name in rewinds.snapshots_in_use(volume)
+        )
 
     def is_kept(self, copy: Copy) -> bool:
         """Return whether a copy is a snapshot that is neither temporary nor still being taken."""
