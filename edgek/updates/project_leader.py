@@ -205,10 +205,22 @@ class ProjectLeader:
         group = attempt.group
         surplus = retention.surplus(self.namespace, self.snapshot)
         writes = (*self._enter(attempt, PASSED), *map(delete, surplus))
-        if request := self.requests.get(group.request):
+        served = (request for request in self.requests.values() if self._serves(group, request))
+        for request in served:
             done = evolve(request, outcome=SERVED, point="" if group.discards else group.snapshot)
             writes += point_requests.answer(self.history, done)
         return writes
+
+    def _serves(self, group: Group, request: PointRequest) -> bool:
+        """Return whether the finished attempt has done all that the request asks for.
+
+        A person may ask for the very restore that a rollback is carrying out."""
+        if request.id == group.request:
+            return True
+        if request.purpose != RESTORE or request.target != group.target:
+            return False
+        plan = restore_plan.named(self.namespace, request.target, self.snapshot)
+        return not plan.workloads and set(plan.claims) <= set(group.rewound)
 
     def _give_up(self, attempt: Attempt, why: Wait) -> Result:
         """End an attempt that has changed nothing, so that the pods run again."""

@@ -154,6 +154,15 @@ def test_a_rollback_that_cannot_save_the_present_waits_for_a_discard():
     assert [loss.point for loss in bench.losses()] == [""]
 
 
+def test_a_restore_of_the_point_that_a_rollback_is_restoring_rewinds_once():
+    bench = WithHistory()
+    bench.update()
+    (point,) = bench.points()
+    bench.crash("web")
+    saved = bench.restore(point).request.point
+    assert (bench.restored, bench.points()) == ([point], [point, saved])
+
+
 def test_a_restore_that_has_begun_to_rewind_is_not_cancelled_but_can_get_another_target():
     bench = WithHistory()
     first = bench.take()
