@@ -68,6 +68,7 @@ def noted(
             taken[image] = digest
     new = evolve(old, first=first, taken=taken, ids=ids, proven=proven, versions=versions)
     good = update.templates() if update else []
+    templates: tuple[Pod | PodTemplateSpec, ...]
     templates = (wanted(workload), *good, *_restorable(workload, snapshot), pod, *current, *others)
     new = _pruned(new, {key for each in templates for key in digests.keys_of(each).values()})
     return workload if new == old else digests.with_record(workload, new, node)

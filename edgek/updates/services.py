@@ -57,7 +57,7 @@ def awaits_history(workload: Workload, snapshot: Snapshot) -> bool:
     own = snapshot.list(PersistentVolumeClaim, workload.key.namespace)
     hosts = {volume.node() for claim in own for volume in claims.volumes_of(claim, snapshot)}
     is_unheard = all(host in presence.away or host in presence.back for host in hosts)
-    return bool(hosts) and (is_unheard or presence.starting)
+    return bool(hosts) and (is_unheard or bool(presence.starting))
 
 
 def is_plain_edit(workload: Workload, snapshot: Snapshot) -> bool:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from edgek.api.saved_config import POINT, RECORD
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.test_many_hosts import until
 
@@ -53,6 +54,11 @@ def test_a_changed_password_is_undone_also_after_a_power_cut() -> None:
 
             until(lambda: lines() == {f"{v} {v}-file" for v in values}, f"{values} ran", WAIT_S)
 
+        def copies_outside_points() -> list[dict]:
+            secrets = node.json("get", "secrets", "-n", "safe")["items"]
+            marks = (secret["metadata"].get("annotations", {}) for secret in secrets)
+            return [each for each in marks if RECORD in each and POINT not in each]
+
         apply("old")
         until(lambda: "passed its probation" in said("why", "deploy/app"), "it is good", WAIT_S)
         apply("bad")
@@ -69,4 +75,4 @@ def test_a_changed_password_is_undone_also_after_a_power_cut() -> None:
         apply("mended")
         await_starts("old", "mended")
         node.edgek("rollout", "status", "-n", "safe", "deploy/app")
-        until(lambda: said("get", "secrets").count("edgek-saved-") == 2, "one set is left")
+        until(lambda: len(copies_outside_points()) == 2, "one set is left")
