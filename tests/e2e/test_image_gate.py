@@ -120,6 +120,19 @@ def test_a_crashing_import_is_rolled_back_and_the_next_comes_with_up(host):
     until(lambda: "crash-three" in project.log(), host)
 
 
+def test_an_undone_image_does_not_return_under_another_name(host):
+    project = Project(host, "alias")
+    project.build("app", "two")
+    project.edgek("rollout", "restart", "deploy/app")
+    project.has_run("one", "two")
+    project.restore("--before-update")
+    project.build("other", "two")
+    project.edgek("set", "image", "deploy/app", "app=alias-other:1")
+    project.has_run("one", "one", "one")
+    project.edgek("rollout", "retry", "deploy/app")
+    project.has_run("one", "one", "one", "two")
+
+
 def test_a_stopped_project_gets_its_point_before_it_starts(host):
     project = Project(host, "stopped")
     project.edgek("stop", "--all")
