@@ -75,7 +75,7 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
             closed = port_check.fault(workload, pod, snapshot)
             since = max(update.since, own.deadline)
             fault = _missed_deadline(pod, verdict, closed, since, deadline_s, snapshot, now)
-            failure = _exits(pod, verdict, own, snapshot, now)
+            failure = _undone_image(pod) or _exits(pod, verdict, own, snapshot, now)
             if not (failure or needs_exits):
                 failure = _flapping(pod, verdict, own)
             if failure:
@@ -99,6 +99,15 @@ def _can_be_blamed(pod: Pod, verdict: Settled, snapshot: Snapshot) -> bool:
     statuses = podstate.container_statuses(pod)
     is_hindered = verdict.causes or verdict.topic or any(map(_is_held_up, statuses))
     return _host_works(pod, snapshot) and (any(map(_can_never_start, statuses)) or not is_hindered)
+
+
+def _undone_image(pod: Pod) -> str:
+    """Say which undone image keeps the pod from starting, as under a new tag, or return ""."""
+    for container in podstate.container_statuses(pod):
+        waiting = container.state.waiting
+        if waiting and waiting.reason == podstate.IMAGE_UNDONE:
+            return waiting.message or ""
+    return ""
 
 
 def _began_before(pod: Pod, moment: float) -> bool:
