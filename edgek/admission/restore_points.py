@@ -58,7 +58,9 @@ def _check_deletion(request: Request) -> None:
         if isinstance(obj, ProjectHistory) or point == obj.key.name:
             why = f"an update or a restore that is under way needs the point {point}"
             _deny(request, why, "try again when `edgek status` shows that it has ended")
-    if isinstance(obj, ProjectHistory) and request.view.list(RestorePoint, project):
+    # A listing may still show a point that has just been deleted.
+    points = (request.view.find(point.key) for point in request.view.list(RestorePoint, project))
+    if isinstance(obj, ProjectHistory) and any(points):
         hint = f"delete them first: edgek delete restorepoints --all -n {project}"
         _deny(request, "it has the saved settings of the project's restore points", hint)
 

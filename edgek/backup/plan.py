@@ -31,6 +31,7 @@ from edgek.controllers.storage import losses, problems
 from edgek.controllers.storage.planner import NAME_CHARS_MAX
 from edgek.errors import BadRequest, NotFound
 from edgek.store.api import Create, Document, Replace
+from edgek.updates.saved_files import LAST_RUN
 
 VOLUME = "PersistentVolume"
 CLAIM = "PersistentVolumeClaim"
@@ -227,7 +228,8 @@ def _of_namespace(docs: dict[ObjectKey, Document], name: str) -> dict[ObjectKey,
     if own not in docs and not inside:
         hint = "`edgek backup verify` lists those of a file; a repository may have an older --point"
         raise NotFound(f"restore namespace {name}: the backup does not have it", hint=hint)
-    needed = {own, project_record.key_of(name)}
+    record = project_record.key_of(name)
+    needed = {own, record, record._replace(name=f"{record.name}.{LAST_RUN}")}
     for key, doc in inside.items():
         needed |= {ObjectKey(k, "", n) for k, f in _NAMED_BY.items() for n in strings(doc, f)}
         if key.kind == CLAIM:

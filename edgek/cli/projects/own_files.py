@@ -7,16 +7,21 @@ from __future__ import annotations
 
 import os
 import re
-from collections import ChainMap
-from collections.abc import Iterator
+from collections import ChainMap, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from difflib import SequenceMatcher
 from itertools import zip_longest
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from edgek.cli.client import destination
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
+from edgek.document import Doc
+
+if TYPE_CHECKING:
+    from edgek.projects.project import Project
 
 FILE_BYTES_MAX = 1 << 20
 _IMAGE = re.compile(r"""\s*image:\s*["']?([^\s"']+)""")
@@ -32,36 +37,75 @@ def read_text(path: Path) -> str | None:
     return None
 
 
-def differences(client: Client, project: str, point: str) -> list[str]:
-    """Describe each differing line. Only an administrator may read the records, and gets any.
+def differences(client: Client, project: str, point: Doc) -> list[str]:
+    """Describe each line of the project's files that differs from the point.
 
-    A file that this machine lacks is taken from the record of the project's last apply."""
+    Only images are compared if the point has no files, or the client is no administrator."""
     from edgek.cli.client import projects
     from edgek.updates import saved_files
 
     present = projects.named(client, project)
+    saved = None
+    texts = {}
+    applied = []
     try:
-        applied = present.own_files()
-        saved = saved_files.read(project, point, present.snapshot)
+        applied = list(_applied_images(present))
+        texts = _present_texts(present)
+        saved = saved_files.read(project, point["name"], present.snapshot)
     except Failure as failure:
         if failure.reason != "Forbidden":
             raise
-        return []
-    if saved is None or applied is None:
-        return []
-    reads_disk = applied.folder and applied.by_administrator and not destination.remote()
+    if saved is None or not texts:
+        return list(changed_images(applied, point["versions"], texts))
     lines = list[str]()
-    for name in sorted(saved.files.keys() | applied.files.keys()):
+    for name in sorted(saved.files.keys() | texts.keys()):
         if name not in saved.files:
             lines.append(f"{name}: the point does not have this file")
-        elif name not in applied.files:
+        elif name not in texts:
             lines.append(f"{name}: the project no longer uses this file")
         else:
-            text = read_text(Path(applied.folder, name)) if reads_disk else None
-            if text is None:
-                text = _decoded(applied.files[name])
-            lines += compare(name, _decoded(saved.files[name]), text)
+            lines += compare(name, _decoded(saved.files[name]), texts[name])
     return lines
+
+
+def _present_texts(project: Project) -> dict[str, str]:
+    """Return the project's files by name, from this machine or else as they were last applied."""
+    record = project.own_files()
+    if record is None:
+        return {}
+    reads_disk = record.folder and record.by_administrator and not destination.remote()
+    texts = {}
+    for name, content in record.files.items():
+        text = read_text(Path(record.folder, name)) if reads_disk else None
+        texts[name] = _decoded(content) if text is None else text
+    return texts
+
+
+def _applied_images(project: Project) -> Iterator[Doc]:
+    """Yield the images in the workloads' specs, in the form of a point's versions."""
+    from edgek.projects.project import updatable
+
+    for workload in updatable(project.snapshot, project.name):
+        title = f"{workload.KIND.lower()}/{workload.key.name}"
+        for container in workload.template().spec.containers:
+            yield {"workload": title, "image": container.image}
+
+
+def changed_images(
+    applied: Sequence[Doc], saved: Sequence[Doc], texts: Mapping[str, str]
+) -> Iterator[str]:
+    """Describe each applied image that differs from the point's, at its line if a file has it."""
+    places = defaultdict[str, list[str]](list)
+    for name, text in texts.items():
+        for number, line in enumerate(text.splitlines(), 1):
+            if match := _IMAGE.match(line):
+                places[match[1]].append(f"{name}:{number}")
+    for version in applied:
+        image = version["image"]
+        earlier = [old["image"] for old in saved if old["workload"] == version["workload"]]
+        if earlier and image not in earlier:
+            place = places[image][0] if len(places[image]) == 1 else version["workload"]
+            yield f"{place}: image is {image}, and was {' or '.join(earlier)}"
 
 
 def compare(name: str, saved: str, present: str) -> list[str]:

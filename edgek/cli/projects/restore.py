@@ -178,7 +178,6 @@ def _cancel(client: Client, project: str, form: str, *, dry_run: bool) -> None:
 def _finish(client: Client, result: Doc, request: str, deadline: Deadline, form: str) -> None:
     """Wait for the restore and for the services, and print the result. Raises Failure."""
     project = result["project"]
-    name = result["point"]["name"]
     hint = f"to follow it, run this again; to give it up: {_command(project, '--cancel')}"
     state = agent.follow(client, project, request, deadline, hint)
     result = {
@@ -186,7 +185,7 @@ def _finish(client: Client, result: Doc, request: str, deadline: Deadline, form:
         "undoPoint": state["point"],
         "undoCommand": _command(project, state["point"]) if state["point"] else "",
         "notes": state["notes"],
-        "differences": own_files.differences(client, project, name),
+        "differences": own_files.differences(client, project, result["point"]),
     }
     try:
         _await_services(client, project, request, deadline)

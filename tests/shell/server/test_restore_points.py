@@ -24,6 +24,7 @@ from tests.shell.server.test_roles import HOST_PATH, NATIVE, SIZE, cluster, doc,
 
 SHOP = f"{NATIVE}/projects/shop"
 RESTORE = f"{SHOP}/restore?point=monday"
+LAST_FILES = f"{project_record.NAME_PREFIX}shop.last.run"
 UNDONE = ImageVersion(image="app:2")
 
 
@@ -189,6 +190,7 @@ async def with_all_records(it):
         saved_copy(it, "edgek-saved-now"),
         saved_copy(it, "edgek-saved-monday", **{saved_config.POINT: "monday"}),
         doc("Secret", f"{project_record.NAME_PREFIX}shop.monday", "kube-system"),
+        doc("Secret", LAST_FILES, "kube-system"),
     )
     return [each for kind in KINDS.kinds for each in it.world.store.list(kind.name).docs]
 
@@ -216,7 +218,8 @@ async def test_a_backup_brings_back_the_history_without_points_or_requests():
     async with project() as it:
         docs = await with_all_records(it)
     async with cluster() as it:
-        assert await restore_backup(it, docs, "") == {"web", "a", "history", "edgek-saved-now"}
+        restored = await restore_backup(it, docs, "")
+        assert restored == {"web", "a", "history", "edgek-saved-now", LAST_FILES}
         assert history.undone(history_in(it)) == [UNDONE]
         assert requests_of(history_in(it)) == []
 
@@ -225,7 +228,7 @@ async def test_a_running_cluster_gets_the_backups_history_only_with_its_claims()
     async with project() as it:
         docs = await with_all_records(it)
     async with project() as it:
-        assert await restore_backup(it, docs, "shop") == set()
+        assert await restore_backup(it, docs, "shop") == {LAST_FILES}
         (claim,) = it.world.store.list("PersistentVolumeClaim").docs
         await as_agent(it, doc("PersistentVolumeClaim", "a", spec=SIZE))  # without its finalizer
         await commit(it, Delete(key_of(claim)))

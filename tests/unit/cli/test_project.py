@@ -96,6 +96,16 @@ def test_differing_lines_are_named_without_their_values():
     assert own_files.compare(".env", "A=1", 'A="open') == [".env:1: this line differs"]
 
 
+def test_a_point_without_files_is_compared_by_its_images():
+    saved = [{"workload": name, "image": f"{name}:1"} for name in "abc"]
+    applied = [{"workload": image[0], "image": image} for image in ("a:2", "b:2", "c:1", "d:1")]
+    texts = {"compose.yaml": "a:\n  image: a:2\nb:\n  image: b:${TAG}\n"}
+    assert list(own_files.changed_images(applied, saved, texts)) == [
+        "compose.yaml:2: image is a:2, and was a:1",
+        "b: image is b:2, and was b:1",
+    ]
+
+
 def test_no_file_is_read_through_a_link(tmp_path):
     (tmp_path / "private").write_text("A=1")
     (tmp_path / ".env").symlink_to("private")

@@ -1,0 +1,70 @@
+"""`edgek project` as a process, and what other commands do with a project's points."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+import trio
+from attrs import evolve
+
+from edgek.api.kinds.restorepoint import ProjectHistory
+from edgek.api.point_requests import DONE, requests_of
+from edgek.cli.adopt import go_back
+from edgek.cli.failure import Failure
+from edgek.server.native.insight import caught_up
+from edgek.updates import point_requests
+from tests.integration.cli.test_verbs import Edgek
+from tests.shell.server.test_restore_points import RESTORE, commit, history_in, project
+from tests.shell.server.test_roles import workload
+
+pytestmark = pytest.mark.real_clock
+
+
+async def test_nothing_changes_without_a_terminal_or_in_a_dry_run(tmp_path):
+    async with project() as it:
+        edgek = Edgek(it.world, tmp_path)
+        revision = it.world.store.revision()
+        for verb in ("restore", "delete-point"):
+            assert "add --yes" in await edgek("project", verb, "shop", "monday", code=1)
+            assert "dry run" in await edgek("project", verb, "shop", "monday", "-y", "--dry-run")
+        assert it.world.store.revision() == revision
+        (item,) = json.loads(await edgek("project", "list", "-o", "json"))["items"]
+        assert item["lastPoint"] == "2026-06-01T12:00:00Z"
+        assert "monday" not in await edgek("export", "--for", "kubernetes")
+
+
+async def test_the_way_back_is_printed_although_a_service_does_not_start(tmp_path):
+    async def finish_restore():
+        with it.world.cache.changes([ProjectHistory]) as changes:
+            while not requests_of(history_in(it)):
+                await changes.wait()
+        done = evolve(requests_of(history_in(it))[0], outcome=DONE, point="saved")
+        await commit(it, *point_requests.answer(history_in(it), done))
+
+    async with project() as it, trio.open_nursery() as nursery:
+        await it.put(workload("Deployment", "web", container={"image": "app:2"}))
+        nursery.start_soon(finish_restore)
+        words = ("project", "restore", "shop", "--at", "2026-06-03", "--yes", "--timeout=3s")
+        printed = await Edgek(it.world, tmp_path)(*words, code=1)
+        assert "deployment/web: image is app:2, and was app:1" in printed
+        assert "To undo this, run: edgek project restore shop saved" in printed
+        assert "shop is restored, but it is not ready" in printed
+
+
+async def test_docker_gets_no_project_during_a_restore_and_no_point_outlasts_that(monkeypatch):
+    async def doubts():
+        return await trio.to_thread.run_sync(list, go_back._doubts_about_points("shop"))
+
+    async with project() as it:
+        monkeypatch.setenv("EDGEK_SOCKET", str(it.world.config.socket))
+        monkeypatch.setattr(go_back.cluster, "host", lambda _: SimpleNamespace(folders={}))
+        assert await it.code("", "POST", RESTORE) == 200
+        with pytest.raises(Failure, match="under way"):
+            await doubts()
+        done = evolve(requests_of(history_in(it))[0], outcome=DONE)
+        await commit(it, *point_requests.answer(history_in(it), done))
+        assert await doubts() == ["Its restore points are deleted, among them monday."]
+        record = SimpleNamespace(namespace="shop", claims=["a"])
+        await trio.to_thread.run_sync(go_back.release, record, pytest.fail)
+        await caught_up(it.context())
+        assert history_in(it) is None
