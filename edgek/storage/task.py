@@ -65,7 +65,8 @@ class Storage:
             self.replicas.get()
         self._started = True
         context.cache.observe(self._look_for_group)
-        for cls in (*WORKLOADS.values(), ProjectHistory):
+        kinds: tuple[type[Object], ...] = (*WORKLOADS.values(), ProjectHistory)
+        for cls in kinds:
             for obj in context.snapshot.list(cls):
                 self._look_for_group(obj)
         if context.grants is not None:

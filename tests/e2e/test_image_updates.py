@@ -209,9 +209,10 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
             assert sorted(query(columns)) == ["n", "note"]
             before = {n for n, version, _ in rows() if version != "3.1"}
             assert not before - set(query("select n from notes"))
-            copies = first.edgek("volume", "recover", "notes/data")
-            assert "is the data of the failed version" in copies
+            saved = first.json("project", "history", "notes")["items"][-1]
+            assert saved["reason"] == "BeforeRestore"
+            assert "3.1" in {version["version"] for version in saved["versions"]}
             status = first.run("edgek", "status", check=False).stdout
-            print(done.stderr, done.stdout, copies, status, sep="\n")
-            assert "a person undid the update" in status
-            assert "(2.0 to 3.1)" in status  # not from 3.0, which was rolled back
+            print(done.stderr, done.stdout, status, sep="\n")
+            assert "the project notes was rewound" in status
+            assert f"edgek project restore notes {saved['name']}" in status

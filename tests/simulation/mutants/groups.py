@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from edgek.updates import group_pods, group_waits, groups
+from edgek.updates import blame, group_pods, group_waits, groups
 from tests.simulation.updates import group, trials
 
 _waits, _why_held = group_waits.waits, group_pods.why_held
@@ -33,7 +33,7 @@ BUGS = {
         ("one moment", group.TAGS, group.slow_snapshot),
     ),
     "a member is blamed while its database is away": (
-        ((group_pods, "ready_since", lambda *_: 0.0),),
+        ((blame, "_needed", lambda *_: []),),
         ("healthy", group.TAGS, group.database_away),
     ),
 }
