@@ -60,6 +60,8 @@ async def ensure(
         with suppress(ImageUnavailable):  # It may be for another architecture.
             return await deps.images.ensure(adopted, "Never", event)
     if found and record.is_import(found[0]):
+        if history.of(pod.key.namespace, deps.snapshot) is None and _is_imported(reference, deps):
+            return None  # Without a history, nothing would ever take a newer import.
         return await _recorded_import(reference, found[0], record, deps, event, known)
     if not found or _import_decides(pod, reference, deps):
         return None

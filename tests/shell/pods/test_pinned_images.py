@@ -6,6 +6,7 @@ import trio
 from edgek.api import digests, updates
 from edgek.api.meta import ObjectKey
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.images.architectures import OWN
 from edgek.runtime.image_names import BY_DIGEST
 from edgek.runtime.model import Image
 from edgek.store.api import Create, Delete
@@ -155,3 +156,14 @@ async def test_an_adopted_image_runs_with_no_pull_and_gets_its_tag(tmp_path, aut
         rig.store.commit_now(edit(web(rig), with_annotations(web(rig), {digests.FIRST: None})))
         assert await image_of(rig, "second", owner) == rig.runtime.local[NAME].id == "f" * 64
         assert digests.of(web(rig)) == {NAME: digest(1)}
+
+
+async def test_without_a_history_the_newest_import_runs(tmp_path, autojump_clock):
+    imported(tmp_path, f"{NAME}\n")
+    async with running_rig(tmp_path) as rig:
+        rig.runtime.local[NAME] = Image("f" * 64)
+        owner = deployed(rig)
+        await trio.sleep(1)
+        record = digests.Digests(first={NAME: [digest(1)]}, ids={f"{OWN} {digest(1)}": "1" * 64})
+        rig.store.commit_now(edit(web(rig), digests.with_record(web(rig), record, "other")))
+        assert await image_of(rig, "first", owner) == "f" * 64
