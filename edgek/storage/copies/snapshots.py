@@ -207,6 +207,12 @@ class Snapshots:
         keys = (key for key, owner in self._noted.items() if owner == uid)
         return [key.removeprefix(prefix) for key in keys if key.startswith(prefix)]
 
+    async def note_inherited(self, directory: str) -> None:
+        """Have `sweep` look after the snapshots that an earlier installation left on a disk."""
+        for key, record in (await self._volumes.disks.change("copies", directory)).items():
+            if record and key.startswith(SNAPSHOT_PREFIX) and key not in self._noted:
+                await self.note(key, record["claim_uid"])
+
     async def discard_unfinished(self, uid: str) -> None:
         """Remove what interrupted snapshots of the claim have left, to free their room."""
         for key in [key for key in self._noted if key.startswith(copy_name(uid, ""))]:

@@ -69,6 +69,7 @@ class Monitor:
         self._busy: set[tuple[str, str]] = set()  # the tasks that are running
         self._again: set[tuple[str, str]] = set()  # those that were asked for meanwhile
         self._waiting: set[str] = set()  # directories with a deleted volume that is still mounted
+        self._searched: set[str] = set()  # directories whose inherited snapshots are noted
         self._woken = trio.Event()
         self._nursery: trio.Nursery
         self._wake_mover: Callable[[], None] | None = None
@@ -300,6 +301,9 @@ class Monitor:
         if collected.has_moved or collected.must_wait != was_waiting:
             self._wake()
         await volumes.bin.report(inspection)
+        if path not in self._searched and path in volumes.folders().snapshot_directories():
+            await volumes.snapshots.note_inherited(path)
+            self._searched.add(path)
         await volumes.state.save()
 
     async def _remove_expired(self, path: str) -> None:

@@ -20,6 +20,7 @@ from edgek.classes import evolve
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.errors import NoRoom
+from edgek.mounts.folders import Folders
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.layout.on_disk import COPIES
@@ -212,6 +213,14 @@ async def test_an_attempt_that_ends_without_a_point_leaves_no_snapshot(
     await site.rig.restart()
     await trio.sleep(4 * monitor.CHECK_S)
     assert await site.kept() == {"whole"}
+
+
+async def test_a_grant_finds_an_earlier_installations_snapshots(site, monkeypatch, autojump_clock):
+    await site.add_snapshot("inherited", 0)
+    site.volumes.state.snapshots.clear()
+    monkeypatch.setattr(Folders, "snapshot_directories", lambda _: [str(site.rig.directory)])
+    await trio.sleep(2 * monitor.CHECK_S)
+    assert site.volumes.snapshots.names(site.rig.volume().claim_uid()) == ["inherited"]
 
 
 async def test_a_busy_day_does_not_displace_last_week_unless_a_policy_says_so(
