@@ -66,7 +66,8 @@ def test_a_changed_password_is_undone_also_after_a_power_cut() -> None:
         await_starts("old")
         assert "pods get the saved values of" in said("why", "deploy/app")
 
-        said("exec", "deploy/app", "--", "rm", "/data/starts")
+        remove = "rm /data/starts && busybox sync /data"  # The power cut must not undo it.
+        node.edgek("exec", "-n", "safe", "deploy/app", "--", "sh", "-c", remove)
         for verb in ("kill", "restart"):
             for each in two:
                 cluster(verb, each.name, name=NAME)
