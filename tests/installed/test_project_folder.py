@@ -30,7 +30,7 @@ services:
     healthcheck: {test: [CMD, pg_isready, -h, 127.0.0.1], interval: 1s}
 x-edgek: {replica: {interval: 10s}}
 """
-DAMAGE = "cd $$PGDATA; rm -rf base/5; touch damaged; exit 1"
+DAMAGE = "cd $$PGDATA; rm -rf base/5 ballast; touch damaged; exit 1"
 POLICY = """
 apiVersion: edgek.dev/v1
 kind: WorkloadPolicy
@@ -117,23 +117,22 @@ def test_a_damaging_update_is_undone_in_place_across_a_power_cut(site):
     assert "data 999:" in owners
     assert not lost(attic)
     data, began = pi.path("/srv/shop/data"), time.time()
-    size = (data / "ballast").stat().st_size
     deploy(pi, ["sh", "-c", DAMAGE])
     eventually((data / "damaged").exists, "the damage")
     while (data / "damaged").exists():
         assert time.time() < began + 200, "no restore has begun"
         time.sleep(0.001)
     (pi.cgroup / "cgroup.freeze").write_text("1")
-    assert sum(file.stat().st_size for file in data.glob("*")) < size, "it is not half written"
+    assert not (data / "ballast").exists(), "it is not half written"
     pi.cut_power_and_boot()
 
     assert not lost(attic)
     print(f"\nupdate: 0 of {len(acknowledged(attic))} rows lost, {longest_pause(attic, began)} s")
     assert pi.run(OWNERS) == owners
     assert "rolled back" in pi.attempt("edgek status").stdout
-    trash = json.loads(pi.run("edgek volume trash -o json"))["items"]
-    (entry,) = (each for each in trash if each["name"].endswith("-replaced") and each["kept"])
-    pi.run(f"edgek volume undelete {CLAIMS[0]} --entry {entry['name']} --as damaged")
+    points = pi.get("restorepoints -n shop")["items"]
+    (saved,) = (point for point in points if point["spec"]["reason"] == "BeforeRestore")
+    pi.run(f"edgek volume clone {CLAIMS[0]} shop/damaged --snapshot {saved['metadata']['name']}")
     assert "damaged" in pi.run("edgek volume ls shop/damaged")
     pi.run("edgek delete pvc/damaged -n shop; edgek dismiss pvc/folder-data -n shop")
     deploy(pi, ["postgres"])
