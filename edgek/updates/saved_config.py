@@ -256,7 +256,9 @@ def values_of(key: ObjectKey, template: PodTemplateSpec, snapshot: Snapshot) -> 
     saved = _originals(in_force(workload, template, snapshot).values())
     if not _has_stored_values(workload, template):
         return saved
-    return {used: _stored(used, snapshot) for used in _used(key, template, snapshot)} | saved
+    last = _originals(_copies(key, template, snapshot).values())  # for those that were deleted
+    used = _used(key, template, snapshot)
+    return {source: _stored(source, snapshot) or last.get(source) for source in used} | saved
 
 
 def of_point(workload: ObjectKey, point: str, snapshot: Snapshot) -> ValuesByKey:

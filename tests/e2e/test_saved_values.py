@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import tempfile
 from pathlib import Path
 
 import pytest
 
-from edgek.api.saved_config import POINT, RECORD
+from edgek.api.saved_config import NAME_PREFIX, POINT, RECORD
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.test_many_hosts import until
 
@@ -55,7 +56,10 @@ def test_a_changed_password_is_undone_also_after_a_power_cut() -> None:
             until(lambda: lines() == {f"{v} {v}-file" for v in values}, f"{values} ran", WAIT_S)
 
         def copies_outside_points() -> list[dict]:
-            secrets = node.json("get", "secrets", "-n", "safe")["items"]
+            words = node.edgek("get", "secrets", "-n", "safe").split()  # Only a table lists them.
+            names = (word for word in words if word.startswith(NAME_PREFIX))
+            answers = (said("get", "secret", name, "-o", "json") for name in names)
+            secrets = [json.loads(answer) for answer in answers if answer.startswith("{")]
             marks = (secret["metadata"].get("annotations", {}) for secret in secrets)
             return [each for each in marks if RECORD in each and POINT not in each]
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from attrs import evolve
 
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import ObjectKey
 from edgek.api.presentation import present
 from edgek.api.registry import KINDS, Kind
@@ -109,9 +110,11 @@ def as_text(kind: Kind, docs: list[Document], query: Query, now: float) -> Reply
 async def list_(context: Context, route: Route, request: Request) -> Answer:
     kind, query = kind_of(route), request.query
     selection = Selection.of(route, query).within(context.rights, "list")
+    want = wanted(request)
+    if want.shape not in ("Table", "Text") and context.cache.snapshot.has(ProjectHistory):
+        selection = selection.without_history()
     docs, meta, headers = await _everywhere(context, request, selection)
     docs = await _with_readings(context, route, request, docs)
-    want = wanted(request)
     if kind.name == "Event" and want.shape in ("Table", "Text"):
         docs.sort(key=last_seen)  # Tables show Events in time order.
     if (want.shape in ("Table", "Text") or kind.name == "ClusterRole") and "continue" not in meta:

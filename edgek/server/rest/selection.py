@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import orjson
 
+from edgek.api import project_record, saved_config
 from edgek.api.core import Event as EventObject
 from edgek.api.meta import ObjectKey
 from edgek.api.selectors import (
@@ -40,6 +41,7 @@ class Selection:
     labels: LabelQuery
     fields: FieldQuery
     withheld: Callable[[ObjectKey], str] | None = None  # why the client does not get an object
+    omits_history: bool = False
 
     @classmethod
     def of(cls, route: Route, query: Query) -> Selection:
@@ -71,13 +73,22 @@ class Selection:
 
         return evolve(self, withheld=lambda key: rights.withheld(Access.to(verb, key)))
 
+    def without_history(self) -> Selection:
+        """Leave out the Secrets of projects' histories and restore points, unless one is named.
+
+        A program would try to change or delete them with the others, as `delete --all` does."""
+        return evolve(self, omits_history=self.kind == "Secret" and not self.name)
+
     @property
     def everything(self) -> bool:
-        return not (self.labels.requirements or self.fields.terms or self.withheld)
+        has_selectors = self.labels.requirements or self.fields.terms
+        return not (has_selectors or self.withheld or self.omits_history)
 
     def selects(self, doc: Document) -> bool:
         meta = doc["metadata"]
         if self.withheld and self.withheld(ObjectKey(self.kind, meta["namespace"], meta["name"])):
+            return False
+        if self.omits_history and _is_of_history(doc):
             return False
         return self.labels(doc) and self.fields(doc)
 
@@ -108,6 +119,15 @@ class Selection:
             return None
         last, revision = event.prev or event.doc, event.doc["metadata"].get("resourceVersion")
         return "DELETED", {**last, "metadata": {**last["metadata"], "resourceVersion": revision}}
+
+
+def _is_of_history(secret: Document) -> bool:
+    """Return whether a Secret has values or files that a project's history has saved."""
+    meta = secret["metadata"]
+    marks = meta.get("annotations") or {}
+    if project := marks.get(project_record.MARK):
+        return bool(meta["name"].startswith(f"{project_record.key_of(project).name}."))
+    return saved_config.WORKLOAD in marks
 
 
 def continue_token(revision: int, after: ObjectKey) -> str:

@@ -53,6 +53,8 @@ async def watch(context: Context, route: Route, request: Request) -> Stream:
     following = None if initial else since or None
     watcher = context.store.watch([selection.kind], following)
     want = wanted(request)
+    if want.shape not in ("Table", "Text"):
+        selection = selection.without_history()
     text = (
         TextTable(kind_of(route), behaviour_of(kind_of(route)).columns, Style.of(query))
         if want.shape == "Text"

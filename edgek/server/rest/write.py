@@ -209,7 +209,7 @@ async def delete_collection(context: Context, route: Route, request: Request) ->
     options = await DeleteOptions.of(request)
     for attempt in range(DELETE_ATTEMPTS_MAX):
         selection = Selection.of(route, request.query).within(context.rights, "deletecollection")
-        docs, revision = await select_all(context, selection)
+        docs, revision = await select_all(context, selection.without_history())
         batch = admission(context)
         for doc in docs:
             _refuse_running_host(context, doc)

@@ -86,6 +86,26 @@ async def test_no_client_writes_a_point_a_history_or_their_secrets():
             assert await it.code(user, "DELETE", path(copy)) == 403
 
 
+@pytest.mark.parametrize("user", ["", "ed"])
+async def test_deleting_all_secrets_succeeds_and_spares_those_of_points(user):
+    async with project() as it:
+        copy = saved_copy(it, "edgek-saved-a", **{saved_config.POINT: "monday"})
+        marks = {"annotations": {project_record.MARK: "shop"}}
+        files = doc("Secret", LAST_FILES, "kube-system", meta=marks)
+        own = doc("Secret", "own")
+        await as_agent(it, copy, files, own)
+        secrets = path(own, named=False)
+        for query in ("", "?limit=500"):  # edgek and kubectl delete each one that is listed.
+            listed = (await it.ask(user, "GET", secrets + query)).json()["items"]
+            assert list(map(key_of, listed)) == [key_of(own)]
+        table = await it.ask("", "GET", secrets, accept="text/plain;as=Table")
+        assert b"edgek-saved-a" in table.body
+        assert await it.code(user, "DELETE", secrets) == 200
+        assert await it.code("", "DELETE", path(files, named=False)) == 200
+        codes = [await it.code("", "GET", path(each)) for each in (own, copy, files)]
+        assert codes == [404, 200, 200]
+
+
 async def test_a_viewer_reads_and_an_editor_deletes_only_points():
     async with project() as it:
         described = (

@@ -18,7 +18,7 @@ from edgek.api.restarts import CONFIG_HASH
 from edgek.api.updates import RETRY, RETRY_UNDONE, ROLLED_BACK, update_of
 from edgek.controllers.runtime.writes import edit
 from edgek.store.api import Apply, Create
-from edgek.updates import history, on_apply, pins, saved_config
+from edgek.updates import history, on_apply, pins, saved_config, versions
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import Project, database, group_policy, member
 from tests.support.storagekit import manifest
@@ -264,6 +264,16 @@ def test_a_secret_that_is_edited_by_hand_reaches_the_next_pod():
     site.up(service("web"))
     site.apply(manifest("Secret", "web", meta={"labels": LABELS}, stringData={"a": "mine"}))
     assert site.value() == "mine"
+
+
+def test_a_point_has_the_values_that_run_although_their_secret_was_deleted():
+    site = Site()
+    site.up(service("web"))
+    site.delete(Secret, "web")
+    site.work(200)
+    site.commit(*versions.capture("default", "monday", site.snapshot).writes)
+    (saved,) = saved_config.of_point(site.deployment("web").key, "monday", site.snapshot).values()
+    assert b64decode(saved.data["a"]) == b"a"
 
 
 def test_a_project_whose_data_is_deleted_starts_afresh():
