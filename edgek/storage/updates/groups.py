@@ -219,7 +219,7 @@ class Groups:
 
         if group.phase == STOPPING:
             names = {volume.claim_uid(): group.snapshot for volume in volumes}
-            await self._volumes().room.require_for_update(volumes)
+            await self._volumes().room.require_for_update(volumes, key.namespace)
             await snapshots.take_stopped(volumes, names, snapshotted)
             context.emit(step.subject, "Normal", "SnapshotTaken", f"Took {what}")
         elif group.phase == PROBATION:

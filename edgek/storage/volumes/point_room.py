@@ -101,18 +101,28 @@ class PointRoom:
         present = [Need(directory=need.directory, way_back=need.size) for need in needs]
         await self._require([*growth, *present], volumes, "save the present data")
 
-    async def require_for_update(self, volumes: Sequence[PersistentVolume]) -> None:
+    async def require_for_update(
+        self, volumes: Sequence[PersistentVolume], project: str = ""
+    ) -> None:
         """Make room for whole snapshots before an update without a point, and for their restore.
 
         The previous update's snapshots stay until the new ones are complete. Their room counts for
-        the rollback all the same, because they can give way by then.
+        the rollback all the same, because they can give way by then. `project` is the namespace of
+        a group, which could take restore points instead.
         """
         what = "find room"
+        hint = FREE_SPACE
+        if project:
+            hint = (
+                "restore points need room for little more than one copy: to begin with them, apply "
+                f"the Compose project once or run `edgek project snapshot {project}`, and then "
+                f"retry the update; or {FREE_SPACE}"
+            )
         needs = [await self._need_of_whole_copy(volume) for volume in volumes]
         if await room.shortages(self._volumes, needs):
             await self._discard_unfinished(volumes)
         for shortage in await self._remaining(needs, self._expendable(renewed=volumes)):
-            raise await self._refusal(shortage, volumes, what)
+            raise await self._refusal(shortage, volumes, what, hint)
         snapshots = [Need(directory=need.directory, size=need.size) for need in needs]
         await self._require(snapshots, volumes, what)
         await self._warn_of_other_disks(volumes)
@@ -274,12 +284,16 @@ class PointRoom:
     # --- messages ------------------------------------------------------------------------------
 
     async def _refusal(
-        self, shortage: Shortage, volumes: Sequence[PersistentVolume], what: str
+        self,
+        shortage: Shortage,
+        volumes: Sequence[PersistentVolume],
+        what: str,
+        hint: str = FREE_SPACE,
     ) -> NoRoom:
         """Return the error for a shortage, with its remedies."""
         shortage = await self._with_notes(shortage, volumes)
         message = f"{what}: {shortage.describe()}"
-        return NoRoom(message, hint=FREE_SPACE, needed=shortage.needed, usable=shortage.free)
+        return NoRoom(message, hint=hint, needed=shortage.needed, usable=shortage.free)
 
     async def _with_notes(
         self, shortage: Shortage, volumes: Sequence[PersistentVolume]

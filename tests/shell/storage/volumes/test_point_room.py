@@ -95,7 +95,7 @@ class Site:
 
     async def update(self, *claims: str) -> None:
         volumes = [self.rig.volume(f"pvc-{name}") for name in ("data", *claims)]
-        await self.volumes.room.require_for_update(volumes)
+        await self.volumes.room.require_for_update(volumes, "default")
 
 
 @pytest.fixture
@@ -138,8 +138,9 @@ async def history(site):
 async def test_a_folder_without_points_needs_the_room_for_three_copies(site, autojump_clock):
     await site.update()
     write(site.top / "other.bin", 20)
-    with pytest.raises(NoRoom, match="must stay free for a rollback"):
+    with pytest.raises(NoRoom, match="must stay free for a rollback") as refusal:
         await site.update()
+    assert "`edgek project snapshot default`" in refusal.value.hint
 
 
 async def test_the_claims_of_a_disk_are_counted_together(site, autojump_clock):
