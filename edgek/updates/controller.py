@@ -22,7 +22,7 @@ from edgek.controllers.policies import policy_for, rollback_of, takes_points
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import edit
 
-RETURNING_S = 0.5  # how often a service that was created again looks at its group
+RETURNING_S = 0.5  # how often a service that was down or stopped looks at its group
 
 
 def with_updates(controller: Controller, cls: type[Workload], node_name: str) -> Controller:
@@ -104,7 +104,7 @@ def _is_service(workload: Workload, snapshot: Snapshot) -> bool:
 
 
 def _starts_with_update(workload: Workload, snapshot: Snapshot) -> bool:
-    """Return whether a service that was created again makes no pod until its group has switched.
+    """Return whether a service that was down or stopped makes no pod until its group has switched.
     The old versions start only if the update needs a person."""
     if not takes_points(workload, snapshot):
         return False

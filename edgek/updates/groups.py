@@ -95,7 +95,7 @@ class Part:
 
     def is_up(self, snapshot: Snapshot) -> bool:
         """Return whether the member has active pods, and all of them are available. A service that
-        was created again counts as up until its first pod, which waits for the update."""
+        was down or stopped counts as up until its first pod, which waits for the update."""
         if services.is_returning(self.workload, snapshot):
             return True
         pods = list(filter(podstate.is_active, self.pods(snapshot)))

@@ -8,6 +8,7 @@ from the history, where `history_keeper.py` has put them.
 from __future__ import annotations
 
 from edgek.api import digests, updates
+from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.groups import FETCHING, STOPPING, WAITING, Group
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory, WorkloadVersion
@@ -73,10 +74,20 @@ def is_plain_edit(workload: Workload, snapshot: Snapshot) -> bool:
 
 
 def is_returning(workload: Workload, snapshot: Snapshot) -> bool:
-    """Return whether the service was created again, and has made no pod since."""
+    """Return whether the service was created again or started, and has made no pod since."""
     if not history.entry_of(workload.key, snapshot):
         return False
-    return not probation.stored_templates(workload, snapshot)
+    return not probation.stored_templates(workload, snapshot) or _is_starting(workload, snapshot)
+
+
+def _is_starting(workload: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the service was stopped, and its controller has yet to act on its start."""
+    if not (isinstance(workload, Deployment) and workload.desired()):
+        return False
+    if workload.status.observed_generation == workload.metadata.generation:
+        return False
+    replica_sets = snapshot.owned(ReplicaSet, workload.metadata.uid or "")
+    return not any(replica_set.desired() for replica_set in replica_sets)
 
 
 def record_good(

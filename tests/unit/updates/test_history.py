@@ -220,6 +220,19 @@ def test_a_tag_that_is_edited_while_the_project_is_down_is_an_update():
     assert (site.running(), site.value()) == (OLD, "a")
 
 
+@pytest.mark.parametrize("ruled", [False, True])
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_stopped_project_starts_only_the_version_in_its_file(number, ruled):
+    site = Site(service("db"), service("web", needs="db=healthy"), ruled=ruled)
+    site.up(service("db"))
+    for name in ("web", "db"):
+        site.scale(name, 0)
+    site.work()
+    texts = (service("db"), service("web", number, needs="db=healthy"))
+    site.up(*(text.replace("\nspec:\n", "\nspec:\n  replicas: 1\n") for text in texts))
+    assert site.started == ["db:1", f"web:{number}"]
+
+
 def test_a_probation_outlasts_down_and_up():
     site = Site()
     site.up(service("web", 2, "b"))
