@@ -32,6 +32,7 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
         f"the project {project} was rewound, so it lacks any writes {shown}",
         remedy=remedy(project, snapshot),
         topic=f"rewound at {rewinds[-1].until}",
+        is_rolled_back=True,
     )
 
 

@@ -31,7 +31,9 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
     if own.state != SETTLED:
         return own
     remedy = f"{put_back}, or try {names} again: {command('rollout retry', workload.key)}"
+    if not is_rolled_back:
+        reason += " with the file's other settings"
     if rewinds.is_by_hand(update):  # It runs what a person asked for.
         others = (warning for warning in own.warnings if warning != rewinds.caution(workload))
         return evolve(own, warnings=(*others, Caution(reason, remedy)))
-    return Settled(UNSETTLED, reason, remedy=remedy, warnings=own.warnings)
+    return Settled(UNSETTLED, reason, remedy=remedy, warnings=own.warnings, is_rolled_back=True)

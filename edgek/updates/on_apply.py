@@ -68,8 +68,9 @@ def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
                 continue
             if history.is_undone(own, ImageVersion(image=name)):
                 yield (
-                    f"{container.name}: the file names {name}, which was undone, so {runs} runs; "
-                    f"put that back, or try it again with `{command('rollout retry', service.key)}`"
+                    f"{container.name}: the file names {name}, which was undone, so {runs} runs, "
+                    "and further edits apply to it; put that back, or try the undone one again "
+                    f"with `{command('rollout retry', service.key)}`"
                 )
             elif point := _last_point_with(name, service, snapshot):
                 yield (

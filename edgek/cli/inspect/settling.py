@@ -74,13 +74,15 @@ def wait_settled(
 
 
 def _rolled_back(status: Entry, keys: set[Key]) -> list[Entry]:
-    """Return the entries of the workloads in `keys` whose update is rolled back."""
-    entries = (entry for entry in status["unsettled"] if entry.get("rolledBack"))
-    return [e for e in entries if (e["kind"], e["namespace"], e["name"]) in keys]
+    """Return the entries of the workloads in `keys` whose update is rolled back, or else those of
+    the rewound claims once nothing else is left to wait for."""
+    waiting = [e for e in status["unsettled"] if (e["kind"], e["namespace"], e["name"]) in keys]
+    others = [entry for entry in waiting if entry["kind"] != "PersistentVolumeClaim"]
+    return [entry for entry in others or waiting if entry.get("rolledBack")]
 
 
 def _fail_if_rolled_back(keys: set[Key], grace: Deadline) -> None:
-    """Raise Failure if a workload is rolled back once the apply has had time to retry it."""
+    """Raise Failure if something is rolled back once the apply has had time to retry it."""
     time.sleep(grace.left_s)
     client = Client()
     status = client.get(PATH.partition("?")[0])

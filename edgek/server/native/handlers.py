@@ -20,6 +20,7 @@ from edgek.admission.request import NamespaceNotFound, field_errors
 from edgek.api import codec, project_record
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.files.documents import ERRORS_MAX
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.machinery.decode import tidy
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS, Kind
@@ -89,20 +90,19 @@ async def _apply(context: Context, request: Request) -> Reply:
         if planned is None:
             raise
         return Reply.json({**of_error(error), "lacks": await lacks_of_valid(context, planned)}, 422)
+    ordered = sorted(range(len(items)), key=lambda n: items[n].key.kind != "Namespace")
+    writes: list[Write] = [Apply(items[n].key, items[n].doc) for n in ordered]
+    warnings = [*batch.warnings, *await _version_warnings(context, writes)]
     if dry:
         previews = [_previewed(context, item) for item in items]
         extra = {} if planned is None else await plan(context, previews)
-        return Reply.json({"items": previews, **extra}, 200, warning_headers(batch.warnings))
-    ordered = sorted(range(len(items)), key=lambda n: items[n].key.kind != "Namespace")
-    writes: list[Write] = [Apply(items[n].key, items[n].doc) for n in ordered]
-    warnings = list(batch.warnings)
+        return Reply.json({"items": previews, **extra}, 200, warning_headers(tuple(warnings)))
     first: list[Write] = []
     if "projectFiles" in body:
         from edgek.updates import on_apply
 
         await insight.caught_up(context)
         writes += _record_writes(context, request, body["projectFiles"], items, warnings)
-        warnings += on_apply.warnings(writes, context.cache.snapshot)
         first = on_apply.writes(writes, context.cache.snapshot, context.config, by_hand=True)
     written = await gate.commit(context.store, context.cache, [*first, *writes]) if writes else []
     written = written[len(first) :]
@@ -111,6 +111,17 @@ async def _apply(context: Context, request: Request) -> Reply:
     for n, done in zip(ordered, written[: len(ordered)], strict=True):
         outcomes[n] = _outcome(items[n], done)
     return Reply.json({"items": outcomes}, 200, warning_headers(tuple(warnings)))
+
+
+async def _version_warnings(context: Context, writes: list[Write]) -> list[str]:
+    """Return the warnings about undone and earlier versions of the applied Compose services."""
+    namespaces = {write.key.namespace for write in writes}
+    if not any(context.cache.snapshot.has(ProjectHistory, name) for name in namespaces):
+        return []
+    from edgek.updates import on_apply
+
+    await insight.caught_up(context)
+    return list(on_apply.warnings(writes, context.cache.snapshot))
 
 
 def _record_writes(

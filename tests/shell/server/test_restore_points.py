@@ -12,6 +12,7 @@ from edgek.api.point_requests import requests_of
 from edgek.api.registry import KINDS
 from edgek.backup import admit, histories, plan
 from edgek.backup.plan import key_of
+from edgek.cli.inspect import settling
 from edgek.controllers.runtime.writes import delete, edit
 from edgek.controllers.storage import losses
 from edgek.peers import imports
@@ -195,10 +196,26 @@ async def test_rewound_claims_are_one_cause():
         loss = losses.Loss("it was restored", 60, 120, reason=losses.ROLLBACK, point="monday")
         for claim in it.world.cache.snapshot.list(PersistentVolumeClaim):
             await commit(it, *losses.report(claim, loss))
-        causes = (await it.ask("", "GET", f"{NATIVE}/status")).json()["causes"]
+        status = (await it.ask("", "GET", f"{NATIVE}/status")).json()
+        applied = {("PersistentVolumeClaim", "shop", "a")}
+        assert settling._rolled_back(status, applied), "`apply --wait` would wait in vain"
+        assert not settling._rolled_back(status, {*applied, ("Deployment", "shop", "web")})
+        causes = status["causes"]
         (cause,) = (cause for cause in causes if cause["kind"] == "PersistentVolumeClaim")
         assert "`edgek project dismiss shop`" in cause["remedy"]
         assert "`edgek project restore shop monday`" in cause["remedy"]
+
+
+@pytest.mark.parametrize("is_dry", [False, True])
+@pytest.mark.parametrize(("image", "words"), [("app:2", "was undone"), ("app:0", "shop sunday")])
+async def test_an_apply_warns_of_an_undone_or_earlier_version(image, words, is_dry):
+    async with project() as it:
+        await as_agent(it, point("sunday", workloads=[version("app:0")]))
+        await commit(it, *edit(history_in(it), history.with_undone(history_in(it), [UNDONE])))
+        service = workload("Deployment", "web", container={"image": image})
+        service["metadata"]["labels"] = {COMPOSE_PROJECT: "shop"}
+        answer = await it.ask("", "POST", f"{NATIVE}/apply", {"items": [service], "dryRun": is_dry})
+        assert words in str(answer.headers)
 
 
 async def with_all_records(it):

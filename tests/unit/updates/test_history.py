@@ -177,6 +177,17 @@ def test_an_undone_tag_stays_undone_until_a_retry(ruled):
     assert site.running() == NEW
 
 
+def test_an_edit_beside_an_undone_tag_ends_the_wait_once_it_runs():
+    site = undone()
+    site.apply(service("web", 2, "d"))
+    site.settle()
+    assert not site.verdict(site.deployment("web")).is_rolled_back
+    site.work()
+    verdict = site.verdict(site.deployment("web"))
+    assert verdict.is_rolled_back
+    assert "so it runs web:1 with the file's other settings" in verdict.reason
+
+
 def test_a_third_version_runs_and_leaves_the_second_undone():
     site = undone()
     site.up(service("web", 3))
