@@ -152,13 +152,21 @@ def _remedy(name: str, volume: PersistentVolume, attempt: Attempt) -> str:
     if group.purpose != RESTORE:
         return remedy
     if groups.marks_of(volume, group).is_unsaved:
-        discard = f"edgek project restore {attempt.namespace} {group.target} --discard-present"
-        copy = f"edgek volume cp {attempt.namespace}/CLAIM:/ FOLDER"
-        return (
-            f"{remedy}; or, to lose the present data for good, run `{discard}`. To keep it on "
-            f"another disk, first stop the project and run `{copy}` for {', '.join(group.rewound)}"
-        )
+        return f"{remedy}; or, {_without_saving(attempt)}"
     return f"{remedy}; or restore another point; or, {_without(name, attempt)}"
+
+
+def _without_saving(attempt: Attempt) -> str:
+    """Return the advice on how to discard the present data, or to keep it on another disk."""
+    project = attempt.namespace
+    group = attempt.group
+    discard = f"edgek project restore {project} {group.target} --discard-present"
+    copies = (f"`edgek volume cp -n {project} {claim}:/ {claim}`" for claim in group.rewound)
+    return (
+        f"to lose the present data for good, run `{discard}`. To keep its files on another disk, "
+        f"go to an empty folder there and run `edgek stop -n {project} --all`, "
+        f"{', '.join(copies)}, then that restore, and `edgek start -n {project} --all`"
+    )
 
 
 def _without(name: str, attempt: Attempt) -> str:

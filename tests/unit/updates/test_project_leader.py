@@ -154,6 +154,28 @@ def test_a_rollback_that_cannot_save_the_present_waits_for_a_discard():
     assert [loss.point for loss in bench.losses()] == [""]
 
 
+@pytest.mark.parametrize("is_rollback", [False, True])
+def test_the_advice_to_keep_the_present_on_another_disk_ends_with_the_old_version(is_rollback):
+    bench = WithHistory()
+    bench.update()
+    (point,) = bench.points()
+    bench.fails_in = STOPPING
+    if is_rollback:
+        bench.crash("web")
+        bench.work()
+    refusal = bench.state() if is_rollback else bench.restore(point).request
+    assert "`edgek volume cp -n default tables:/ tables`" in refusal.remedy
+    for name in ("web", "db"):
+        bench.scale(name, 0)
+    bench.work()
+    assert (list(bench.pods()), bench.restored) == ([], [])
+    assert bench.restore(point, discards=True).request.outcome == DONE
+    for name in ("db", "web"):
+        bench.scale(name, 1)
+    bench.work()
+    assert (bench.running(), bench.restored) == (OLD, [point])
+
+
 def test_a_restore_of_the_point_that_a_rollback_is_restoring_rewinds_once():
     bench = WithHistory()
     bench.update()
