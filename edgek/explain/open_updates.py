@@ -1,19 +1,21 @@
-"""The verdict on a member during a probation, in a project that has a history."""
+"""The verdict on a workload whose new version is on probation."""
 
 from __future__ import annotations
 
 from attrs import evolve
 
+from edgek.api import digests
 from edgek.api.advice import command
+from edgek.api.groups import PROBATION
 from edgek.api.machinery import times
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
-from edgek.api.updates import as_run
+from edgek.api.updates import Update, as_run
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
+from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled
 from edgek.updates import port_check, probation, rewind_limits
-from edgek.updates.groups import Attempt
+from edgek.updates.groups import Attempt, has_run
 
 EARLY_S = 30.0  # A port that is missing for this long is Unsettled, unless a person set a deadline.
 READY_S = 3.0  # Without a health check, even a program that exits at once is ready for a moment.
@@ -22,12 +24,13 @@ READY_S = 3.0  # Without a health check, even a program that exits at once is re
 def verdict(
     workload: Workload, attempt: Attempt, running: Settled, snapshot: Snapshot, now: float
 ) -> Settled:
-    """Return the member's verdict. `running` is the one that it would have without the update."""
+    """Return the verdict on a member of a project with a history. `running` is the one that it
+    would have without the update."""
     pods = list(filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot).new))
     if not pods or workload.metadata.uid not in attempt.group.judged:
         return running
     why_off = rewind_limits.why_off(attempt, snapshot, now)
-    is_left_alone = bool(why_off) or rewind_limits.needs_exits(attempt, snapshot)
+    is_left_alone = is_left_to_owner(attempt, snapshot, now)
     available = (pod for pod in pods if podstate.is_available(pod, 0, now))
     faults = (port_check.fault(workload, pod, snapshot) for pod in available)
     closed = next(filter(None, faults), "")
@@ -49,6 +52,45 @@ def verdict(
         reason += f"; nothing is rewound, because {why_off}"
     remedy = _remedy(workload, attempt)
     return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic=f"update {attempt.number}")
+
+
+def with_outage_warning(
+    workload: Workload, update: Update, own: Settled, snapshot: Snapshot, now: float
+) -> Settled:
+    """Return the verdict `own`, with a warning if a new version has not come up for a while.
+
+    A slow start is no fault, so the state stays. Whoever has set a deadline expects one."""
+    group = update.group
+    is_tried = (group.phase == PROBATION and update.new) if group else digests.is_taken(workload)
+    rule = probation.rule_of(workload, snapshot)
+    if not (is_tried and rule and update.is_open and update.good):
+        return own
+    if probation.deadline_s(workload, rule, snapshot) != probation.DEADLINE_S:
+        return own
+    pods = list(filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot).new))
+    ready = filter(podstate.is_ready, pods)
+    works = any(not port_check.fault(workload, pod, snapshot) for pod in ready)
+    if works or not any(map(has_run, pods)):
+        return own
+    if left_s := times.left_s(update.since, EARLY_S, now):
+        return evolve(own, changes_in_s=min(left_s, own.changes_in_s or left_s))
+    undo = command("rollout undo", workload.key)
+    has_snapshot = group.claims if group else update.data
+    if has_snapshot:
+        undo += " --with-data"
+    caution = Caution(
+        "its new version has not come up yet, and is rolled back unless it does so within "
+        f"{probation.DEADLINE_S / 60:.0f} minutes of its start",
+        f"to go back now, run `{undo}`; "
+        f"to give it more time, run `{command('rollout extend', workload.key)}`",
+    )
+    return evolve(own, warnings=(*own.warnings, caution))
+
+
+def is_left_to_owner(attempt: Attempt, snapshot: Snapshot, now: float) -> bool:
+    """Return whether a missed deadline does not roll the attempt back."""
+    is_off = bool(rewind_limits.why_off(attempt, snapshot, now))
+    return is_off or rewind_limits.needs_exits(attempt, snapshot)
 
 
 def _ready(pods: list[Pod], running: Settled, now: float, *, settles: bool) -> Settled:

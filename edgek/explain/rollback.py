@@ -54,13 +54,16 @@ def verdict(
             topic=f"rollback {update.number} of {workload.key}",
             is_rolled_back=True,
         )
-    if attempt := rewind_limits.attempt_of(workload, snapshot):
-        return open_updates.verdict(workload, attempt, running, snapshot, now)
+    own = running
     is_tried = update.is_open and update.good and probation.to_update(workload)
-    if running.state == SETTLED and is_tried:
+    if attempt := rewind_limits.attempt_of(workload, snapshot):
+        own = open_updates.verdict(workload, attempt, running, snapshot, now)
+        if open_updates.is_left_to_owner(attempt, snapshot, now):
+            return own
+    elif running.state == SETTLED and is_tried:
         reason = f"{running.reason}; the new template is on probation"
-        return evolve(running, state=SETTLING, reason=reason, since_s=since_s)
-    return running
+        own = evolve(running, state=SETTLING, reason=reason, since_s=since_s)
+    return open_updates.with_outage_warning(workload, update, own, snapshot, now)
 
 
 def _not_restored(workload: Workload, snapshot: Snapshot) -> Settled | None:

@@ -138,6 +138,28 @@ def test_the_deadline_rewinds_a_moved_tag_but_no_import(is_import):
     assert site.is_open() == is_import
 
 
+@pytest.mark.parametrize("has_history", [False, True])
+def test_status_names_the_undo_long_before_the_deadline_of_a_moved_tag(has_history):
+    site = Site(database()[0], db(), web(1))
+    if has_history:
+        site.up(db())
+    site.sick.add("web:1")
+    old = site.deployment("web")
+    site.commit(*edit(old, digests.taken(old, {"web:1": MOVED}, NODE)))
+    site.work()
+
+    def remedies():
+        return " ".join(cause.remedy for cause in site.summary().causes)
+
+    assert "undo" not in remedies()
+    site.advance(31)
+    assert "`edgek rollout undo deployment/web -n default --with-data`" in remedies()
+    assert site.summary().state == "Settling"
+    site.run_pod(site.pod_of("web"))
+    site.settle()
+    assert "undo" not in remedies()
+
+
 def test_exits_rewind_an_edit():
     site = Updated()
     site.end_run("db", exit_code=137, reason="OOMKilled")
