@@ -58,6 +58,20 @@ def test_a_project_ends_well(shape, trial):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("returns_after_s", [10.0, 60.0, 120.0])
+def test_an_edit_skips_the_host_that_would_lead_it(returns_after_s):
+    for seed in seeds(1):
+        assert points.run(seed, points.DB_LEADS, points.skipped_host, returns_after_s) == "", seed
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("lone_is_first", [False, True])
+def test_both_sides_of_a_partition_create_the_history(lone_is_first):
+    for seed in seeds(1):
+        assert points.run(seed, points.NO_HISTORY, points.two_histories, lone_is_first) == "", seed
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("name", BUGS)
 def test_the_right_checker_finds_a_planted_bug(name):
     checker, *trial = BUGS[name][1]

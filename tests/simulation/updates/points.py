@@ -31,6 +31,7 @@ from edgek.updates import (
     rewind_limits,
     versions,
 )
+from edgek.updates.group_leader import STARTING_S
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_manifests import Doc
 from tests.simulation.cluster_pods import Container
@@ -48,6 +49,8 @@ PROJECT = "default"
 SECOND = "sound:2"
 # These shapes are as FILES, but a Compose project without a rollback rule.
 COMPOSE, ONE_HOST = "compose", "one-host"
+DB_LEADS = "db-leads"  # as COMPOSE, with the database on the host that leads the updates
+NO_HISTORY = "no-history"  # as ONE_HOST, before the project's first apply at level 5
 
 
 class PointData(ProjectData):
@@ -93,8 +96,10 @@ class PointWorld(GroupWorld):
     DATA = PointData
 
     def __init__(self, seed: int, shape: str) -> None:
-        self.is_on_one_host = shape == ONE_HOST
-        self.is_compose = shape in (COMPOSE, ONE_HOST)
+        self.is_on_one_host = shape in (ONE_HOST, NO_HISTORY)
+        self.begins_history = shape != NO_HISTORY
+        self.is_compose = shape in (COMPOSE, ONE_HOST, DB_LEADS, NO_HISTORY)
+        self.database_leads = shape == DB_LEADS
         self.is_down = False
         self.image = FIRST  # the one in the person's file
         self._ids = itertools.count()
@@ -102,6 +107,8 @@ class PointWorld(GroupWorld):
 
     def choose_hosts(self) -> list[str]:
         names = super().choose_hosts()
+        if self.database_leads:
+            return sorted(names)
         return names[:1] * 3 if self.is_on_one_host else names
 
     def adapted(self, policy: Doc) -> Doc:
@@ -124,7 +131,8 @@ class PointWorld(GroupWorld):
         super().set_up()
         agent = trials._raise_levels(self)
         agent.pump()
-        agent.commit(*versions.begin(PROJECT, agent.snapshot), who="person")
+        if self.begins_history:
+            agent.commit(*versions.begin(PROJECT, agent.snapshot), who="person")
         self.net.run(5.0)
 
     def _repair(self) -> str:
@@ -352,6 +360,53 @@ def moved_claim(world: PointWorld) -> None:
     world.net.run(10.0)
     world.insist(point)
     world.await_running(FIRST)
+
+
+def skipped_host(world: PointWorld, returns_after_s: float) -> None:
+    """An edit goes ahead without the database's host, which would lead it, and which returns."""
+    lone = world.machines[world.hosts[DB]]
+    home = world.machines[world.hosts[APP]].agent
+    world.people.part([lone])
+    world.net.run(30.0)
+    world.apply(home, SECOND)
+    world.net.run(returns_after_s)
+    has_gone_ahead = bool(world.points(BEFORE_UPDATE))
+    expect(has_gone_ahead or returns_after_s < 2 * STARTING_S, "the edit waits for the host")
+    world.heal_links()
+    trials._await_outcome(world, SECOND)
+    points = home.snapshot.list(RestorePoint)
+    expect(len(points) == 1, f"the update has {len(points)} points")
+    has_database = any(claim.node == lone.name for claim in points[0].spec.claims)
+    expect(has_database != bool(points[0].spec.lacks), "the point is wrong about what it lacks")
+    world.calm()
+
+
+def two_histories(world: PointWorld, lone_is_first: bool) -> None:
+    """Each side of a partition creates the history, and the one with the data undoes an update."""
+    home = world.machines[world.hosts[DB]].agent
+    lone = world.rng.choice([agent for agent in world.agents if agent is not home])
+    world.people.part([lone.machine])
+    for agent in (lone, home) if lone_is_first else (home, lone):
+        world.net.run(30.0)
+        agent.commit(*versions.begin(PROJECT, agent.snapshot), who="person")
+        agent.pump()
+    world.apply(home, SECOND)
+    world.ledger.undone_by_hand.add(SECOND)
+    trials._await_outcome(world, SECOND)
+    (point,) = world.points(BEFORE_UPDATE)
+    own = history.of(PROJECT, home.snapshot)
+    home.commit(*point_requests.ask_restore(own, "back", home.wall(), point), who="person")
+    home.pump()
+    saved = world.outcome("back").point
+    world.heal_links()
+    world.net.run(120.0)
+    world.await_running(FIRST)
+    for agent in world.agents:
+        names = [image.image for image in history.undone(history.of(PROJECT, agent.snapshot))]
+        expect(SECOND in names, f"{agent.name} has {names} as undone")
+    world.insist(saved)
+    world.await_running(SECOND)
+    world.calm()
 
 
 def run(seed: int, shape: str, trial: Callable, *arguments: object) -> str:
