@@ -20,6 +20,8 @@ DISMISSALS = ("dismiss", "project dismiss")
 
 def commands_in(cause: dict[str, Any]) -> list[str]:
     """Return the arguments of the commands that can be run as they are printed."""
+    if "--discard-present" in cause["remedy"]:  # Its other commands only prepare that loss.
+        return []
     found = COMMAND.findall(f"{cause['remedy']}; {cause['reason']}")
     printed = dict.fromkeys((quoted or bare).strip() for quoted, bare in found)
     complete = (command for command in printed if not PLACEHOLDER.search(command))

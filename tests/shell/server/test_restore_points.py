@@ -98,7 +98,7 @@ async def test_deleting_all_secrets_succeeds_and_spares_those_of_points(user):
         secrets = path(own, named=False)
         for query in ("", "?limit=500"):  # edgek and kubectl delete each one that is listed.
             listed = (await it.ask(user, "GET", secrets + query)).json()["items"]
-            assert list(map(key_of, listed)) == [key_of(own)]
+            assert [key_of(each).name for each in listed] == ["key", "own"]
         table = await it.ask("", "GET", secrets, accept="text/plain;as=Table")
         assert b"edgek-saved-a" in table.body
         assert await it.code(user, "DELETE", secrets) == 200

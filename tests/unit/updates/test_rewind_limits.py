@@ -153,7 +153,7 @@ def test_status_names_the_undo_long_before_the_deadline_of_a_moved_tag(has_histo
 
     assert "undo" not in remedies()
     site.advance(31)
-    assert "`edgek rollout undo deployment/web -n default --with-data`" in remedies()
+    assert "`edgek rollout undo deployment/web --with-data`" in remedies()
     assert site.summary().state == "Settling"
     site.run_pod(site.pod_of("web"))
     site.settle()
