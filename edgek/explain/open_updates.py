@@ -79,7 +79,7 @@ def with_outage_warning(
     if has_snapshot:
         undo += " --with-data"
     caution = Caution(
-        "its new version has not come up yet, and is rolled back unless it does so within "
+        "its new version has not come up yet, and will be undone unless it does so within "
         f"{probation.DEADLINE_S / 60:.0f} minutes of its start",
         f"to go back now, run `{undo}`; "
         f"to give it more time, run `{command('rollout extend', workload.key)}`",
