@@ -105,6 +105,7 @@ class Point(Replica):
             folder=str(self.source),
             target=str(self.data().parent),
             saved=str(saved.data().parent) if saved else "",
+            abandoned=[],
             is_remote=False,
             **whole | scope,
         )

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import json
 import posixpath
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import PurePosixPath
 
@@ -29,6 +29,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.workload import WORKLOADS
@@ -142,19 +143,29 @@ def is_rewind(volume: PersistentVolume) -> bool:
 
 
 def rewound_parts(
-    folder: PersistentVolume, claim: PersistentVolumeClaim, snapshot: Snapshot
+    folder: PersistentVolume,
+    claim: PersistentVolumeClaim,
+    snapshot: Snapshot,
+    points: Sequence[str] = (),
 ) -> list[str]:
     """Return the topmost paths that are mounted writable. It is [""], for all of the volume, if
     there are none or the volume is one file."""
-    found = written_paths(claim, snapshot)
+    found = written_paths(claim, snapshot, points)
     tops = sorted(str(path) for path in found if found.isdisjoint(path.parents))
     return [""] if tops in ([], ["."]) or folder.only() else tops
 
 
-def written_paths(claim: PersistentVolumeClaim, snapshot: Snapshot) -> set[PurePosixPath]:
-    """Return the paths in the claim that its pods and workloads mount writable."""
+def written_paths(
+    claim: PersistentVolumeClaim, snapshot: Snapshot, points: Sequence[str] = ()
+) -> set[PurePosixPath]:
+    """Return the paths in the claim that its pods and workloads mount writable, or did so at the
+    named restore points."""
+    specs = list(_users(claim, snapshot))
+    for name in points:
+        if point := snapshot.get(RestorePoint, claim.key.namespace, name):
+            specs += (version.template.spec for version in point.spec.workloads)
     found = set[PurePosixPath]()
-    for spec in _users(claim, snapshot):
+    for spec in specs:
         sources = ((v.name, v.persistent_volume_claim) for v in spec.volumes)
         own = {name: s for name, s in sources if s and s.claim_name == claim.key.name}
         for mount in (m for c in spec.every_container for m in c.volume_mounts if m.name in own):

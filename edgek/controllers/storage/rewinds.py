@@ -24,6 +24,7 @@ class Rewind:
 
     target: str  # the snapshot that is restored
     saved: str  # the snapshot with the files that are replaced, or "" if they are discarded
+    abandoned: Sequence[str]  # this restore's former targets, whose files the volume may have
     parts: Sequence[str]  # these three as in `projects.spared_files.Scope`
     own: Sequence[str]
     spared: Sequence[str]
@@ -37,7 +38,7 @@ def of(volume: PersistentVolume) -> Rewind | None:
         plan = Rewind(**json.loads(volume.metadata.annotations[pv.REWINDING]))
     except (KeyError, TypeError, ValueError):
         return None
-    lists = (plan.parts, plan.own, plan.spared, plan.left_out)
+    lists = (plan.abandoned, plan.parts, plan.own, plan.spared, plan.left_out)
     if not all(isinstance(paths, list) for paths in lists):
         return None
     texts = [plan.target, plan.saved, plan.note]
@@ -48,13 +49,32 @@ def of(volume: PersistentVolume) -> Rewind | None:
 def snapshots_in_use(volume: PersistentVolume) -> list[str]:
     """Return the snapshots that the volume's unfinished rewind needs."""
     plan = of(volume)
-    return [name for name in (plan.target, plan.saved) if name] if plan else []
+    return [name for name in (plan.target, plan.saved, *plan.abandoned) if name] if plan else []
 
 
 def last_target(volume: PersistentVolume) -> str:
     """Return the restore point with which the volume's epoch began, or ""."""
     epoch, _, name = volume.metadata.annotations.get(pv.REWOUND, "").partition(" ")
     return name if epoch == str(volume.epoch()) else ""
+
+
+def targets_since(volume: PersistentVolume, epoch: int) -> list[str]:
+    """Return the snapshots whose files rewinds may have left in the volume since this epoch."""
+    if plan := of(volume):
+        return sorted({*plan.abandoned, plan.target})
+    target = last_target(volume)
+    return [target] if target and volume.epoch() > epoch else []
+
+
+def why_outdated(volume: PersistentVolume, epoch: int) -> str:
+    """Say that a copy from this epoch has data that a rewind has taken back, or return ""."""
+    began, _, point = volume.metadata.annotations.get(pv.REWOUND, "").partition(" ")
+    if not began.isdecimal() or epoch >= int(began):
+        return ""
+    return (
+        f"the copy was made before the project went back to {point}, so that point's versions "
+        "would start on data that newer ones may have changed"
+    )
 
 
 def successor(
@@ -75,9 +95,14 @@ def successor(
     return marked
 
 
-def end(volume: PersistentVolume) -> tuple[Write, ...]:
-    """Return the commit that lets pods use a volume whose files have been written."""
-    return edit(volume, with_annotations(volume, {pv.REWINDING: None, pv.FROM_COPY: None}))
+def end(volume: PersistentVolume, epoch: int) -> tuple[Write, ...]:
+    """Return the commit that lets pods use a volume whose files have been written for this epoch.
+
+    It is empty if another rewind has begun meanwhile."""
+    if volume.epoch() != epoch:
+        return ()
+    ended = with_annotations(volume, {pv.REWINDING: None, pv.FROM_COPY: None})
+    return edit(volume, ended, expected=True)
 
 
 def give_up(volume: PersistentVolume) -> str:

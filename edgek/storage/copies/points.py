@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -256,11 +257,13 @@ class Points:
         The snapshot `saved` must have their present files, which are discarded if it is "". The
         sub-folders that either snapshot lacks stay as they are, and so do those in `left_out`.
         `finish` returns the commit that switches to the successors. The mover then calls `write`.
-        Ask `bytes_to_restore` first whether the rewind is possible.
+        Ask `bytes_to_restore` first whether the rewind is possible. It takes the place of an
+        unfinished one, whose pods are waiting already.
         """
         snapshots = self._snapshots
         keys = [copy_name(v.claim_uid(), used) for v in volumes for used in (name, saved)]
         plans = dict[str, Rewind]()
+        in_use = [volume for volume in volumes if rewinds.of(volume) is None]
 
         def begin() -> Sequence[Write]:
             """Return the commit that obliges this node to rewind the volumes."""
@@ -270,7 +273,7 @@ class Points:
             return finish([rewinds.successor(v, plans[v.key.name], snapshot, now) for v in latest])
 
         with snapshots.using(*keys):
-            async with snapshots.holding(volumes, holds.Cause.REPLACEMENT) as stop:
+            async with snapshots.holding(in_use, holds.Cause.REPLACEMENT) as stop:
                 for volume in volumes:
                     unsaved = left_out.get(volume.claim_uid(), ())
                     stored = await self._find(volume, name, saved)
@@ -290,6 +293,10 @@ class Points:
         stored = await self._find(volume, plan.target, plan.saved)
         job = await self._job(volume, plan, stored)
         job |= {"saved": stored[plan.saved].generation if plan.saved else "", "own": plan.own}
+        job["abandoned"] = []
+        for name in plan.abandoned:
+            with suppress(NotFound):  # That may be why it was abandoned.
+                job["abandoned"].append((await self._find(volume, name))[name].generation)
         with advising_grant(volume, volume.path()):
             await self._copies.follow(
                 f"write {volume.data_path()}", "rewind", progress, is_remote=is_remote, **job
@@ -326,10 +333,13 @@ class Points:
             lacking.update(located.copy.left_out)
         source = f"{stored[name].generation}/data"
         directory = await self._directory(volume)
-        scope = await self._folders.rewound_scope(volume, directory)
+        saved_epoch = stored[saved].copy.epoch if saved else volume.epoch()
+        abandoned = rewinds.targets_since(volume, saved_epoch)
+        scope = await self._folders.rewound_scope(volume, directory, (name, saved, *abandoned))
         return Rewind(
             target=name,
             saved=saved,
+            abandoned=abandoned,
             parts=scope.parts,
             own=scope.own,
             spared=scope.spared,

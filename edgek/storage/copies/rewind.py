@@ -77,16 +77,19 @@ def rewind_cost(
     spared: Sequence[str],
     left_out: Sequence[str],
 ) -> Cost:
-    """Estimate a rewind. Raises Failed if it would have to replace a file that it may not."""
+    """Estimate a rewind. Raises Failed if a file may not be replaced, or the target has lost it."""
     _enter(folder, target=target)
     scope = Scope(parts, spared, left_out)
     size = _Total()
     written = _Total()
     freed = 0
-    for row in rows(scope, only, Generation("target"), None):
+    wanted = Generation("target")
+    for row in rows(scope, only, wanted, None):
         size.add(row.wanted)
         if not looks_unchanged(row.live, row.wanted):
             _check_replaceable(row, scope)
+            if row.wanted:
+                _check_stored(row.path, wanted)
             written.add(row.wanted)
             if row.live and not row.live.linked:
                 freed += row.live.used
@@ -104,6 +107,7 @@ def rewind(
     only: str,
     target: str,
     saved: str,
+    abandoned: Sequence[str],
     parts: Sequence[str],
     spared: Sequence[str],
     left_out: Sequence[str],
@@ -112,18 +116,20 @@ def rewind(
 ) -> None:
     """Make the parts of a folder equal to the generation `target`.
 
-    Raises Failed at a file whose content neither `target` nor the generation `saved` has, unless
-    `saved` is "". The project's `own` files are never absent, not even for a moment.
+    Raises Failed at a file whose content is in none of the generations `target`, `saved` and
+    `abandoned`, unless `saved` is "". The project's `own` files are never absent, even briefly.
     """
     os.makedirs(folder, exist_ok=True)
-    _enter(folder, target=target, saved=saved)
+    former = {f"abandoned-{number}": path for number, path in enumerate(abandoned)}
+    _enter(folder, target=target, saved=saved, **former)
     scope = Scope(parts, spared, left_out)
     wanted = Generation("target")
     present = Generation("saved") if saved else None
     plan = Plan(scope, only, wanted, present)
-    writer = _Writer(wire, plan, wanted, present)
+    copies = [present, wanted, *map(Generation, former)] if present else []
+    writer = _Writer(wire, plan, wanted, copies)
     for entry in plan.to_create:
-        os.lstat(wanted.file(entry.path))  # A damaged snapshot must not cost the present file.
+        _check_stored(entry.path, wanted)
     for row in plan.to_remove:
         _check_replaceable(row, scope)
         writer.check_saved(row.path, row.saved)
@@ -137,15 +143,15 @@ def rewind(
 
 
 class _Writer:
-    """Carries out a plan."""
+    """Carries out a plan. If there are `copies`, it removes only content that one of them has."""
 
     def __init__(
-        self, wire: Wire, plan: Plan, target: Generation, saved: Generation | None
+        self, wire: Wire, plan: Plan, target: Generation, copies: Sequence[Generation]
     ) -> None:
         self._wire = wire
         self._plan = plan
         self._target = target
-        self._saved = saved
+        self._copies = copies
         self._drafted = list[bytes]()  # the paths whose drafts have yet to be renamed
         self._total = _Total(plan.to_create).bytes
         self._done = 0
@@ -155,12 +161,12 @@ class _Writer:
     def check_saved(self, path: bytes, listed_entry: Entry | None) -> None:
         """Raise Failed if a file of the volume has content that exists nowhere else."""
         status = lstat(path)
-        if self._saved is None or status is None or _DRAFT in path:
+        if not self._copies or status is None or _DRAFT in path:
             return
         has_content = stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode)
         if not has_content or is_unchanged(listing.entry(path, status), listed_entry):
             return
-        if not any(has_same_content(path, copy.file(path)) for copy in (self._saved, self._target)):
+        if not any(has_same_content(path, copy.file(path)) for copy in self._copies):
             raise Failed(
                 f"{_name(path)!r} was changed meanwhile, and no restore point has that version",
                 "move that file out of the folder, and edgek goes on",
@@ -309,6 +315,12 @@ def _check_replaceable(row: Row, scope: Scope) -> None:
     )
     if is_closed or (status and not in_place.may_replace(os.fsdecode(row.path), status)):
         raise in_place.Denied(f"edgek may not replace {name!r}", "")
+
+
+def _check_stored(path: bytes, target: Generation) -> None:
+    """Raise Failed if a snapshot lacks a file that it lists, before that costs the present one."""
+    if lstat(target.file(path)) is None:
+        raise Failed(f"the snapshot has lost {_name(path)!r}", "restore another point")
 
 
 def _check_closed(replaced: Iterable[Row]) -> None:

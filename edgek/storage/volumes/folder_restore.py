@@ -74,19 +74,23 @@ class FolderRestore:
             await self._snapshots.note(_copy_name(folder), "")
             await self._copy(folder)
 
-    async def rewound_scope(self, volume: PersistentVolume, directory: str) -> Scope:
+    async def rewound_scope(
+        self, volume: PersistentVolume, directory: str, points: Sequence[str] = ()
+    ) -> Scope:
         """Return what a rewind replaces in a volume whose files are in `directory`. That is all of
-        it, unless it is a folder or has left one. Only files that exist now are spared."""
+        it, unless it is a folder or has left one. Only files that exist now are spared.
+
+        `points` names the restore points that the rewind goes from and to."""
         snapshot = self._context.snapshot
         claim = claims.claim_of(volume, snapshot)
         if claim is None or not (volume.is_folder() or folders.left_by(volume, snapshot)):
             return Scope([""])
-        parts = folders.rewound_parts(volume, claim, snapshot)
+        parts = folders.rewound_parts(volume, claim, snapshot, points)
         if volume.is_folder() and volume.only():
             parts = [volume.only()]
         pattern = spared_files.pattern(claim, snapshot)
         own = await self._find(pattern, directory) if pattern else []
-        return spared_files.rewound(parts, own, folders.written_paths(claim, snapshot))
+        return spared_files.rewound(parts, own, folders.written_paths(claim, snapshot, points))
 
     async def spared_note(self, path: str, folder: str, source: str, scope: Scope) -> str:
         """Name the spared files that differ from those in `source`, or return "". The owner knows

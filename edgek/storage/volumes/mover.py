@@ -367,7 +367,8 @@ class Mover:
             await self._report(names, steps.PROBLEM, with_hint(error))
             raise
         await self._report(names, None, None)
-        await self._commit(lambda: [w for v in self._named(names) for w in rewinds.end(v)])
+        epoch = volume.epoch()
+        await self._commit(lambda: [w for v in self._named(names) for w in rewinds.end(v, epoch)])
         if note := volume.metadata.annotations.get(pv.PLACED):
             self._event(volume, "Normal", "FilesDiffered", note)
 

@@ -150,3 +150,31 @@ async def test_a_freeze_that_does_not_last_is_followed_by_a_stop(project, monkey
     await project.take("stopped", stops=lambda _: False)
     assert project.was_held
     assert project.tree(await project.path("stopped")) == project.tree(project.live)
+
+
+async def test_a_snapshot_that_lacks_a_file_is_refused_before_the_restore(project):
+    await project.take("one")
+    (await project.path("one") / "photo").unlink()
+    (project.live / "photo").write_text("edited")
+    with pytest.raises(Unavailable, match="the snapshot has lost 'photo'"):
+        await project.volumes.points.bytes_to_restore(project.rig.volume(), "one")
+
+
+async def test_a_restore_gets_another_target_whether_its_rewind_has_ended_or_is_stuck(
+    project, monkeypatch
+):
+    monkeypatch.setattr(mover, "RETRY_S", 0.5)
+    for name in ("one", "two", "present"):
+        (project.live / "table").write_text(name)
+        await project.take(name)
+    present = project.tree(project.live)
+    await project.begin_restore("one", "present")
+    await project.restored()
+    (await project.path("two") / "table").unlink()
+    await project.begin_restore("two", "present")
+    await project.until(lambda volume: volume.status.reason == move.PROBLEM)
+    with pytest.raises(Conflict):
+        await project.volumes.snapshots.remove(project.uid, "one")
+    await project.begin_restore("present", "present")
+    await project.restored()
+    assert project.tree(project.live) == present
