@@ -17,7 +17,7 @@ from edgek.api.pod import Pod
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.policies import LOST_AFTER_S, ends_by_itself
-from edgek.controllers.storage import known_copies, replicas, stops, switch
+from edgek.controllers.storage import known_copies, replicas, rewinds, stops, switch
 from edgek.controllers.storage.losses import BEGINNING, Gap
 from edgek.controllers.storage.protection import consumers
 from edgek.errors import Conflict
@@ -101,7 +101,8 @@ def plan(
         raise Conflict(message, hint="try again")
     final = is_final(replica, copy, snapshot)
     risks = (_risk(claim, v, copy, snapshot, now, lease_s) for v in bound)
-    risk = "" if final else "; ".join(filter(None, risks))
+    outdated = rewinds.why_outdated(model, copy.epoch)
+    risk = "" if final else "; ".join(filter(None, (*risks, outdated)))
     taken = times.to_epoch(copy.time)
     cause = f"its replica on node {copy.node} was promoted"
     since = taken if final else complete_until(claim, taken, now)

@@ -197,6 +197,16 @@ def test_a_removed_node_needs_no_force():
     assert promote(bench, copy) == ""
 
 
+@pytest.mark.parametrize(("epoch", "is_risky"), [(1, True), (2, False)])
+def test_a_copy_from_before_a_rewind_needs_force(epoch, is_risky):
+    bench = running()
+    rewound = with_annotations(current(bench), {pv.EPOCH: "2", pv.REWOUND: "2 monday"})
+    bench.commit(*edit(current(bench), rewound))
+    copy = copied(bench, epoch=epoch)
+    bench.commit(Delete(ObjectKey(Member.KIND, "", "n2")))
+    assert ("before the project went back to monday" in promote(bench, copy)) == is_risky
+
+
 def test_the_newest_reachable_copy_is_chosen():
     bench = running()
     bench.apply(replica_yaml("third"))
