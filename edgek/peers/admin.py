@@ -160,6 +160,7 @@ class ClusterAdmin:
             if held and not mode:
                 raise _holds_objects(held)
             if mode == "import":
+                imports.refuse_during_restore(held)
                 called = self._trust.node_name
                 imports.save(self._state_dir, held, (called, name or called))
             else:

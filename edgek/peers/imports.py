@@ -14,16 +14,17 @@ cluster has another of that name, or if admission refuses it. Skipped objects ar
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from edgek.admission import chain, feature_level
 from edgek.admission.batch import Batch
 from edgek.admission.request import Request
 from edgek.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
-from edgek.api import project_record
-from edgek.api.kinds.persistentvolume import NODE
+from edgek.api import point_requests, project_record
+from edgek.api.codec import structure_lenient
+from edgek.api.kinds.persistentvolume import NODE, REWINDING
 from edgek.api.kinds.persistentvolumeclaim import SELECTED_NODE, PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.machinery.decode import admit
@@ -31,7 +32,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.records import records_in
 from edgek.api.registry import KINDS, Kind
 from edgek.config import Config
-from edgek.errors import AlreadyExists, EdgekError, Invalid
+from edgek.errors import AlreadyExists, Conflict, EdgekError, Invalid
 from edgek.security.pending import AGREED_FILE, IMPORT_FILE
 from edgek.store import layout
 from edgek.store.api import Create, Document, Store
@@ -59,6 +60,18 @@ def user_objects(store: Store) -> list[Document]:
         if kind.name not in _OWN_KINDS:
             found += [doc for doc in store.list(kind.name).docs if _is_user_object(kind, doc)]
     return found
+
+
+def refuse_during_restore(docs: Iterable[Document]) -> None:
+    """Raise Conflict if a restore is under way, which could never end without its points."""
+    for doc in docs:
+        annotations = doc["metadata"].get("annotations") or {}
+        is_busy = doc["kind"] == "PersistentVolume" and REWINDING in annotations
+        if doc["kind"] == ProjectHistory.KIND:
+            is_busy = point_requests.is_busy(cast("ProjectHistory", structure_lenient(doc)))
+        if is_busy:
+            hint = "try again when `edgek status` shows that it has ended"
+            raise Conflict(f"join: {_key(doc)} has a restore or a snapshot under way", hint=hint)
 
 
 def _is_user_object(kind: Kind, doc: Document) -> bool:

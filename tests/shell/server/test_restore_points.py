@@ -15,6 +15,7 @@ from edgek.backup.plan import key_of
 from edgek.cli.inspect import settling
 from edgek.controllers.runtime.writes import delete, edit
 from edgek.controllers.storage import losses
+from edgek.errors import Conflict
 from edgek.peers import imports
 from edgek.security import pending
 from edgek.server.native.insight import caught_up
@@ -286,3 +287,11 @@ async def test_an_import_takes_the_history_and_no_point():
         await caught_up(it.context())
         assert history.undone(history_in(it)) == [UNDONE]
         assert requests_of(history_in(it)) == []
+
+
+async def test_an_import_is_refused_during_a_restore():
+    async with project() as it:
+        imports.refuse_during_restore(imports.user_objects(it.world.store))
+        assert await it.code("", "POST", RESTORE) == 200
+        with pytest.raises(Conflict, match="under way"):
+            imports.refuse_during_restore(imports.user_objects(it.world.store))
