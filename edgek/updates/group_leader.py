@@ -118,7 +118,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result
         return DONE
     if leading_node(attempt, snapshot, me) != me:
         return DONE
-    if not attempt.is_whole or home.may_be_stale(attempt.parts[0].workload, snapshot):
+    if not (attempt.is_whole and group_waits.may_lead(attempt.parts[0].workload, snapshot)):
         return Result(requeue_after_s=home.RETRY_S)
     leader = Leader(attempt, snapshot, now, me)
     if asker := group_undo.asker(attempt):

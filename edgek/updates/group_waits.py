@@ -19,11 +19,14 @@ from edgek.api.groups import (
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import RESTORE
+from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
+from edgek.controllers.partition import home
 from edgek.controllers.policies import rollback_of
 from edgek.controllers.storage import move, places
 from edgek.controllers.workloads import next_images, snapshots
@@ -54,6 +57,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
         if name in snapshot.presence.away and snapshot.get(Node, "", name):
             remedy = f"bring it back; if it is gone for good, run `edgek node remove {name}`"
             yield Wait(f"node {name} is unreachable", remedy)
+    yield from for_majority(attempt.namespace, snapshot)
     for part in attempt.changed():
         if isinstance(part.workload, Deployment) and part.workload.spec.paused:
             yield Wait(
@@ -85,6 +89,29 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
         for pod in (*attempt.replaced_pods(snapshot), *_job_pods(attempt, snapshot)):
             if podstate.is_deleting(pod) or groups.has_run(pod):
                 yield Wait(f"pod {pod.key.name} is stopping", "")
+
+
+def may_lead(obj: Object, snapshot: Snapshot) -> bool:
+    """Return whether this node knows enough to advance the attempt that is recorded on `obj`.
+
+    One of two hosts goes on when it loses the other. In a project with a history it also does so
+    after it has started alone, unless the other may have promoted a replica."""
+    namespace = obj.key.namespace
+    may_act_alone = history.of(namespace, snapshot) and not snapshot.has(VolumeReplica, namespace)
+    if may_act_alone and home.is_tied(snapshot):
+        return True
+    return not home.may_be_stale(obj, snapshot)
+
+
+def for_majority(namespace: str, snapshot: Snapshot) -> Iterator[Wait]:
+    """Yield a Wait if too few members are reachable to lead a project that has a history."""
+    own = history.of(namespace, snapshot)
+    if own and home.lacks_majority(own, snapshot) and not may_lead(own, snapshot):
+        node = min(snapshot.presence.away)
+        yield Wait(
+            f"node {node} is unreachable, and too few hosts are left to decide",
+            f"bring it back; if it is gone for good, run `edgek node remove {node}`",
+        )
 
 
 def _job_pods(attempt: Attempt, snapshot: Snapshot) -> Iterator[Pod]:

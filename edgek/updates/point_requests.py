@@ -139,7 +139,7 @@ def _before_attempt(request: PointRequest, namespace: str, snapshot: Snapshot) -
         return project_attempts.unreachable(leader)
     if update := update_in_the_way(namespace, snapshot):
         return next(group_waits.waits(update, snapshot), Wait("an update is under way", ""))
-    return Wait("", "")
+    return next(group_waits.for_majority(namespace, snapshot), Wait("", ""))
 
 
 def _copied_bytes(history: ProjectHistory, attempt: Attempt) -> int:

@@ -22,7 +22,7 @@ from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import move
 from edgek.store.api import Write
-from edgek.updates import groups
+from edgek.updates import group_waits, groups
 from edgek.updates.group_waits import Wait
 from edgek.updates.groups import Attempt
 
@@ -94,6 +94,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     group = attempt.group
     if group.leader in snapshot.presence.away and snapshot.get(Node, "", group.leader):
         yield unreachable(group.leader)
+    yield from group_waits.for_majority(attempt.namespace, snapshot)
     for name, volume in attempt.volumes(snapshot).items():
         awaited = _awaited_of(name, volume, attempt, snapshot)
         if awaited and snapshot.get(Node, "", volume.node()) is None:
@@ -135,9 +136,11 @@ def _awaited_of(
         return None
     state, is_stalled = move.state(volume, snapshot)
     if is_stalled:
-        return Wait(
-            f"the claim {name}: {state}", f"see `edgek why pvc/{name} -n {attempt.namespace}`"
-        )
+        remedy = f"see `edgek why pvc/{name} -n {attempt.namespace}`"
+        if group.phase == REVERTING and not group.discards and group.target != group.snapshot:
+            undo = f"edgek project restore {attempt.namespace} {group.snapshot}"
+            remedy += f"; or, to return to the state before this restore, run `{undo}`"
+        return Wait(f"the claim {name}: {state}", remedy)
     is_busy = bool(volume.metadata.annotations.keys() & _IN_TRANSIT)
     if group.phase == REVERTING and (is_busy or not is_restored(volume, group)):
         return Wait(f"the claim {name} is being restored", "")

@@ -41,8 +41,10 @@ from edgek.controllers.runtime.writes import delete
 from edgek.store.api import Write
 from edgek.updates import (
     coverage,
+    group_waits,
     history,
     new_points,
+    partial_points,
     point_requests,
     probation,
     project_attempts,
@@ -73,7 +75,7 @@ def reconcile(snapshot: Snapshot, namespace: str, now: float, me: str) -> Result
         return DONE
     if leading != me:
         return DONE
-    if home.may_be_stale(own, snapshot):
+    if not group_waits.may_lead(own, snapshot):
         return Result(requeue_after_s=home.RETRY_S)
     leader = ProjectLeader(own, snapshot, now, me)
     for request in requests:
@@ -194,11 +196,21 @@ class ProjectLeader:
         if unsaved := sorted(set(plan.claims) - set(group.claims)):
             why = f"the unfinished restore of {group.target} has not saved the claim {unsaved[0]}"
             return Result(self.refuse(request, Wait(why, "choose a point without that claim")))
+        if lacking := self._not_put_back(stuck, request.target, plan):
+            why = f"the unfinished restore may have rewound {lacking[0]}, which that point lacks"
+            return Result(self.refuse(request, Wait(why, "choose a point that has it")))
         retargeted = evolve(group, request=request.id, target=request.target, rewound=plan.claims)
         writes = self._rewind(evolve(stuck, group=retargeted, number=stuck.number + 1)).writes
         if replaced := self.requests.get(group.request):
             writes += self.refuse(replaced, Wait("another restore has taken its place", ""))
         return Result(writes)
+
+    def _not_put_back(self, stuck: Attempt, target: str, plan: restore_plan.Plan) -> list[str]:
+        """Return the claims and sub-folders that the attempt rewinds, and `target` would not."""
+        other = evolve(stuck, group=evolve(stuck.group, target=target))
+        names = partial_points.left_out(other, self.snapshot)
+        names -= partial_points.left_out(stuck, self.snapshot)
+        return sorted(names | set(stuck.group.rewound).difference(plan.claims))
 
     def _finish(self, attempt: Attempt) -> tuple[Write, ...]:
         """Return the writes that end the attempt as Passed, and its request as done."""

@@ -18,8 +18,10 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import frozen
 from edgek.controllers.storage import move_checks
 from edgek.controllers.workloads import snapshots
-from edgek.updates import coverage, groups, probation, project_attempts
+from edgek.updates import coverage, group_waits, groups, probation, project_attempts
 from edgek.updates.group_waits import Wait
+
+_LEFT_OUT = "is left out, so earlier versions run on its present data"
 
 
 @frozen(kw_only=True)
@@ -53,11 +55,11 @@ def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
         if snapshot.get(PersistentVolumeClaim, namespace, claim.name) is None:
             notes.append(f"the claim {claim.name} has been deleted since, and is not brought back")
         elif claim.name in left_out:
-            notes.append(
-                f"the claim {claim.name} is left out, so earlier versions run on its present data"
-            )
+            notes.append(f"the claim {claim.name} {_LEFT_OUT}")
         else:
             rewound.append(claim)
+            folders = sorted(set(covered.left_out(claim.name)).difference(claim.left_out))
+            notes += (f"{claim.name}/{folder} {_LEFT_OUT}" for folder in folders)
     known = {*(claim.name for claim in point.spec.claims), *point.spec.lacks}
     added = (claim.name for claim in covered.claims if claim.name not in known)
     notes += (f"the claim {name} is not in the point, and keeps its present data" for name in added)
@@ -105,6 +107,7 @@ def _refusals(namespace: str, rewound: list[ClaimSnapshot], snapshot: Snapshot) 
         for node in sorted(pod.spec.node_name or "" for pod in part.pods(snapshot)):
             if node in snapshot.presence.away and snapshot.get(Node, "", node):
                 yield project_attempts.unreachable(node)
+    yield from group_waits.for_majority(namespace, snapshot)
 
 
 def _claim_refusals(namespace: str, claim: ClaimSnapshot, snapshot: Snapshot) -> Iterator[Wait]:

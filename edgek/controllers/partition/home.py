@@ -145,6 +145,17 @@ def prevails(snapshot: Snapshot) -> bool:
     return _is_current(snapshot) and (_has_majority(snapshot) or _wins_tie(snapshot))
 
 
+def is_tied(snapshot: Snapshot) -> bool:
+    """Return whether this node is up to date with exactly half of the members, as one of two."""
+    is_half = 2 * len(_unreachable(snapshot)) == max(len(_members(snapshot)), 1)
+    return is_half and _is_current(snapshot) and snapshot.presence.cut_off is None
+
+
+def lacks_majority(obj: Object, snapshot: Snapshot) -> bool:
+    """Return whether `may_be_stale` will hold until unreachable members return."""
+    return bool(snapshot.presence.away) and _is_current(snapshot) and may_be_stale(obj, snapshot)
+
+
 def waiting(obj: Object, snapshot: Snapshot) -> str:
     """Explain why no node that is reachable from here can decide about the object, or return ""."""
     holder = holder_of(obj, snapshot)

@@ -4,19 +4,24 @@ import pytest
 from attrs import evolve
 
 from edgek.api.apps import Deployment
+from edgek.api.cluster import Member
 from edgek.api.groups import PROJECT, REVERTING, STOPPING
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
+from edgek.api.meta import ObjectMeta
 from edgek.api.point_requests import DONE, REFUSED
+from edgek.cache.node_liveness import Away, NodeLiveness
 from edgek.cache.update_marks import Taken
-from edgek.controllers.runtime.writes import edit
+from edgek.controllers.runtime.writes import create, edit
 from edgek.controllers.storage import losses
 from edgek.storage.updates.groups import step_of
 from edgek.updates import (
+    coverage,
     groups,
     history,
     new_points,
+    partial_points,
     point_requests,
     point_steps,
     project_attempts,
@@ -25,6 +30,7 @@ from edgek.updates import (
 )
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import Project, database, group_policy, member
+from tests.support.storagekit import manifest
 from tests.unit.updates.test_groups import OLD, web
 
 pytestmark = pytest.mark.slow
@@ -57,6 +63,8 @@ class WithHistory(Project):
             marks = evolve(marks, problem=problem, is_unsaved=group.phase == STOPPING)
         elif group.phase == STOPPING:
             taken = Taken(name=group.snapshot, epoch=volume.epoch(), at=self.now, attempt=1)
+            left_out = partial_points.left_out(step.attempt, self.snapshot)
+            taken = evolve(taken, left_out=coverage.sub_folders("tables", left_out))
             return point_steps.saved(step.attempt, {"tables": taken}, self.snapshot)
         else:
             self.restored.append(group.target)
@@ -227,3 +235,55 @@ def test_writes_that_an_undo_has_regained_are_reported_when_they_are_lost_again(
     assert not is_reported()
     bench.restore(without_write)
     assert is_reported()
+
+
+@pytest.mark.parametrize("lacking", ["tables", "tables/base"])
+def test_another_target_must_have_all_that_a_stuck_restore_may_have_rewound(lacking):
+    bench = WithHistory()
+    whole = bench.take()
+    bench.update()
+    bench.apply(group_policy(restorePoints={"leaveOut": [lacking]}))
+    partial = bench.take()
+    bench.apply(group_policy())
+    bench.fails_in = REVERTING
+    bench.restore(whole)
+    request = bench.restore(partial).request
+    assert request.outcome == REFUSED
+    assert f"may have rewound {lacking}," in request.problem
+
+
+def test_the_plan_names_a_sub_folder_that_was_left_out_after_the_point():
+    bench = WithHistory()
+    point = bench.take()
+    bench.apply(group_policy(restorePoints={"leaveOut": ["tables/base"]}))
+    (note,) = restore_plan.named("default", point, bench.snapshot).notes
+    assert note == "tables/base is left out, so earlier versions run on its present data"
+    assert restore_plan.named("default", bench.take(), bench.snapshot).notes == ()
+
+
+def start_alone(bench):
+    """Make the node one of two members, which has not heard the other since it started."""
+    for name in (NODE, "other"):
+        if bench.snapshot.get(Member, "", name) is None:
+            bench.commit(create(Member(metadata=ObjectMeta(name=name))))
+    bench.cache.present(NodeLiveness({"other": Away(bench.now)}, unheard=True))
+    bench.work()
+
+
+def test_one_of_two_hosts_updates_and_restores_after_it_has_started_alone():
+    bench = WithHistory()
+    start_alone(bench)
+    bench.update()
+    assert (bench.restore(bench.points()[0]).request.outcome, bench.running()) == (DONE, OLD)
+
+
+def test_a_host_that_has_started_without_its_replicas_host_says_what_it_waits_for():
+    bench = WithHistory()
+    point = bench.take()
+    bench.apply(manifest("VolumeReplica", "spare", "edgek.dev/v1", spec={"claimName": "tables"}))
+    start_alone(bench)
+    bench.apply(web(2))
+    request = bench.ask(point_requests.ask_snapshot)
+    for told in (request, bench.state(), restore_plan.named("default", point, bench.snapshot)):
+        assert "edgek node remove other" in told.remedy
+    assert (bench.running(), bench.points()) == (OLD, [point])
