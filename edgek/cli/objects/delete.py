@@ -100,7 +100,7 @@ def delete(
     for target, where in wanted:
         if files and target.kind.name == "Deployment":
             with suppress(Failure):  # The user may lack the right to read it.
-                _warn_of_pull(client.get(target.kind.path(where, target.name)), target, where)
+                _warn_of_pull(client, target, where)
         try:
             uid = _delete(client, target, where, body)
         except Failure as failure:  # A missing object does not stop the other deletions.
@@ -118,11 +118,13 @@ def delete(
         raise Failure("\n".join(missing), reason="NotFound")
 
 
-def _warn_of_pull(doc: dict[str, Any], target: Target, namespace: str) -> None:
-    """The recorded digests of a Compose service go with it, while its data stays."""
+def _warn_of_pull(client: Client, target: Target, namespace: str) -> None:
+    """Warn if a Compose service's digests go with it, because its project has no history."""
+    doc = client.get(target.kind.path(namespace, target.name))
+    history = f"/apis/edgek.dev/v1/namespaces/{namespace}/projecthistories/history"
     for each in doc["spec"]["template"]["spec"]["containers"]:
         pulls = each.get("imagePullPolicy") == "Always" and "@" not in each["image"]
-        if pulls and compose_project(doc):
+        if pulls and compose_project(doc) and not client.exists(history):
             warn(
                 f"{target}: the next apply pulls {each['image']}, and starts even a newer or "
                 "failed image on the data, with no rollback; to avoid that, first remove "

@@ -80,11 +80,15 @@ async def test_a_retry_takes_a_failed_image_after_an_undo(edgek, folder):
     assert (digests.of(taken), digests.record_of(taken).failed) == ({"a": NEW}, {})
 
 
-@pytest.mark.parametrize("policy", ["always", "missing"])
-async def test_delete_warns_that_the_next_apply_pulls(edgek, folder, policy):
+@pytest.mark.parametrize(
+    ("policy", "has_history"), [("always", False), ("missing", False), ("always", True)]
+)
+async def test_delete_warns_that_the_next_apply_pulls(edgek, folder, policy, has_history):
     await apply(edgek, folder, f"image: a, pull_policy: {policy}")
+    if not has_history:
+        await edgek("delete", "-n", "blog", "projecthistory/history")
     said = await edgek("delete", "-f", ".")
-    assert ("`edgek update -n blog`" in said) == (policy == "always")
+    assert ("`edgek update -n blog`" in said) == (policy == "always" and not has_history)
 
 
 async def test_the_commands_for_a_login_work_and_keep_the_other_logins(edgek, folder):
