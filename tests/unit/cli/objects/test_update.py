@@ -6,7 +6,7 @@ from urllib.parse import parse_qs
 import orjson
 import pytest
 
-from edgek.cli.objects import update
+from edgek.cli.objects import probation_wait, update
 from edgek.cli.root import run
 
 
@@ -27,6 +27,10 @@ class Agent:
             del states[: len(states) > 1]
         return SimpleNamespace(json=lambda: {"items": [self.item(name) for name in names]})
 
+    def get(self, _path):
+        """Return a workload that is not on probation, so that no log is asked for."""
+        return {"kind": "Deployment", "metadata": {"name": "web"}}
+
     def item(self, namespace):
         image = {"image": "web", "running": "1", "offered": "2", "age": "3d", "size": ""}
         return {
@@ -43,7 +47,7 @@ def agent(monkeypatch):
         shop=["Offered", "Updating", "Current"],
     )
     monkeypatch.setattr(update, "Client", lambda: made)
-    monkeypatch.setattr(update, "POLL_S", 0)
+    monkeypatch.setattr(probation_wait, "POLL_S", 0)
     return made
 
 
