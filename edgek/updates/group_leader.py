@@ -261,7 +261,7 @@ class Leader:
         parts, _ = groups.asked_of([part.workload for part in attempt.parts], snapshot)
         asked = evolve(attempt, parts=parts)
         pairs = zip(attempt.parts, parts, strict=True)
-        withdrawn = [old for old, new in pairs if old.changes and not new.changes]
+        withdrawn = [old for old, new in pairs if self._is_withdrawn(old, new)]
         by_hand = (restored_by_hand.goes_back(part.workload, snapshot) for part in withdrawn)
         may_revert = not self.waits or any(by_hand)
         if withdrawn and group.claims and may_revert:  # It must not get the new data.
@@ -285,6 +285,14 @@ class Leader:
         if fault:
             return self._revert(fault.member, fault.message, fault.writes)
         return Result(requeue_after_s=min(left_s, probation.RECHECK_S))
+
+    def _is_withdrawn(self, tried: Part, asked: Part) -> bool:
+        """Return whether a member asks for its good version again.
+
+        With a restore point the tags decide, whatever else was edited or restarted meanwhile."""
+        if self.group.purpose and self.group.claims and tried.is_tag_put_back(asked.new):
+            return True
+        return tried.changes and not asked.changes
 
     def undo(self, asker: Part) -> Result:
         """Begin the rollback that a person has asked for, or refuse it."""

@@ -84,6 +84,11 @@ class Part:
         """Whether the attempt gives the member another template."""
         return not probation.is_same(self.good, self.new)
 
+    def is_tag_put_back(self, asked: PodTemplateSpec) -> bool:
+        """Return whether `asked` names the good images again, in place of those being tried."""
+        good = digests.names_in(self.good)
+        return digests.names_in(asked) == good and not good <= digests.names_in(self.new)
+
     def tried(self) -> Workload:
         """Return the workload with the template that the attempt tries."""
         return with_template(self.workload, self.new)

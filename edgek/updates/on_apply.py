@@ -23,7 +23,7 @@ from edgek.config import Config
 from edgek.projects.membership import compose_project
 from edgek.projects.project import Project
 from edgek.store.api import Apply, Write
-from edgek.updates import history, saved_files, versions
+from edgek.updates import history, rewind_limits, saved_files, versions
 
 
 def writes(
@@ -57,8 +57,15 @@ def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
     """Yield a warning for each undone or earlier version that the applied services name."""
     for service in _services(applied):
         own = history.of(service.key.namespace, snapshot)
-        entry = history.entry_of(service.key, snapshot)
+        entry = versions.present(service.key.namespace, snapshot).get(service.key)
         if own is None or entry is None:
+            continue
+        if point_name := _point_rewound_to(service, snapshot):
+            yield (
+                f"{service.key.name}: the old version is back during the probation of the new one, "
+                f"so the data is rewound to {point_name}; the present is saved first, and "
+                "`edgek status` then says how to return to it"
+            )
             continue
         running = {c.name: c.image for c in entry.template.spec.every_container}
         for container in service.template().spec.every_container:
@@ -78,6 +85,17 @@ def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
                     f"data of {runs}; to take the data back too, run "
                     f"`edgek project restore {point.key.namespace} {point.key.name}`"
                 )
+
+
+def _point_rewound_to(service: Workload, snapshot: Snapshot) -> str:
+    """Return the name of the point to which applying the service rolls its project back, or ""."""
+    stored = snapshot.get(type(service), service.key.namespace, service.key.name)
+    attempt = rewind_limits.attempt_of(stored, snapshot) if stored else None
+    if not (attempt and attempt.group.purpose and attempt.group.claims):
+        return ""
+    own = (part for part in attempt.parts if part.workload.key == service.key)
+    is_put_back = any(part.is_tag_put_back(service.template()) for part in own)
+    return attempt.group.snapshot if is_put_back else ""
 
 
 def _services(applied: Iterable[Write]) -> Iterator[Workload]:
