@@ -21,7 +21,7 @@ class Cause(Enum):
 _MESSAGES = {
     Cause.MOVE: "its volume is being moved",
     Cause.REPLACEMENT: "its data is being replaced",
-    Cause.SNAPSHOT: "a snapshot is being taken before an update",
+    Cause.SNAPSHOT: "a snapshot is being taken",
     Cause.RECOVERY: "it is being recovered, at most until {}",
     Cause.OTHER: "{}",
 }

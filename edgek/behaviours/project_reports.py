@@ -34,6 +34,7 @@ from edgek.updates import coverage, history, last_update, restore_plan, versions
 from edgek.updates.point_requests import RequestState
 
 DOWN = "Down"  # the state of a project that has data or a history, and no workload
+UNREACHABLE = "Unreachable"  # the state of one that is meant to run, while all its hosts are away
 _ROUTES: tuple[type[host_names.Named], ...] = (Ingress, HTTPRoute, IngressRoute)
 
 
@@ -48,24 +49,36 @@ def overview(project: Project, now: float) -> Doc:
     """Return a project's line in `edgek project list`."""
     snapshot = project.snapshot
     workloads = project.workloads()
-    states = [state.of_workload(workload, project.pods(workload)) for workload in workloads]
     claims = snapshot.list(PersistentVolumeClaim, project.name)
     pods = list(filter(podstate.is_active, snapshot.list(Pod, project.name)))
     volumes = (update_marks.volume_named(project.name, c.key.name, snapshot.find) for c in claims)
     nodes = {pod.spec.node_name for pod in pods} | {volume.node() for volume in volumes if volume}
-    verdicts = ((obj.key, settled(obj, snapshot, now)) for obj in (*workloads, *claims))
+    hosts = sorted(filter(None, nodes))
+    of_workloads = [(workload.key, settled(workload, snapshot, now)) for workload in workloads]
+    of_claims = [(claim.key, settled(claim, snapshot, now)) for claim in claims]
     points = points_of(project)
     return {
         "name": project.name,
-        "state": state.of_project(states) if states else DOWN,
-        "settled": summarise(verdicts).state,
-        "nodes": sorted(filter(None, nodes)),
+        "state": _state(project, hosts),
+        "settled": summarise([*of_workloads, *of_claims]).state,
+        "workloadsSettled": summarise(of_workloads).state,
+        "nodes": hosts,
         "addresses": list(dict.fromkeys(_addresses(project, pods))),
         "newerImages": list(_newer_images(project)),
         "points": len(points),
         "lastPoint": _taken_at(points[-1]) if points else None,
         "rewound": any(loss.is_rollback() for claim in claims for loss in losses.of(claim)),
     }
+
+
+def _state(project: Project, hosts: list[str]) -> str:
+    """Return the state of a project whose pods and data are on these hosts."""
+    states = [state.of_workload(each, project.pods(each)) for each in project.workloads()]
+    if not states:
+        return DOWN
+    intended = state.of_project(states)
+    are_away = bool(hosts) and all(host in project.snapshot.presence.away for host in hosts)
+    return UNREACHABLE if intended == state.RUNNING and are_away else intended
 
 
 def _addresses(project: Project, pods: Iterable[Pod]) -> Iterator[str]:

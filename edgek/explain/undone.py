@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from edgek.api.advice import command
+from edgek.api.groups import REVERTING
 from edgek.api.updates import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
@@ -20,6 +21,8 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
     update = update_of(workload)
     edited = [n for n in undone.named_by(workload, snapshot) if n.image.image != n.running.image]
     if not (update and edited):
+        return own
+    if update.group and update.group.phase == REVERTING:  # Nothing runs, and no edit would help.
         return own
     names = " and ".join(named.image.image for named in edited)
     runs = " and ".join(named.running.image for named in edited)

@@ -86,7 +86,8 @@ def _require_done(state: Doc) -> Doc:
 
 
 def _progress_lines(project: str, state: Doc) -> list[str]:
-    line = f"{project}: {state['awaited'] or 'waiting to begin'}"
+    between_steps = "waiting to begin" if state["phase"] == "Waiting" else "in progress"
+    line = f"{project}: {state['awaited'] or between_steps}"
     if state["copiedBytes"]:
         line += f" ({binary_size(state['copiedBytes'])} copied)"
     return [line, f"  remedy: {state['remedy']}"] if state["remedy"] else [line]

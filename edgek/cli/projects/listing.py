@@ -71,10 +71,12 @@ def _project_row(item: Doc) -> tuple[str, ...]:
         return human(max(0, int(time.time() - datetime.fromisoformat(item[key]).timestamp())))
 
     states = [item["state"]]
+    settled = item["settled"]
     if item["rewound"]:
         states.append("Rewound")
-    elif item["settled"] != "Settled":
-        states.append(item["settled"])
+        settled = item["workloadsSettled"]  # The rewind alone makes its claims Unsettled.
+    if settled != "Settled":
+        states.append(settled)
     return (
         item["name"],
         ",".join(states),

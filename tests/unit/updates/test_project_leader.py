@@ -38,13 +38,11 @@ pytestmark = pytest.mark.slow
 NEW = {"db:1", "web:2"}
 
 
-class WithHistory(Project):
-    def __init__(self, policy=None):
+class WithPoints(Project):
+    def __init__(self, *manifests, policy=None):
         self.fails_in = ""  # the phase in which the node cannot do its part of a restore
         self.restored = []  # the targets
-        super().__init__(*database(), web(1), policy=policy)
-        self.commit(*versions.begin("default", self.snapshot))
-        self.settle()
+        super().__init__(*manifests, policy=policy)
 
     def _turn(self):
         steps = (step_of("default", policy, NODE, self.snapshot) for policy in (PROJECT, "project"))
@@ -96,6 +94,13 @@ class WithHistory(Project):
 
     def losses(self):
         return losses.of(self.snapshot.get(PersistentVolumeClaim, "default", "tables"))
+
+
+class WithHistory(WithPoints):
+    def __init__(self, policy=None):
+        super().__init__(*database(), web(1), policy=policy)
+        self.commit(*versions.begin("default", self.snapshot))
+        self.settle()
 
 
 @pytest.mark.parametrize(
