@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from edgek.api import digests, levels, project_record
+from edgek.api import digests, levels, project_record, updates
 from edgek.api.advice import command
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
+from edgek.api.groups import PROBATION
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import (
     BEFORE_RESTORE,
@@ -23,7 +24,8 @@ from edgek.config import Config
 from edgek.projects.membership import compose_project
 from edgek.projects.project import Project
 from edgek.store.api import Apply, Write
-from edgek.updates import history, rewind_limits, saved_files, versions
+from edgek.updates import history, saved_files, versions
+from edgek.updates.groups import Part
 
 
 def writes(
@@ -90,12 +92,16 @@ def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
 def _point_rewound_to(service: Workload, snapshot: Snapshot) -> str:
     """Return the name of the point to which applying the service rolls its project back, or ""."""
     stored = snapshot.get(type(service), service.key.namespace, service.key.name)
-    attempt = rewind_limits.attempt_of(stored, snapshot) if stored else None
-    if not (attempt and attempt.group.purpose and attempt.group.claims):
+    entry = history.entry_of(service.key, snapshot)
+    remembered = updates.merged(entry.records) if entry else None
+    update = updates.update_of(stored) if stored else remembered
+    if not (update and update.good and update.new and update.group):
         return ""
-    own = (part for part in attempt.parts if part.workload.key == service.key)
-    is_put_back = any(part.is_tag_put_back(service.template()) for part in own)
-    return attempt.group.snapshot if is_put_back else ""
+    group = update.group
+    if group.phase != PROBATION or not (group.purpose and group.claims):
+        return ""
+    tried = Part(service, update.revision, update.good, update.new)
+    return group.snapshot if tried.is_tag_put_back(service.template()) else ""
 
 
 def _services(applied: Iterable[Write]) -> Iterator[Workload]:

@@ -8,7 +8,7 @@ from edgek.cli.projects import listing
 from edgek.projects.project import Project
 from tests.support.controllerkit import NODE
 from tests.unit.updates.test_history import NEW, OLD, service
-from tests.unit.updates.test_partial_points import Host
+from tests.unit.updates.test_partial_points import Host, db
 from tests.unit.updates.test_project_leader import WithPoints
 
 pytestmark = pytest.mark.slow
@@ -28,12 +28,13 @@ class OnProbation(Host, WithPoints):
         return listing._project_row(item | listing._last_copies([]))[1]
 
 
-@pytest.mark.parametrize(("value", "restarts"), [("a", False), ("a", True), ("b", False)])
-def test_the_old_tag_never_starts_on_the_data_of_a_version_on_probation(value, restarts):
+@pytest.mark.parametrize(
+    ("value", "meanwhile"), [("a", Host.down), ("a", Host.restart), ("b", Host.work)]
+)
+def test_the_old_tag_never_starts_on_the_data_of_a_version_on_probation(value, meanwhile):
     site = OnProbation()
-    if restarts:
-        site.restart()
-    site.up(service("web", 1, value))
+    meanwhile(site)
+    site.up(db(), service("web", 1, value))
     site.work(200)
     assert (site.restored, site.running(), site.value()) == ([site.point], OLD, value)
     assert f"the data is rewound to {site.point}" in site.warnings
