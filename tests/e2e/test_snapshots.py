@@ -72,7 +72,8 @@ def test_a_live_volume_is_snapshotted_cloned_exported_and_restored(node: Node) -
         archive.unlink(missing_ok=True)
         node.edgek("delete", "pod,pvc", *CLAIMS, "--ignore-not-found")
     until(lambda: [*marker.glob("copies/snapshot-*"), *marker.glob("import-*")], [])
-    (entry,) = [e for e in node.json("volume", "trash")["items"] if e["kind"] == "snapshot"]
+    own = [e for e in node.json("volume", "trash")["items"] if e["namespace"] == "default"]
+    (entry,) = [e for e in own if e["kind"] == "snapshot"]
     assert (entry["claim"], entry["epoch"], entry["time"]) == ("ledger", 1, listed["takenAt"])
     node.edgek("volume", "purge", entry["name"], "--yes")
     assert not (marker / "trash" / entry["name"]).exists()
