@@ -1,5 +1,6 @@
-"""Waits until objects have settled. A terminal shows the progress, and a pipe gets only the answer.
+"""Waits until objects have settled. A terminal shows the progress.
 
+A pipe gets the answer and, during a long wait for given objects, each problem once.
 With `level=true` the agent first processes the pending changes of the manifests folder.
 """
 
@@ -21,6 +22,7 @@ from edgek.cli.output.live import Live, ago
 PATH = "/apis/edgek.dev/v1/status?watch=true&level=true"
 UNSETTLED_EXIT = 3
 RETRY_S = 4.0  # Within this time, a changed ConfigMap or Secret begins another update.
+QUIET_S = 20.0  # A pipe is not told of the problems that pass within this time.
 Key = tuple[str, str, str]  # kind, namespace, name
 
 
@@ -43,6 +45,8 @@ def wait_settled(
     state, expired = "", threading.Event()
     timer = _Timer(client, timeout_s, expired)
     grace = Deadline(RETRY_S)
+    began = time.monotonic()
+    printed = set[str]()
     try:
         for number, line in enumerate(client.stream(PATH).lines()):
             if not number:
@@ -57,6 +61,8 @@ def wait_settled(
                 break
             if shows:
                 live.show(cause_lines(causes))
+            elif keys and time.monotonic() - began >= QUIET_S:
+                _print_new_problems(causes, printed)
     except (Failure, OSError, ValueError) as error:
         if not expired.is_set():
             if isinstance(error, Failure):
@@ -71,6 +77,14 @@ def wait_settled(
     if fail_fast and state == "Unsettled":
         raise Failure(f"Unsettled{lines}", hint, code=UNSETTLED_EXIT)
     raise Failure(f"not settled after {ago(timeout_s)}{lines}", hint, reason="Timeout")
+
+
+def _print_new_problems(causes: list[Entry], printed: set[str]) -> None:
+    """Print the Unsettled causes whose objects are not in `printed`, and add those."""
+    for cause in causes:
+        if cause["state"] == "Unsettled" and named(cause) not in printed:
+            printed.add(named(cause))
+            sys.stderr.writelines(f"{line}\n" for line in cause_lines([cause]))
 
 
 def _rolled_back(status: Entry, keys: set[Key]) -> list[Entry]:
