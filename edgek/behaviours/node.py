@@ -102,12 +102,10 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
             remedy = "stop this host's agent, or rejoin: edgek join --discard TOKEN"
             return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic="removed")
         message = node_liveness.away_message(name, away)
-        remedy = (
-            "check its power, its network and its agent; if it is gone for good, run: "
-            f"edgek node remove {name}"
-        )
+        remedy = "check its power, its network and its agent"
         if recover := _recover_commands(name, snapshot):
-            remedy = f"to go on from a copy of its data, see {recover}; {remedy}"
+            remedy = f"bring it back: {remedy}; to go on from a copy of its data, see {recover}"
+        remedy += f"; if it is gone for good, run: edgek node remove {name}"
         return Settled(UNSETTLED, message, since_s, remedy=remedy)
     since_s = seconds_since(ready.last_transition_time, now)
     if ready.status == "True":

@@ -30,7 +30,15 @@ from edgek.document import Doc
 from edgek.explain.settled import SETTLED, UNSETTLED, at_rest, summarise
 from edgek.projects import state
 from edgek.projects.project import Project, every_project, updatable
-from edgek.updates import coverage, history, last_update, restore_plan, versions
+from edgek.updates import (
+    coverage,
+    history,
+    last_update,
+    project_attempts,
+    restore_plan,
+    saved_config,
+    versions,
+)
 from edgek.updates.point_requests import RequestState
 
 DOWN = "Down"  # the state of a project that has data or a history, and no workload
@@ -177,10 +185,31 @@ def described_plan(project: Project, point: RestorePoint, plan: restore_plan.Pla
         "point": item,
         "claims": [{"name": name, "folder": folders[name]} for name in plan.claims],
         "changes": list(_changes(point, plan, snapshot)),
-        "notes": [*plan.notes, *kept],
+        "notes": [*plan.notes, *kept, *_lacking_values(point, snapshot)],
+        "replaces": _replaced_restore(project),
         "doneRequest": done.id if done else "",
         "doneUndoPoint": done.point if done else "",
     }
+
+
+def _lacking_values(point: RestorePoint, snapshot: Snapshot) -> Iterator[str]:
+    """Name the ConfigMaps and Secrets that the point lacks, as it does under a full quota."""
+    present = versions.present(point.key.namespace, snapshot)
+    for earlier in point.spec.workloads:
+        key = earlier.key_in(point.key.namespace)
+        if key not in present:
+            continue
+        for source in saved_config.not_in_point(key, earlier.template, point.key.name, snapshot):
+            yield f"{_title(source)} is not in the point, so {_title(key)} may get later values"
+
+
+def _replaced_restore(project: Project) -> Doc | None:
+    """Describe the stuck restore whose place a new one would take, if there is one."""
+    stuck = project_attempts.stuck_rewind(project.name, project.snapshot)
+    if stuck is None:
+        return None
+    group = stuck.group
+    return {"target": group.target, "undoPoint": "" if group.discards else group.snapshot}
 
 
 def _restore_in_force(point: RestorePoint, snapshot: Snapshot) -> PointRequest | None:

@@ -13,6 +13,7 @@ from attrs import evolve
 
 from edgek import released_texts
 from edgek.api.autoscalers import AUTOSCALERS
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cache.snapshot import Snapshot
@@ -28,11 +29,21 @@ def summary_of(answers: Iterable[tuple[ObjectKey, Settled]], snapshot: Snapshot)
     """Summarise the answers, with their causes. Causes of one state keep the answers' order."""
     verdicts = {key: v for key, v in answers if v.state != SETTLED or v.warnings}
     graph = _Graph(verdicts, snapshot)
-    causes = sorted((*graph.causes(), *graph.warnings()), key=lambda c: _ORDER.index(c.state))
+    problems = (_with_rollback(cause, snapshot) for cause in graph.causes())
+    causes = sorted((*problems, *graph.warnings()), key=lambda c: _ORDER.index(c.state))
     summary = evolve(summarise(verdicts.items()), causes=tuple(causes))
     if snapshot.presence.behind and summary.state == SETTLED:
         return evolve(summary, state=SETTLING, reason="this host is catching up")
     return summary
+
+
+def _with_rollback(cause: Cause, snapshot: Snapshot) -> Cause:
+    """Return the cause with the advice that suits its project's rollback, if one is under way."""
+    if not (cause.recurring and snapshot.has(ProjectHistory, cause.key.namespace)):
+        return cause
+    from edgek.explain import rewinds  # An idle agent does not need its memory.
+
+    return rewinds.during_rollback(cause, snapshot)
 
 
 class _Graph:

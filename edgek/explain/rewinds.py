@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from edgek.api.advice import command
-from edgek.api.groups import RESTORE
+from edgek.api.groups import RESTORE, REVERTING
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.machinery import times
@@ -13,8 +13,8 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Loss
-from edgek.explain.settled import UNSETTLED, Caution, Settled
-from edgek.updates import probation
+from edgek.explain.settled import UNSETTLED, Cause, Caution, Settled
+from edgek.updates import group_state, probation, project_attempts
 
 
 def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None:
@@ -42,10 +42,25 @@ def remedy(project: str, snapshot: Snapshot) -> str:
     if not rewinds:
         return ""
     accept = f"accept the rewind with `edgek project dismiss {project}`"
+    attempt = project_attempts.under_way(project, snapshot)
+    if attempt and attempt.group.purpose == RESTORE:
+        accept = f"let the restore finish; then {accept}"
     saved = rewinds[-1].point
     if snapshot.get(RestorePoint, project, saved) is None:
         return f"{accept}; no restore point has the rewound writes"
     return f"{accept}, or undo it with `edgek project restore {project} {saved}`"
+
+
+def during_rollback(cause: Cause, snapshot: Snapshot) -> Cause:
+    """Return a recurring cause with nothing to fix or dismiss, if a rollback is removing it."""
+    workload = snapshot.find(cause.key)
+    state = group_state.state_of(workload, snapshot) if isinstance(workload, Workload) else None
+    if state is None or state.phase != REVERTING:
+        return cause
+    advice = "wait: its update is being rolled back"
+    if state.remedy:
+        advice = f"its rollback waits ({state.awaited}): {state.remedy}"
+    return evolve(cause, remedy=advice, recurring=False)
 
 
 def is_by_hand(update: Update) -> bool:

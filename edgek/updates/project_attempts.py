@@ -22,7 +22,7 @@ from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import move
 from edgek.store.api import Write
-from edgek.updates import group_waits, groups
+from edgek.updates import coverage, group_waits, groups
 from edgek.updates.group_waits import Wait
 from edgek.updates.groups import Attempt
 
@@ -114,6 +114,23 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
 def most_urgent(attempt: Attempt, snapshot: Snapshot) -> Wait | None:
     """Return the first wait that needs a person, or else the first of all."""
     return min(waits(attempt, snapshot), key=lambda wait: not wait.remedy, default=None)
+
+
+def stuck_rewind(namespace: str, snapshot: Snapshot) -> Attempt | None:
+    """Return the restore that has begun to rewind and waits for a person, if there is one."""
+    attempt = under_way(namespace, snapshot)
+    if attempt is None or attempt.group.phase != REVERTING:
+        return None
+    return attempt if any(wait.remedy for wait in waits(attempt, snapshot)) else None
+
+
+def for_data_hosts(namespace: str, snapshot: Snapshot) -> Wait | None:
+    """Return the Wait for an unreachable node with data of the project's next point, if any."""
+    for claim in coverage.of(namespace, snapshot).claims:
+        node = claim.volume.node()
+        if node in snapshot.presence.away and snapshot.get(Node, "", node):
+            return unreachable(node)
+    return None
 
 
 def unreachable(node: str) -> Wait:

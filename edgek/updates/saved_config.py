@@ -266,6 +266,14 @@ def of_point(workload: ObjectKey, point: str, snapshot: Snapshot) -> ValuesByKey
     return _originals(_in_history(workload, point, snapshot))
 
 
+def not_in_point(
+    workload: ObjectKey, template: PodTemplateSpec, point: str, snapshot: Snapshot
+) -> list[ObjectKey]:
+    """Return the template's objects of which a restore point has no copy."""
+    saved = of_point(workload, point, snapshot)
+    return [key for key in _used(workload, template, snapshot) if key not in saved]
+
+
 def any_changed(values: ValuesByKey, snapshot: Snapshot) -> bool:
     """Return whether a stored ConfigMap or Secret differs from these values."""
     data_of = saved_config.data_of

@@ -94,6 +94,8 @@ def restore(
         return
     if not request:
         common.confirm(yes=yes)
+        if plan.get("replaces"):  # The question's promise holds even if that restore has ended.
+            query["discard"] = ""
         request = agent.call(client, "POST", project, "restore", **query)["request"]
     result = {"project": project, "point": point, "alreadyRestored": is_repeated}
     _finish(client, result, request, Deadline(timeout_s), form)
@@ -156,10 +158,23 @@ def _plan_lines(plan: Doc, *, discards: bool) -> Iterator[str]:
     if not plan["changes"]:
         yield "  no version changes"
     yield from (f"  {note}" for note in plan["notes"])
-    if discards:
+    if plan.get("replaces"):
+        yield from _replacement_lines(plan["replaces"], discards=discards)
+    elif discards:
         yield "The present data is NOT saved. What was written since then is lost for good."
     else:
         yield "The present is saved as a restore point first, so you can undo this."
+
+
+def _replacement_lines(stuck: Doc, *, discards: bool) -> Iterator[str]:
+    """Say what a stuck restore has done with the present, which its replacement cannot change."""
+    yield f"This takes the place of the unfinished restore to {stuck['target']}."
+    if not stuck["undoPoint"]:
+        yield "That restore did NOT save the present data, so you cannot undo this."
+        return
+    yield f"That restore has saved the present as {stuck['undoPoint']}, so you can undo this."
+    if discards:
+        yield "--discard-present has no effect: that point stays, and no room is freed."
 
 
 def _cancel(client: Client, project: str, form: str, *, dry_run: bool) -> None:

@@ -29,7 +29,7 @@ from edgek.server.native.insight import DATA_KINDS, caught_up
 from edgek.server.routes import Route
 from edgek.storage.operations.context import is_administrator
 from edgek.store.api import Write
-from edgek.updates import history, point_requests, restore_plan, versions
+from edgek.updates import history, point_requests, project_attempts, restore_plan, versions
 
 # A client sees a project if it may list these kinds there.
 _SHOWN_KINDS = (RestorePoint.KIND, "Deployment", "Service", *DATA_KINDS)
@@ -84,6 +84,8 @@ async def _snapshot(context: Context, project: Project, request: Request) -> Doc
     if not plan["claims"]:
         hint = f"`edgek data -n {project.name}` lists where it keeps data"
         raise Conflict(f"{project.name} has no data that a restore point can hold", hint=hint)
+    if wait := project_attempts.for_data_hosts(project.name, project.snapshot):
+        raise Conflict(f"no restore point was taken: {wait.awaited}", hint=wait.remedy)
     if dry_run(request):
         return plan
     request_id = secrets.token_hex(6)
