@@ -63,6 +63,9 @@ class Volumes:
         if self.meanwhile:
             await self.meanwhile()
 
+    def here(self):
+        return []
+
     def classes(self):
         return BUILT_IN
 
