@@ -19,12 +19,14 @@ def later(host: Host, cache: Cache) -> Iterator[Later]:
     for kind, entry in BEHAVIOURS.items():
         if kind in cache.snapshot.kinds and not entry.at_start and not host.config.witness:
             part = OnDemand(partial(controllers_of, kind, host))
-            yield partial(part.wait, _needed, cache, KINDS.by_name[kind].cls, entry.finalizer)
+            own = (KINDS.by_name[kind].cls, *entry.also_for)
+            yield partial(part.wait, _needed, cache, own, entry.finalizer)
 
 
-async def _needed(cache: Cache, cls: type[Object], finalizer: str) -> None:
-    kinds = (cls, Pod) if finalizer else (cls,)
+async def _needed(cache: Cache, own: tuple[type[Object], ...], finalizer: str) -> None:
+    """Wait for an object of one of the `own` kinds, or for a pod with the finalizer."""
+    kinds = (*own, Pod) if finalizer else own
     with cache.changes(kinds) as changes:
         seen: Iterable[Object] = (obj for kind in kinds for obj in cache.snapshot.list(kind))
-        while not any(type(obj) is cls or finalizer in obj.metadata.finalizers for obj in seen):
+        while not any(type(obj) in own or finalizer in obj.metadata.finalizers for obj in seen):
             seen = filter(None, map(cache.snapshot.find, await changes.wait()))

@@ -38,12 +38,14 @@ from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled, Summary
 class Entry:
     """Where a kind's behaviour is defined, and when its controllers start.
 
-    They start with the first object of the kind, or the first pod that has `finalizer`.
+    They start with the first object of the kind or of `also_for`, or the first pod that has
+    `finalizer`.
     """
 
     path: str  # "module:NAME" in this package
     at_start: bool = False  # They start with the agent, and its status always lists them.
     finalizer: str = ""  # one that they must remove from pods
+    also_for: tuple[type[Object], ...] = ()  # other kinds whose objects they look after
 
 
 # `edgek status` lists unsettled objects in this order, so causes come before their effects.
@@ -103,7 +105,7 @@ BEHAVIOURS = {
     "NetworkPolicy": Entry("policies:NETWORK_POLICY"),
     "PriorityClass": Entry("policies:PRIORITY_CLASS"),
     "RuntimeClass": Entry("runtimeclass:RUNTIME_CLASS"),
-    "WorkloadPolicy": Entry("policies:WORKLOAD_POLICY"),
+    "WorkloadPolicy": Entry("policies:WORKLOAD_POLICY", also_for=(ProjectHistory,)),
     "StorageClass": Entry("storage:STORAGE_CLASS"),
 }
 

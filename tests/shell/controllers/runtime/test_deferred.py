@@ -149,3 +149,11 @@ async def test_a_pod_that_outlived_the_last_job_loses_its_finalizer(nursery, aut
     key = put(store, ORPHAN)
     await start(nursery, store)
     assert not store.get(key)["metadata"].get("finalizers")
+
+
+async def test_a_project_that_is_down_and_has_no_policy_can_be_restored(nursery, autojump_clock):
+    store = MemoryStore()
+    meta = "{name: history, namespace: default}"
+    put(store, f"{{apiVersion: edgek.dev/v1, kind: ProjectHistory, metadata: {meta}}}")
+    handle = await start(nursery, store)
+    assert {"groups", "histories"} <= handle.runners.keys()
