@@ -20,11 +20,12 @@ from edgek.api.kinds.restorepoint import (
 from edgek.api.machinery import times
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve
 from edgek.config import Config
 from edgek.projects.membership import compose_project
 from edgek.projects.project import Project
 from edgek.store.api import Apply, Write
-from edgek.updates import history, saved_files, versions
+from edgek.updates import history, probation, saved_files, versions
 from edgek.updates.groups import Part
 
 
@@ -56,7 +57,8 @@ def writes(
 
 
 def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
-    """Yield a warning for each undone or earlier version that the applied services name."""
+    """Yield a warning for each undone or earlier version that the applied services name, and for
+    settings that stay undone."""
     for service in _services(applied):
         own = history.of(service.key.namespace, snapshot)
         entry = versions.present(service.key.namespace, snapshot).get(service.key)
@@ -70,6 +72,13 @@ def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
             )
             continue
         running = {c.name: c.image for c in entry.template.spec.every_container}
+        names = digests.names_in(service.template())
+        if names == digests.names_in(entry.template) and _stays_undone(service, snapshot):
+            yield (
+                f"{service.key.name}: what this file asks for was undone, so the earlier image and "
+                "settings keep running; edit the service, or try the file again with "
+                f"`{command('rollout retry', service.key)}`"
+            )
         for container in service.template().spec.every_container:
             name = container.image or ""
             runs = running.get(container.name)
@@ -87,6 +96,19 @@ def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
                     f"data of {runs}; to take the data back too, run "
                     f"`edgek project restore {point.key.namespace} {point.key.name}`"
                 )
+
+
+def _stays_undone(service: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the service asks for the very template that a restore or rollback undid."""
+    stored = snapshot.find(service.key)
+    entry = history.entry_of(service.key, snapshot)
+    remembered = entry.records if entry else {}
+    records = stored.metadata.annotations if stored else remembered
+    update = updates.merged(records)
+    if update is None or update.state != updates.ROLLED_BACK:
+        return False
+    asked = evolve(service, metadata=evolve(service.metadata, annotations=records))
+    return probation.is_current(update, asked)
 
 
 def _point_rewound_to(service: Workload, snapshot: Snapshot) -> str:

@@ -23,6 +23,7 @@ def deliver(owner: Owner) -> None:
     owner.wait_out_accident()
     owner.terminal.commands.append(f"# compose.yaml has {owner.tag} and SETTING={owner.setting}")
     owner.log(owner.terminal.commands[-1])
+    settings = {owner.setting}
     if owner.source == "git":
         owner.laptop.git.commit({"compose.yaml": _text(owner)})
         owner.must("sync site --wait --timeout 2m")
@@ -33,9 +34,10 @@ def deliver(owner: Owner) -> None:
         folder = owner.hosts.project_dir(owner.home)
         _save(owner.hosts.path(owner.home, folder) / "compose.yaml", _text(owner))
         is_upgraded = not owner.on_release
-        owner.must(f"apply -f {folder}")
+        if "the earlier image and settings keep running" in owner.must(f"apply -f {folder}").err:
+            settings = owner.promise.settings
         owner.takes_points |= is_upgraded
-    owner.promise.settings = {owner.setting}
+    owner.promise.settings = settings
 
 
 def bring_up(owner: Owner) -> None:

@@ -10,6 +10,7 @@ import yaml
 
 from edgek.api import digests
 from edgek.api.apps import Deployment
+from edgek.api.codec import unstructure
 from edgek.api.core import Secret
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
@@ -186,6 +187,21 @@ def test_an_edit_beside_an_undone_tag_ends_the_wait_once_it_runs():
     verdict = site.verdict(site.deployment("web"))
     assert verdict.is_rolled_back
     assert "so it runs web:1 with the file's other settings" in verdict.reason
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_an_apply_says_that_its_settings_stay_undone(is_down):
+    site = Site(ruled=True)
+    site.up(service("web", 1, "b"))
+    site.fail()
+    same = Apply(site.deployment("web").key, unstructure(site.deployment("web")))
+    if is_down:
+        site.down()
+    (warning,) = on_apply.warnings([same], site.snapshot)
+    assert "the earlier image and settings keep running" in warning
+
+    same.doc["spec"]["template"]["metadata"]["annotations"][CONFIG_HASH] = "c"
+    assert list(on_apply.warnings([same], site.snapshot)) == []
 
 
 def test_a_third_version_runs_and_leaves_the_second_undone():
