@@ -25,7 +25,7 @@ def later(host: Host, cache: Cache) -> Iterator[Later]:
 
 async def _needed(cache: Cache, own: tuple[type[Object], ...], finalizer: str) -> None:
     """Wait for an object of one of the `own` kinds, or for a pod with the finalizer."""
-    kinds = (*own, Pod) if finalizer else own
+    kinds: tuple[type[Object], ...] = (*own, Pod) if finalizer else own
     with cache.changes(kinds) as changes:
         seen: Iterable[Object] = (obj for kind in kinds for obj in cache.snapshot.list(kind))
         while not any(type(obj) in own or finalizer in obj.metadata.finalizers for obj in seen):
