@@ -355,6 +355,12 @@ class _Agent:
         for watch in (self.address, self.ipv6):
             watch.listen(lambda _: self.health.nudge())
         jobs = OnDemand(partial(_certificate_jobs, workers))
+
+        def is_full(path: str) -> bool:
+            from edgek.storage.volumes import full_disk
+
+            return full_disk.is_full(path, self.grants.all)
+
         host = Host(
             self.config,
             self.facts,
@@ -370,6 +376,7 @@ class _Agent:
             grants=lambda: self.grants.all,
             attached=lambda: self.devices.attached,
             log_end=partial(log_end, self.config),
+            is_full=is_full,
         )
         run = partial(
             runtime.run,

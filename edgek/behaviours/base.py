@@ -48,6 +48,7 @@ class Host:
     attached: Callable[[], tuple[NodeDevice, ...]] = tuple
     grants: Callable[[], tuple[Grant, ...]] = tuple
     log_end: Callable[[Pod, ContainerStatus], str] = lambda pod, container: ""  # of a local pod
+    is_full: Callable[[str], bool] = lambda path: False  # the disk of a local volume
 
 
 @frozen(kw_only=True)

@@ -81,6 +81,8 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
             if failure:
                 fault = _Fault(0.0, failure)
         if fault.left_s == 0:
+            if noted := rewind_limits.keep_off_if_full(workload, snapshot, me, host.is_full):
+                return Result(noted)
             text = f"on node {me}, {_plain(fault.text)[:FAULT_CHARS_MAX]}{_log_end(pod, host)}"
             marked = with_annotations(workload, {key: f"{update.number} {text}"})
             return Result(edit(workload, marked))

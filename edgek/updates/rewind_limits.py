@@ -6,7 +6,7 @@ limits hold for a group whose project has a history. Any other failure leaves th
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from edgek.api import digests
 from edgek.api.groups import PROBATION
@@ -79,6 +79,22 @@ def keep_off(attempt: Attempt, snapshot: Snapshot, now: float, me: str) -> tuple
     if not reason and _has_rebooted(attempt, snapshot, me):
         reason = f"node {me} restarted during the probation"
     return forbid_rewind(history, attempt.group, reason) if reason else ()
+
+
+def keep_off_if_full(
+    workload: Workload, snapshot: Snapshot, me: str, is_full: Callable[[str], bool]
+) -> tuple[Write, ...]:
+    """Return the write that forbids a rewind, if the member fails while a disk with its group's
+    data on this node is full. A healthy version exits then too."""
+    attempt = attempt_of(workload, snapshot)
+    history = snapshot.get(ProjectHistory, workload.key.namespace, HISTORY)
+    if attempt is None or history is None:
+        return ()
+    for claim, volume in attempt.volumes(snapshot).items():
+        if volume.node() == me and not volume.is_shared() and is_full(volume.path()):
+            reason = f"the disk of the claim {claim} was full during the probation"
+            return forbid_rewind(history, attempt.group, reason)
+    return ()
 
 
 def _allowed_s(attempt: Attempt, snapshot: Snapshot) -> float:

@@ -21,7 +21,7 @@ from edgek.controllers.runtime.writes import delete, edit, put_status, with_anno
 from edgek.errors import Forbidden
 from edgek.store.api import Replace
 from edgek.updates import port_check, project_attempts
-from tests.support.controllerkit import NODE
+from tests.support.controllerkit import NODE, controllers, facts
 from tests.support.groupkit import database
 from tests.support.rollbackkit import DEADLINE_S, PROBATION_S, Rollouts
 from tests.support.storagekit import manifest
@@ -276,3 +276,15 @@ def test_a_workload_outside_a_group_is_extended_and_accepted():
     assert bench.update.is_open
     decide(bench, "web", ACCEPT)
     assert bench.update.state == "Passed"
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_exits_on_a_full_disk_rewind_nothing_even_once_there_is_room(is_full):
+    site = Updated()
+    disk = {"full": is_full}
+    site.controllers = controllers(site.config, facts(), site.board, is_full=lambda _: disk["full"])
+    site.boot()
+    site.keep_crashing()
+    disk["full"] = False
+    site.advance(30)
+    assert site.is_open() == is_full
