@@ -62,7 +62,9 @@ def load(
     profiles: Collection[str] = (),
     env_files: Sequence[str] = (),
     without: Collection[str] = (),
+    services: Collection[str] = (),
     folder: str = "",
+    project_directory: str = "",
     selects: bool = True,
     on_definition: Callable[[str], None] | None = None,
 ) -> Project:
@@ -73,12 +75,16 @@ def load(
     given = _Variables(variables)
     inputs = Inputs(tree, Report(), on_definition)
     choose = select if selects else select_as_before
-    chosen = choose(Request(files, env_files, folder), inputs, given)
-    loader, root, name = _merged(chosen, inputs, name, default_name)
+    chosen = choose(Request(files, env_files, folder, project_directory), inputs, given)
+    loader, root, name = _merged(chosen, inputs, name, default_name, project_directory)
     report = loader.report
-    services = root.entries("services")
-    built = frozenset(key for key, at in services.items() if at.get("build") is keys.BUILD)
+    defined = root.entries("services")
+    built = frozenset(key for key, at in defined.items() if at.get("build") is keys.BUILD)
     profiles = profiles or re.split("[, ]+", loader.known.get("COMPOSE_PROFILES", ""))
+    for service in defined.keys() & services:
+        own = defined[service].get("profiles", ())
+        if isinstance(own, list) and not {*own} & {*profiles}:
+            profiles = [*profiles, *own]
     loader.complete(root, {*profiles}, {*without})
     _check_text(root, report)
     report.check()
@@ -88,6 +94,7 @@ def load(
         "env-file": tuple(env_files),
         "profile": tuple(sorted(filter(None, profiles))),
         "without": tuple(sorted(without)),
+        "project-directory": (".",) if project_directory else (),
     }
     return Project(
         name=name,
@@ -104,6 +111,8 @@ def load(
         dockerfiles=loader.dockerfiles(built),
         options=options,
         environment={variable: variables[variable] for variable in given.used},
+        defined=frozenset(defined),
+        settings={key: loader.known[key] for key in loader.known if key.startswith("COMPOSE_")},
     )
 
 
@@ -113,7 +122,7 @@ def outline(
     """Return the project's name and all its services, active or not. Raises Invalid."""
     inputs = Inputs(tree, Report())
     chosen = select(Request(files, env_files), inputs, dict(variables))
-    _, root, name = _merged(chosen, inputs, "", "")
+    _, root, name = _merged(chosen, inputs, "", "", "")
     return name, {
         key: Outline(
             [each.data for each in service.items("profiles")],
@@ -136,11 +145,13 @@ class _Variables(dict[str, str]):
         return super().__getitem__(name)
 
 
-def _merged(chosen: Selection, inputs: Inputs, name: str, default_name: str) -> _Merged:
+def _merged(
+    chosen: Selection, inputs: Inputs, name: str, default_name: str, folder: str
+) -> _Merged:
     """Parse and merge the chosen Compose files, and name the project. Raises Invalid."""
     files, known = chosen.files, chosen.known
     report = inputs.report
-    folder = posixpath.dirname(files[0])
+    folder = folder or posixpath.dirname(files[0])
     loader = _Loader(inputs, folder, known, report)
     root = Value({}, FileSpot((1, 1), files[0]))
     parsed = [each for file in files for each in loader.documents(file, chosen.named_at)]

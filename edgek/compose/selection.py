@@ -24,7 +24,7 @@ FILE = "COMPOSE_FILE"
 _SEPARATOR = "COMPOSE_PATH_SEPARATOR"
 _ENV_FILES = "COMPOSE_ENV_FILES"
 _DISABLE = "COMPOSE_DISABLE_ENV_FILE"
-_ORPHANS = "COMPOSE_REMOVE_ORPHANS"
+ORPHANS = "COMPOSE_REMOVE_ORPHANS"
 _TRUE = ("1", "t", "T", "true", "True", "TRUE")
 _FALSE = ("0", "f", "F", "false", "False", "FALSE")
 NOT_YET = "is not followed yet, so the project differs from what Docker would run"
@@ -37,6 +37,7 @@ class Request(NamedTuple):
     files: Sequence[str]
     env_files: Sequence[str] = ()
     folder: str = ""
+    project_directory: str = ""  # instead of the folder of the first file
 
 
 class Selection(NamedTuple):
@@ -93,7 +94,8 @@ class _Selector:
 
     def path(self, relative: str) -> str:
         """Return the path of a file that is named relative to the project's folder."""
-        folder = self.request.folder or posixpath.dirname(self.request.files[0])
+        request = self.request
+        folder = request.project_directory or request.folder or posixpath.dirname(request.files[0])
         return posixpath.normpath(posixpath.join(folder, relative))
 
     def place(self, name: str) -> Value:
@@ -138,8 +140,8 @@ class _Selector:
         if _ENV_FILES in self.entries and not self._named_env_files():
             hint = "set it in the environment, or use --env-file"
             report.warn(self.place(_ENV_FILES), "has no effect in .env, as in Docker", hint)
-        if self.known.get(_ORPHANS) in _TRUE:
-            report.warn(self.place(_ORPHANS), "has no effect", "use --prune")
+        if self.known.get(ORPHANS) in _TRUE:
+            report.warn(self.place(ORPHANS), "has no effect", "use --prune")
 
     def choose(self) -> Selection:
         """Choose the Compose files, by COMPOSE_FILE if a folder was named. Raises Invalid."""
@@ -160,7 +162,8 @@ class _Selector:
         if not all(names):
             report.refuse(at, f"expected names of files with {separator!r} between them")
             report.check()
-        beside = posixpath.join(posixpath.dirname(files[0]), ".env")
+        folder = self.request.project_directory or posixpath.dirname(files[0])
+        beside = posixpath.join(folder, ".env")
         if (
             _absolute_paths([beside]) != _absolute_paths([self.path(".env")])
             and self._uses_dotenv()

@@ -27,7 +27,9 @@ class Options(NamedTuple):
     variables: Mapping[str, str] = {}
     profiles: Sequence[str] = ()
     without: Sequence[str] = ()  # services to leave out
+    services: Sequence[str] = ()  # Their profiles are enabled too.
     env_files: Sequence[str] = ()
+    project_directory: str = ""  # instead of the folder of its first file
     host_paths: bool = False  # Relative bind mounts are paths of `node`.
     node: str = ""
     survey: Callable[[str], Host] | None = None  # It takes the namespace.
@@ -85,7 +87,9 @@ def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Pro
         default_name=options.default_name,
         env_files=options.env_files,
         without=options.without,
+        services=options.services,
         folder=folder,
+        project_directory=options.project_directory,
         selects=options.selects,
         on_definition=options.on_definition,
     )

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -15,6 +15,7 @@ from edgek.api.files.documents import Written
 from edgek.cli.client import destination
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
+from edgek.cli.manifests import files as manifests
 from edgek.cli.manifests import trust
 from edgek.compose.names import files_in
 from edgek.errors import FieldError, Invalid
@@ -24,6 +25,7 @@ from edgek.sources.tree import Tree
 if TYPE_CHECKING:
     from edgek.api.project_record import ProjectRecord
     from edgek.compose.host import Host, Ungranted
+    from edgek.compose.project import Project
 
 # The node that these verbs assume. What `validate` makes is not shown, so any name will do.
 _WITHOUT_AGENT = {"validate": "this-host", "render": "", "convert": ""}
@@ -53,70 +55,110 @@ def _check_merge(files: Sequence[str]) -> None:
         raise Failure(f"{whole[0]} and {whole[-1]} may be one project or two", hint)
 
 
-def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError]) -> list[Written]:
+def read(file: str, warnings: list[FieldError]) -> list[Written]:
     """Read a project's folder, or its first file and those merged into it. Raises Invalid or
     Failure."""
     ctx = click.get_current_context()
     meta, name = ctx.meta, _name(ctx)
     if (first := meta.setdefault("edgek.compose", file)) != file and name:
         raise Failure(f"{first} and {file} cannot both be {name}", "name one project at a time")
-    consent = trust.of_project(_folder_of(file))
-    consent.allow_named([*meta["edgek.merged"], *meta.get("edgek.env_file", ())])
-    tree = meta.setdefault("edgek.trees", {}).setdefault(file, _Files(consent.guard.open))
-    pipes = (name for name in meta.get("edgek.env_file", ()) if Path(name).is_fifo())
-    tree.known |= {pipe: content(pipe) for pipe in pipes}
+    options = objects.Options(
+        name=name,
+        profiles=meta.get("edgek.profile", ()),
+        env_files=meta.get("edgek.env_file", ()),
+        without=meta.get("edgek.without", ()),
+    )
     if os.path.isdir(file):
-        files = find.compose_files_in(file)
+        reading = Reading((), file, options)
     else:
         files = meta["edgek.merged"] if file in meta["edgek.merged"] else [file]
         if not name:
             _check_merge(files)
-        # A stream counts as a file of the current folder.
-        streams = {f: f"<{os.path.basename(f)}>" for f in files if not os.path.isfile(f)}
-        streams |= {"-": "<stdin>"} if "-" in files else {}
-        tree.known |= {shown: content(each) for each, shown in streams.items()}
-        files = [streams.get(each, each) for each in files]
-        folder = os.path.dirname(file) or "."
-        usual = find.compose_files_in(folder) if os.access(folder, os.R_OK) else []
-        if len(usual) > 1 and list(map(os.path.normpath, files)) == usual[:1]:
-            hint = f"name the folder, as in -f {folder}"
-            warnings.append(FieldError("", f"{usual[1]} is not read", hint))
-    node = _WITHOUT_AGENT.get(ctx.command.name or "")
-    node = local_node() if node is None else node
-    if ctx.command.name == "convert":  # Its result must not take a service away from its files.
-        with suppress(Failure):
-            node = local_node()
-    verb = ctx.command.name
-    asks = verb not in (*_WITHOUT_AGENT, "delete") or (verb == "convert" and node)
-    options = objects.Options(
-        name=name,
-        variables=os.environ,
-        profiles=meta.get("edgek.profile", ()),
-        env_files=meta.get("edgek.env_file", ()),
-        without=meta.get("edgek.without", ()),
-        node=node,
-        host_paths=bool(node) or ctx.command.name in _WITHOUT_AGENT,
-        survey=partial(_survey, node) if asks else None,
-        warns=verb != "delete",
-        on_definition=consent.guard.note_definition,
-        on_record=_note_record if verb == "apply" else None,
-    )
-    try:
-        project = objects.load(files, tree, options, file if os.path.isdir(file) else "")
-        found = objects.translated(project, tree, warnings, options, ungranted())
-    except Invalid:
-        consent.settle()  # An error may quote a file.
-        raise
-    is_named = bool(name or os.environ.get("COMPOSE_PROJECT_NAME"))
-    consent.check_project(project, [it.value for it in found], is_named=is_named)
-    if asks and node:
-        _check_home(found)
-    if verb == "apply" and node and os.access(_DOCKER, os.W_OK):
-        from edgek.cli.adopt import docker
+        _warn_of_override(files, warnings)
+        reading = Reading(files, _folder_of(file), options)
+    return reading.translate(reading.load(), warnings, dry_run=bool(ctx.params.get("dry_run")))
 
-        host = surveyed()[found[0].value["metadata"]["name"]]
-        docker.refuse_its_data(project.folder, is_new=not (host.claims or host.runs))
-    return found
+
+def _warn_of_override(files: Sequence[str], warnings: list[FieldError]) -> None:
+    """Warn if a folder's Compose file is named without the override file beside it."""
+    folder = os.path.dirname(files[0]) or "."
+    usual = find.compose_files_in(folder) if os.access(folder, os.R_OK) else []
+    if len(usual) > 1 and list(map(os.path.normpath, files)) == usual[:1]:
+        hint = f"name the folder, as in -f {folder}"
+        warnings.append(FieldError("", f"{usual[1]} is not read", hint))
+
+
+class Reading:
+    """Reads one project for the current command. Its methods raise Invalid or Failure."""
+
+    def __init__(self, files: Sequence[str], folder: str, options: objects.Options) -> None:
+        """Prepare to merge `files`, or without any, those that Compose chooses in `folder`."""
+        self.consent = trust.of_project(folder)
+        self.consent.allow_named([*files, *options.env_files])
+        trees = click.get_current_context().meta.setdefault("edgek.trees", {})
+        self.tree = trees.setdefault((folder, *files), _Files(self.consent.guard.open))
+        for file in options.env_files:
+            if Path(file).is_fifo():
+                self.tree.known[file] = manifests.read(file)
+        self.files = [self._path_in_tree(file) for file in files] or find.compose_files_in(folder)
+        self.named_folder = "" if files else folder
+        self.options = options._replace(
+            variables=os.environ,
+            on_definition=self.consent.guard.note_definition,
+            on_record=_note_record if trust.verb() == "apply" else None,
+        )
+
+    def _path_in_tree(self, file: str) -> str:
+        """Return a named file's path. A stream is read now, as a file of the current folder."""
+        if file != "-" and os.path.isfile(file):
+            return file
+        path = "<stdin>" if file == "-" else f"<{os.path.basename(file)}>"
+        self.tree.known[path] = manifests.read(file)
+        return path
+
+    @contextmanager
+    def asking_before_errors(self) -> Iterator[None]:
+        """Ask any open question about the files that were read, before an error can quote them."""
+        try:
+            yield
+        except Invalid:
+            self.consent.settle()
+            raise
+
+    def load(self) -> Project:
+        """Read and merge the files. Show nothing of the result before `translate` has run."""
+        with self.asking_before_errors():
+            return objects.load(self.files, self.tree, self.options, self.named_folder)
+
+    def translate(
+        self, project: Project, warnings: list[FieldError], *, dry_run: bool
+    ) -> list[Written]:
+        """Return the project's objects, after any question about what they get of the host."""
+        verb = trust.verb()
+        node = _WITHOUT_AGENT[verb] if verb in _WITHOUT_AGENT else local_node()
+        if verb == "convert":  # Its result must not take a service away from its files.
+            with suppress(Failure):
+                node = local_node()
+        surveys = verb not in (*_WITHOUT_AGENT, "delete") or (verb == "convert" and node)
+        pulls = verb == "apply" and not dry_run
+        options = self.options._replace(
+            node=node,
+            host_paths=bool(node) or verb in _WITHOUT_AGENT,
+            survey=partial(_survey, node, pulls=pulls) if surveys else None,
+            warns=verb != "delete",
+        )
+        with self.asking_before_errors():
+            written = objects.translated(project, self.tree, warnings, options, ungranted())
+        is_named = bool(options.name or os.environ.get("COMPOSE_PROJECT_NAME"))
+        self.consent.check_project(project, [it.value for it in written], is_named=is_named)
+        if surveys and node:
+            _check_home(written)
+        if verb == "apply" and node and os.access(_DOCKER, os.W_OK):
+            from edgek.cli.adopt import docker
+
+            host = surveyed()[written[0].value["metadata"]["name"]]
+            docker.refuse_its_data(project.folder, is_new=not (host.claims or host.runs))
+        return written
 
 
 def _folder_of(file: str) -> str:
@@ -137,12 +179,10 @@ def _check_home(found: Sequence[Written]) -> None:
                 raise Failure(f"under sudo, `~` is /root: there is no {path}, but {meant}", hint)
 
 
-def _survey(node: str, project: str) -> Host:
+def _survey(node: str, project: str, *, pulls: bool) -> Host:
     from edgek.cli.manifests import survey
 
     if project not in surveyed():
-        ctx = click.get_current_context()
-        pulls = ctx.command.name == "apply" and not ctx.params["dry_run"]
         surveyed()[project] = survey.host(Client(), node, project, pulls=pulls)
     return surveyed()[project]
 

@@ -32,12 +32,20 @@ class Consent:
     """Without a `cluster`, every granted folder counts as writable, and only reads are checked."""
 
     def __init__(
-        self, folder: str, cluster: Cluster | None, granted: Sequence[str], *, is_open: bool
+        self,
+        folder: str,
+        cluster: Cluster | None,
+        granted: Sequence[str],
+        *,
+        verb: str,
+        is_open: bool,
     ) -> None:
         """`is_open` says that the folder's mode may let pods write without a grant."""
         self._context = click.get_current_context()
-        self._verb = self._context.command.name
-        self._cluster, self._granted, self._is_open = cluster, granted, is_open
+        self._verb = verb
+        self._cluster = cluster
+        self.granted = granted
+        self._is_open = is_open
         self._real = os.path.realpath(folder)
         self._mounted = self._writable(cluster.users, cluster.claims) if cluster else {*granted}
         folder = resolve_trusted(folder, self._mounted)
@@ -55,7 +63,7 @@ class Consent:
         named = {mount.path for mount in needs.mounts(docs, claims) if mount.is_writable}
         paths = {os.path.realpath(path) for path in named if "\0" not in path}
         above = {path for path in paths if path != self._real and is_within(self._real, [path])}
-        return paths - {p for p in above if not (self._is_open or is_within(p, self._granted))}
+        return paths - {p for p in above if not (self._is_open or is_within(p, self.granted))}
 
     def _once_writable(self, folder: str) -> set[str]:
         """Files stay when their pods are deleted. Without a record, an unused claim tells."""
@@ -126,12 +134,20 @@ class Consent:
     def allow_named(self, files: Iterable[str]) -> None:
         self.guard.agreed.update(Need(needs.READ, self.guard.resolve(file)) for file in files)
 
+    def check_variables(self, names: frozenset[str]) -> None:
+        """Ask for those of the command's variables in use whose names suggest a password."""
+        secrets = filter(SECRET_NAME.search, names - {"PWD"})
+        self.guard.require([Need(needs.VARIABLE, name) for name in secrets])
+
+    def has_open_questions(self) -> bool:
+        """Return whether something was read that `settle` may have to ask about."""
+        return bool(self._unproven)
+
     def check_project(self, project: Project, docs: Sequence[Doc], *, is_named: bool) -> None:
         """`is_named` says that the command gives the project's name. Raises Failure."""
         guard, name = self.guard, dns_name(project.name)
         self._has_project = True
-        secrets = filter(SECRET_NAME.search, project.variables - {"PWD"})
-        guard.require([Need(needs.VARIABLE, each) for each in secrets])
+        self.check_variables(project.variables)
         # These verbs translate without the cluster's state, so their workloads differ.
         is_rough = self._verb in ("delete", "validate", "render")
         compared = _CONTENT if is_rough else (*_CONTENT, "Deployment", "Job")

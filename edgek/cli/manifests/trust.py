@@ -22,6 +22,23 @@ if TYPE_CHECKING:
 GRANTS_FILE = "/var/lib/edgek-install/grants.json"  # as the default of `Config.grants_file`
 
 
+def verb() -> str:
+    """Return the verb by whose rules the current command reads its files."""
+    context = click.get_current_context()
+    return str(context.meta.get("edgek.reads_as", context.command.name))
+
+
+def read_as(other_verb: str) -> None:
+    """Make the current command read its files by the rules of another verb, such as `apply`."""
+    click.get_current_context().meta["edgek.reads_as"] = other_verb
+
+
+def reread_grants() -> None:
+    """Make the checks of this command aware of the grants that were given since it began."""
+    for consent in _consents().values():
+        consent.granted = _granted()
+
+
 def _granted() -> list[str]:
     file = os.environ.get("EDGEK_GRANTS_FILE", GRANTS_FILE)
     if not os.path.exists(file):
@@ -71,13 +88,7 @@ def _cluster(context: click.Context) -> Cluster | None:
             is_elsewhere = destination.remote() and not _granted()
             context.meta["edgek.cluster"] = None if is_elsewhere else exposure.cluster()
         except Failure as failure:
-            needs_agent = context.command.name not in (
-                "validate",
-                "render",
-                "convert",
-                "explain",
-                "schema",
-            )
+            needs_agent = verb() not in ("validate", "render", "convert", "explain", "schema")
             if needs_agent and failure.reason not in ("Forbidden", "NotFound"):
                 raise
             context.meta["edgek.cluster"] = None
@@ -94,7 +105,7 @@ def _new(folder: str) -> Consent:
     from edgek.cli.manifests.consent import Consent
 
     cluster = _cluster(click.get_current_context())
-    return Consent(folder, cluster, _granted(), is_open=_is_open(folder))
+    return Consent(folder, cluster, _granted(), verb=verb(), is_open=_is_open(folder))
 
 
 def of_project(folder: str) -> Consent:

@@ -1,0 +1,98 @@
+"""Reads the project of `edgek compose` as `apply` does, but without the manifests beside it.
+
+Every function prints the warnings about the files, and raises Failure with all their errors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from edgek.api.files.documents import Written
+from edgek.cli.failure import Failure
+from edgek.cli.manifests import compose, files, trust
+from edgek.cli.manifests.files import Loaded
+from edgek.compose import selection
+from edgek.compose.project import Project
+from edgek.errors import FieldError, Invalid
+from edgek.sources import objects
+
+
+class Choice(NamedTuple):
+    """What the command line says. The reading itself follows the COMPOSE_ variables."""
+
+    folder: str  # --project-directory, or that of the first file, or where the search ended
+    files: Sequence[str] = ()
+    name: str = ""
+    profiles: Sequence[str] = ()
+    env_files: Sequence[str] = ()
+    project_directory: str = ""
+    services: Sequence[str] = ()  # Their profiles are enabled too.
+
+
+def load(choice: Choice) -> Project:
+    """Return the merged project with its active services."""
+    reading = _reading(choice, "apply")
+    with _reporting() as warnings:
+        project = reading.load()
+        reading.consent.check_variables(project.variables)
+        if reading.consent.has_open_questions():  # The objects may show that nothing is new.
+            reading.translate(project, [], dry_run=True)
+        warnings += project.warnings
+    for service in choice.services:
+        if service not in project.defined:
+            raise Failure(f"no such service: {service}")
+    return project
+
+
+def stated(choice: Choice, project: Project, *, dry_run: bool = False) -> list[Loaded]:
+    """Return the objects of a result of `load`, not yet validated. The Namespace comes first."""
+    with _reporting() as warnings:
+        written = _reading(choice, "apply").translate(project, warnings, dry_run=dry_run)
+    namespace = written[0].value["metadata"]["name"]
+    return [Loaded(project.file, it.value, it.place, project=namespace) for it in written]
+
+
+def validate(loaded: Sequence[Loaded]) -> None:
+    """Check the objects of `stated` as the agent does, to report each error at its line."""
+    from edgek.api import manifest
+
+    with _reporting():
+        written = [Written(it.doc, it.place) for it in loaded]
+        manifest.load_written(written, loaded[0].file, namespace=loaded[0].project)
+
+
+def forget_host() -> None:
+    """Make the next `stated` look at the host again, as it must after a grant or a pull."""
+    compose.surveyed().clear()
+    trust.reread_grants()
+
+
+def _reading(choice: Choice, verb: str) -> compose.Reading:
+    """Prepare to read the chosen files by the rules of one of edgek's own verbs."""
+    trust.read_as(verb)
+    options = objects.Options(
+        name=choice.name,
+        profiles=choice.profiles,
+        services=choice.services,
+        env_files=choice.env_files,
+        project_directory=choice.project_directory,
+    )
+    try:
+        return compose.Reading(choice.files, choice.folder or ".", options)
+    except OSError as error:
+        raise Failure(f"read {error.filename}: {error.strerror}") from error
+
+
+@contextmanager
+def _reporting() -> Iterator[list[FieldError]]:
+    """Yield a list for warnings, print them at the end, and turn Invalid into Failure."""
+    warnings: list[FieldError] = []
+    try:
+        yield warnings
+    except Invalid as invalid:
+        raise Failure("\n".join(map(str, invalid.errors))) from None
+    finally:
+        only_for_apply = (selection.FILE, selection.ORPHANS)
+        files.warn([warning for warning in warnings if warning.path not in only_for_apply])
