@@ -24,7 +24,6 @@ NEAREST_MAX = 3
 ELSEWHERE = {
     "api-versions": "api-resources",
     "cluster-info": "status",
-    "compose": "help from-docker",
     "up": "apply",
     "down": "delete",
     "ps": "get pods",
@@ -64,6 +63,8 @@ class Verbs(click.Group):
             if not flag.startswith("-"):
                 head.append(rest.pop(0))
                 command = command.get_command(ctx, head[-1])
+                if head[-1] == "compose" and not moved:  # Its flags are not kubectl's.
+                    return super().parse_args(ctx, head + rest)
             elif flag in (*_OF_THE_VERB, *destination.FLAGS) and len(rest) >= size:
                 (moved if flag in _OF_THE_VERB else head).extend(rest[:size])
                 del rest[:size]

@@ -4,6 +4,7 @@
 SECTIONS = {
     "Work with objects": {
         "apply": ("objects.apply:apply", "Create or update objects from manifests"),
+        "compose": ("compose.group:compose", "Run a project with the commands of Docker Compose"),
         "diff": ("objects.diff:diff", "Show what an apply would change"),
         "plan": ("objects.plan:plan", "Show the changes, and where the new pods would run"),
         "get": ("objects.get:get", "List objects, or print them as YAML or JSON"),

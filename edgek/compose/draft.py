@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import re
 from collections.abc import Iterator
 from typing import Any, cast
 
@@ -11,13 +9,13 @@ from edgek.api.files.places import Place, Spot
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.classes import Factory, define, frozen
 from edgek.compose.host import Host, Ungranted
+from edgek.compose.names import dns_name as dns_name
 from edgek.compose.project import Tree
 from edgek.document import Doc
 from edgek.errors import FieldError
 
 PROJECT = COMPOSE_PROJECT  # A label of every object.
 SERVICE = COMPOSE_SERVICE  # A label of a service's objects, and its pods' selector.
-NAME_CHARS_MAX = 52  # A DNS label has 63, and the rest is for suffixes such as "-ports".
 
 
 @frozen
@@ -192,11 +190,3 @@ def _note(found: list[FieldError], at: Node, message: str, hint: str) -> None:
     error = FieldError(at.path, message, hint, getattr(spot, "file", ""), *spot)
     if error not in found[-8:]:
         found.append(error)
-
-
-def dns_name(text: str) -> str:
-    """Make a name that every kind accepts. These names find the data again, so never change it."""
-    name = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")
-    name = name if name[:1].isalpha() else f"x{name}"
-    digest = hashlib.sha256(text.encode(errors="replace")).hexdigest()[:8]
-    return name if len(name) <= NAME_CHARS_MAX else f"{name[: NAME_CHARS_MAX - 9]}-{digest}"

@@ -1,0 +1,1 @@
+"""`edgek compose`: Docker Compose's command line, as a front for edgek's own operations."""

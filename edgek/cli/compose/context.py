@@ -1,0 +1,150 @@
+"""The project that an `edgek compose` command line means. Each fact is found on first use."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from edgek.cli.client.http import Client
+from edgek.cli.compose import locating
+from edgek.cli.failure import Failure
+from edgek.compose.names import dns_name, project_name
+
+if TYPE_CHECKING:
+    from edgek.cli.manifests.files import Loaded
+    from edgek.compose.project import Project
+
+
+class Context:
+    """The global flags, and what follows from them. A verb gets it with `click.pass_obj`."""
+
+    def __init__(self, flags: Mapping[str, Any]) -> None:
+        self.given_files: tuple[str, ...] = tuple(flags.get("files") or ())
+        self.given_name: str | None = flags.get("project_name")
+        self.given_directory: str = flags.get("project_directory") or ""
+        self.profiles: tuple[str, ...] = tuple(flags.get("profiles") or ())
+        self.env_files: tuple[str, ...] = tuple(flags.get("env_files") or _env_files_by_variable())
+        self.dry_run = bool(flags.get("dry_run"))
+        self.ansi: str = flags.get("ansi") or "auto"
+        self.is_quiet = flags.get("progress") == "quiet"
+
+    @cached_property
+    def client(self) -> Client:
+        return Client()
+
+    @cached_property
+    def files(self) -> list[str]:
+        """The paths of the Compose files. The list is empty if none was found."""
+        if self.given_files:
+            return list(self.given_files)
+        settings = locating.settings(self._env_files_in(self._base))
+        if not settings.get("COMPOSE_FILE"):
+            return locating.usual_files(self._base)
+        names = settings["COMPOSE_FILE"].split(settings.get("COMPOSE_PATH_SEPARATOR") or ":")
+        return [os.path.normpath(os.path.join(self._base, name)) for name in names]
+
+    @cached_property
+    def directory(self) -> str:
+        """The absolute path of the project's folder."""
+        first = self.files[0] if self.files else ""
+        is_stream = os.path.exists(first) and not os.path.isfile(first)
+        return os.path.abspath(self.given_directory or os.path.dirname("" if is_stream else first))
+
+    @cached_property
+    def name(self) -> str:
+        """The project's name as Compose has it. Raises Failure."""
+        if self.given_name == "":  # An unset shell variable must not choose another project.
+            raise Failure("the name after -p is empty", locating.NAME_IT)
+        name = self.given_name or self.setting("COMPOSE_PROJECT_NAME")
+        if not name:
+            self._require_files()
+            texts = [locating.text_of(file) for file in self.files]
+            name = locating.written_name(texts, self._env_files_in_use)
+        return project_name(name or os.path.basename(self.directory))
+
+    @cached_property
+    def namespace(self) -> str:
+        """The project's namespace. Raises Failure."""
+        return dns_name(self.name)
+
+    def setting(self, variable: str) -> str:
+        """Return a COMPOSE_ variable of the environment or the env files, or ""."""
+        return os.environ.get(variable) or self._settings.get(variable, "")
+
+    def is_on(self, variable: str) -> bool:
+        """Return whether a COMPOSE_ variable is true."""
+        return self.setting(variable).lower() in ("1", "t", "true", "y")
+
+    @cached_property
+    def _settings(self) -> Mapping[str, str]:
+        return locating.settings(self._env_files_in_use)
+
+    @cached_property
+    def _base(self) -> str:
+        """The folder in which the usual files, or those of COMPOSE_FILE, are looked up."""
+        start = self.given_directory or "."
+        if locating.settings(self._env_files_in(start)).get("COMPOSE_FILE"):
+            return start
+        return os.path.relpath(locating.nearest_folder(start) or start)
+
+    @cached_property
+    def _env_files_in_use(self) -> list[str]:
+        if self.given_files:
+            return self._env_files_in(self.directory)
+        return self._env_files_in(self.directory, self._base)
+
+    def _env_files_in(self, *folders: str) -> list[str]:
+        """Return the env files that were named, or else the `.env` of each folder."""
+        is_disabled = os.environ.get("COMPOSE_DISABLE_ENV_FILE", "").lower() in ("1", "t", "true")
+        if self.env_files or is_disabled:
+            return list(self.env_files)
+        return list(dict.fromkeys(os.path.abspath(f"{folder}/.env") for folder in folders))
+
+    def _require_files(self) -> None:
+        if not self.files:
+            hint = "go to the project's folder, or name its file with -f"
+            raise Failure("no configuration file provided: not found", hint)
+
+    # --- reading the files ---
+
+    def sources(self) -> list[str]:
+        """Pass the global flags to the reading, and return what `edgek apply -f` would be given."""
+        self._require_files()
+        meta = click.get_current_context().meta
+        meta["edgek.project_name"] = self.given_name
+        meta["edgek.profile"] = self.profiles
+        meta["edgek.env_file"] = self.env_files
+        return list(self.given_files) or [self._base]
+
+    def stated(self) -> list[Loaded]:
+        """Return the objects that the project's files translate to. Raises Failure."""
+        from edgek.cli.manifests import files
+
+        return files.stated(self.sources(), self.namespace)
+
+    def load(self) -> Project:
+        """Return the parsed project. Raises Failure."""
+        from edgek.cli.manifests import files
+        from edgek.errors import Invalid
+        from edgek.sources import objects
+        from edgek.sources.tree import Tree
+
+        self._require_files()
+        options = objects.Options(
+            name=self.given_name or "",
+            variables=os.environ,
+            profiles=self.profiles,
+            env_files=self.env_files,
+        )
+        try:
+            return objects.load(self.files, Tree(), options, "" if self.given_files else self._base)
+        except Invalid as invalid:
+            raise files.wrong([str(error) for error in invalid.errors]) from None
+
+
+def _env_files_by_variable() -> list[str]:
+    return [file for file in os.environ.get("COMPOSE_ENV_FILES", "").split(",") if file]

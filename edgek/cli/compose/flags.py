@@ -1,0 +1,27 @@
+"""Declares the flags of Docker Compose that edgek ignores or refuses. The help hides them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import click
+
+from edgek.cli.failure import Failure
+from edgek.cli.options import F
+
+
+def harmless(*names: str, takes_value: bool = False) -> Callable[[F], F]:
+    """Accept and ignore one flag, which has these names."""
+    return click.option(*names, is_flag=not takes_value, hidden=True, expose_value=False)
+
+
+def refused(*names: str, hint: str, takes_value: bool = False) -> Callable[[F], F]:
+    """Refuse one flag, which has these names. The `hint` says what to do instead."""
+
+    def refuse(ctx: click.Context, _param: click.Parameter, value: object) -> None:
+        if value and not ctx.resilient_parsing:
+            raise Failure(f"{max(names, key=len)} is not supported", hint)
+
+    return click.option(
+        *names, is_flag=not takes_value, hidden=True, expose_value=False, callback=refuse
+    )

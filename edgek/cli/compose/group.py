@@ -1,0 +1,124 @@
+"""The `edgek compose` group: its global flags, and the table of its verbs."""
+
+from __future__ import annotations
+
+import importlib
+from typing import NamedTuple
+
+import click
+
+from edgek.cli import options
+from edgek.cli.client import destination
+from edgek.cli.compose import flags
+from edgek.cli.compose.context import Context
+from edgek.cli.failure import Failure
+
+
+class Verb(NamedTuple):
+    place: str  # MODULE:COMMAND in this package
+    summary: str
+    takes_dry_run: bool = False  # It changes nothing, or it follows `Context.dry_run`.
+
+
+VERBS = {
+    "up": Verb("up:up", "Create or update services, and start them"),
+    "create": Verb("up:create", "Create services without starting them"),
+    "down": Verb("down:down", "Stop and remove services, keeping their data"),
+    "rm": Verb("down:rm", "Remove stopped services"),
+    "start": Verb("lifecycle:start", "Start services"),
+    "stop": Verb("lifecycle:stop", "Stop services"),
+    "restart": Verb("lifecycle:restart", "Restart services"),
+    "kill": Verb("lifecycle:kill", "Stop services at once"),
+    "wait": Verb("waiting:wait", "Wait until services have ended"),
+    "exec": Verb("exec:exec_", "Run a program in a running service"),
+    "run": Verb("run:run", "Run a program in a new container of a service"),
+    "cp": Verb("cp:cp", "Copy files into or out of a service"),
+    "pull": Verb("pull:pull", "Fetch the images for the next `up`"),
+    "build": Verb("build:build", "Build images with your Podman or Docker"),
+    "config": Verb("config:config", "Print the project as it is read", takes_dry_run=True),
+    "ps": Verb("listing:ps", "List the project's containers", takes_dry_run=True),
+    "ls": Verb("listing:ls", "List the Compose projects", takes_dry_run=True),
+    "port": Verb("listing:port", "Print where a port is published", takes_dry_run=True),
+    "images": Verb("listing:images", "List the images of the containers", takes_dry_run=True),
+    "logs": Verb("logs:logs", "Print the output of services", takes_dry_run=True),
+    "top": Verb("usage:top", "List the processes of services", takes_dry_run=True),
+    "stats": Verb("usage:stats", "Show the CPU and memory use of services", takes_dry_run=True),
+    "version": Verb("listing:version", "Show the version", takes_dry_run=True),
+}
+
+
+class ComposeVerbs(click.Group):
+    """Imports each verb on demand."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(VERBS)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name not in VERBS:
+            return None
+        module, _, name = VERBS[cmd_name].place.partition(":")
+        command: click.Command = getattr(importlib.import_module(f"{__package__}.{module}"), name)
+        destination.add_options(command)
+        if all("--dry-run" not in param.opts for param in command.params):
+            click.option(
+                "--dry-run", is_flag=True, hidden=True, expose_value=False, callback=_note_dry_run
+            )(command)
+        return command
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        with formatter.section("Verbs"):
+            formatter.write_dl([(name, verb.summary) for name, verb in VERBS.items()])
+
+
+def _note_dry_run(ctx: click.Context, _param: click.Parameter, given: bool) -> None:
+    """Accept --dry-run after the verb too, and refuse it for a verb that would ignore it."""
+    if ctx.resilient_parsing:
+        return
+    ctx.obj.dry_run |= given
+    if ctx.obj.dry_run and not VERBS[str(ctx.info_name)].takes_dry_run:
+        hint = "`edgek plan -f FOLDER` shows what the project's files would change"
+        raise Failure(f"`{ctx.info_name}` has no --dry-run", hint)
+
+
+@click.command(
+    cls=ComposeVerbs,
+    subcommand_metavar="VERB [ARGS]...",
+    epilog=options.examples("""
+edgek compose up -d
+edgek compose logs -f --tail 50 app
+edgek compose exec -T db psql -U app < dump.sql
+edgek compose -p blog ps            from any folder, and on any host
+"""),
+)
+@click.option("-f", "--file", "files", metavar="FILE", multiple=True, help="A Compose file, or -.")
+@click.option("-p", "--project-name", metavar="NAME", help="The project's name.")
+@click.option("--profile", "profiles", metavar="NAME", multiple=True, help="Enable a profile.")
+@click.option(
+    "--env-file", "env_files", metavar="FILE", multiple=True, help="Variables, in place of .env."
+)
+@click.option("--project-directory", metavar="DIR", help="[default: that of the first file]")
+@click.option("--dry-run", is_flag=True, help="Show what would change, but change nothing.")
+@click.option(
+    "--ansi",
+    type=click.Choice(["auto", "never", "always"]),
+    envvar="COMPOSE_ANSI",
+    help="When to use colours.",
+)
+@click.option(
+    "--progress",
+    type=click.Choice(["auto", "tty", "plain", "quiet"]),
+    envvar="COMPOSE_PROGRESS",
+    help="With quiet, the steps are not reported.",
+)
+@options.trust_option
+@flags.harmless("--parallel", takes_value=True)
+@flags.harmless("--compatibility")
+@flags.harmless("--all-resources")
+@flags.harmless("--verbose")
+@click.pass_context
+def compose(ctx: click.Context, /, **_flags: object) -> None:
+    """Run a Compose project with the commands of `docker compose`.
+
+    The project is that of the nearest Compose file, in this folder or above it.
+    """
+    ctx.obj = Context(ctx.params)

@@ -1,0 +1,74 @@
+"""Finds a project's files and name without parsing them, so that they may be broken."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import ChainMap
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from edgek.cli.failure import Failure
+from edgek.compose.names import VARIABLE_PREFIX, files_in
+
+NAME_IT = "name the project with -p; `edgek compose ls -a` lists them"
+_FILE_BYTES_MAX = 4 << 20
+_NAME = re.compile(r"^name *: *[\"']?([^\"'#\n]+)", re.M)
+
+
+def text_of(file: str) -> str:
+    """Return the text of a regular file, or "" if there is none. Raises OSError."""
+    if not os.path.isfile(file):
+        return ""
+    with open(file, encoding="utf-8-sig", errors="replace") as opened:
+        return opened.read(_FILE_BYTES_MAX)
+
+
+def usual_files(folder: str) -> list[str]:
+    """Return the paths of a folder's Compose file and override file, as far as they exist."""
+    names = os.listdir(folder) if os.access(folder, os.R_OK) else []
+    return [os.path.normpath(os.path.join(folder, name)) for name in files_in(names)]
+
+
+def nearest_folder(start: str) -> str:
+    """Return the first folder from `start` upwards that has a Compose file, or ""."""
+    path = Path(os.path.abspath(start))
+    for folder in map(str, (path, *path.parents)):
+        if usual_files(folder):
+            return folder
+    return ""
+
+
+def variables(env_files: Sequence[str]) -> Mapping[str, str]:
+    """Return the variables of the environment and, below them, those of the env files."""
+    from edgek.compose.values import Report
+    from edgek.compose.variables import read_env
+
+    known = ChainMap(dict(os.environ), {})
+    for file in env_files:
+        read_env(text_of(file), file, known, Report())
+    return known
+
+
+def settings(env_files: Sequence[str]) -> Mapping[str, str]:
+    """Return at least the COMPOSE_ variables. Env files without one are not parsed, for speed."""
+    if any(VARIABLE_PREFIX in text_of(file) for file in env_files):
+        return variables(env_files)
+    return os.environ
+
+
+def written_name(texts: Sequence[str], env_files: Sequence[str]) -> str:
+    """Return the last `name` in the texts of Compose files, or "". Raises Failure."""
+    names = [name for text in texts for name in _NAME.findall(text)]
+    name = names[-1] if names else ""
+    if "$" not in name:
+        return name
+    from edgek.api.files.places import FileSpot
+    from edgek.compose.values import Report, Value
+    from edgek.compose.variables import substitute
+
+    report = Report()
+    name = substitute(name, variables(env_files), Value(None, FileSpot((1, 1), "")), report)
+    if report.errors:
+        raise Failure(f"the project's name: {report.errors[0].message}", NAME_IT)
+    return name

@@ -1,0 +1,212 @@
+"""Describes what runs of a project in Compose's terms: services and their containers.
+
+It reads plain documents, because the typed objects are slow to import.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+import click
+
+from edgek.cli.compose.context import Context
+from edgek.cli.failure import Failure
+from edgek.cli.options import F
+from edgek.compose.names import dns_name
+from edgek.document import Doc
+
+PROJECT = "edgek.dev/compose-project"
+SERVICE = "edgek.dev/compose-service"
+ONE_OFF = "edgek.dev/compose-run"  # a label of the pods of `run`, with the service's container
+ALIASES = "edgek.dev/aliases"  # as in `api/kinds/service.py`
+
+
+class Container(NamedTuple):
+    """One replica of a service, or the container of a `run`."""
+
+    name: str  # as Docker would name it, such as blog-web-1
+    service: str  # as in the file
+    container: str  # its name in the pod
+    pod: Doc
+
+    @property
+    def pod_name(self) -> str:
+        return str(self.pod["metadata"]["name"])
+
+    @property
+    def spec(self) -> Doc:
+        return _entry(self.pod["spec"]["containers"], self.container)
+
+    @property
+    def status(self) -> Doc:
+        """The container's entry in the pod's status, or {}."""
+        return _entry(self.pod.get("status", {}).get("containerStatuses", ()), self.container)
+
+    @property
+    def state(self) -> str:
+        """Docker's word for the state: created, running, restarting or exited."""
+        state = self.status.get("state", {})
+        if "running" in state:
+            return "running"
+        if "terminated" in state:
+            return "exited"
+        return "restarting" if self.status.get("lastState") else "created"
+
+    @property
+    def last_exit(self) -> Doc:
+        """The `terminated` state of the last run that has ended, or {}."""
+        earlier = self.status.get("lastState", {}).get("terminated", {})
+        return Doc(self.status.get("state", {}).get("terminated", earlier))
+
+
+class Service(NamedTuple):
+    """A service that was created. With `network_mode: service:X`, it has X's workload and pods."""
+
+    name: str  # as in the file
+    container: str  # its name in the pods, which is also its name in objects and labels
+    workload: Doc  # a Deployment or Job, with its `kind`
+    containers: Sequence[Container]  # in the order of --index; those being deleted are last
+
+    @property
+    def pods(self) -> list[Doc]:
+        return [container.pod for container in self.containers]
+
+    def running(self, index: int | None = None) -> Container:
+        """Return the running container of that number (from 1), or the first. Raises Failure."""
+        for number, container in enumerate(self.containers, 1):
+            if container.state == "running" and index in (None, 0, number):
+                return container
+        which = f" container #{index}" if index else ""
+        raise Failure(f'service "{self.name}" is not running{which}')
+
+
+def listed(context: Context) -> list[Service]:
+    """Fetch the services that the project has now, ordered by name."""
+    pods = sorted(_items(context, "api/v1", "pods", SERVICE), key=_index_order)
+    names = _names_in_file(context)
+    services = {}
+    for workload in _workloads(context):
+        own_pods = [pod for pod in pods if _belongs_to(pod, workload)]
+        for spec in workload["spec"]["template"]["spec"]["containers"]:
+            name = names.get(spec["name"], spec["name"])
+            containers = [
+                Container(f"{context.name}-{name}-{number}", name, spec["name"], pod)
+                for number, pod in enumerate(own_pods, 1)
+                if _entry(pod["spec"]["containers"], spec["name"])
+            ]
+            services[name] = Service(name, spec["name"], workload, containers)
+    return [services[name] for name in sorted(services)]
+
+
+def chosen(context: Context, names: Sequence[str]) -> list[Service]:
+    """Fetch the named services, or all if none is named. Raises Failure for an unknown name.
+
+    A service that only the file has is left out, since nothing of it runs."""
+    services = listed(context)
+    created = {service.container for service in services}
+    for name in names:
+        if dns_name(name) not in created and name not in _defined(context):
+            raise Failure(f"no such service: {name}")
+    wanted = {dns_name(name) for name in names} or created
+    return [service for service in services if service.container in wanted]
+
+
+def running(context: Context, name: str, index: int | None = None) -> Container:
+    """Fetch a running container of one service. Raises Failure."""
+    for service in listed(context):
+        if service.container == dns_name(name):
+            return service.running(index)
+    raise Failure(f'service "{name}" is not running')
+
+
+def one_offs(context: Context) -> list[Container]:
+    """Fetch the containers that `run` has made."""
+    pods = _items(context, "api/v1", "pods", ONE_OFF)
+    names = _names_in_file(context) if pods else {}
+    containers = []
+    for pod in pods:
+        label = pod["metadata"]["labels"][ONE_OFF]
+        in_pod = pod["spec"]["containers"][0]["name"]
+        containers.append(Container(pod["metadata"]["name"], names.get(label, label), in_pod, pod))
+    return containers
+
+
+def arguments(command: F) -> F:
+    """Add the arguments `[SERVICE]...`, as the parameter `names`."""
+    add = click.argument("names", metavar="[SERVICE]...", nargs=-1, shell_complete=complete)
+    return add(command)
+
+
+def complete(ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
+    """Complete a service's name from the file, or else from what runs."""
+    context = Context(ctx.parent.params if ctx.parent else {})
+    with suppress(Failure, OSError):
+        names = _defined(context) or [service.name for service in listed(context)]
+        return [name for name in names if name.startswith(incomplete)]
+    return []
+
+
+def _defined(context: Context) -> list[str]:
+    """Return the services of all profiles in the project's files, or none if those are broken."""
+    from edgek.compose import loading
+    from edgek.errors import Invalid
+    from edgek.sources.tree import Tree
+
+    if context.files:
+        with suppress(Invalid):
+            _, outlines = loading.outline(context.files, Tree(), os.environ, context.env_files)
+            return list(outlines)
+    return []
+
+
+def _items(context: Context, api: str, plural: str, label: str) -> list[Doc]:
+    """Fetch the project's objects of one kind that have a label."""
+    path = f"/{api}/namespaces/{context.namespace}/{plural}?labelSelector={label}"
+    return list(context.client.get(path)["items"])
+
+
+def _workloads(context: Context) -> list[Doc]:
+    """Fetch the workloads of the services. Of several for one service, the current one is last."""
+    workloads = [
+        {"apiVersion": api, "kind": kind, **doc}
+        for api, kind in (("apps/v1", "Deployment"), ("batch/v1", "Job"))
+        for doc in _items(context, f"apis/{api}", f"{kind.lower()}s", f"{PROJECT},{SERVICE}")
+    ]
+    workloads.sort(key=lambda doc: doc["metadata"].get("creationTimestamp", ""))
+    return sorted(workloads, key=lambda doc: "deletionTimestamp" not in doc["metadata"])
+
+
+def _names_in_file(context: Context) -> dict[str, str]:
+    """Map the names of services in objects to those in the file, which are among their aliases."""
+    names = {}
+    for doc in _items(context, "api/v1", "services", SERVICE):
+        meta = doc["metadata"]
+        for alias in meta.get("annotations", {}).get(ALIASES, "").split(","):
+            if alias and dns_name(alias) == meta["name"]:
+                names[meta["name"]] = alias
+    return names
+
+
+def _belongs_to(pod: Doc, workload: Doc) -> bool:
+    labels = pod["metadata"]["labels"]
+    owners = pod["metadata"].get("ownerReferences", ())
+    if ONE_OFF in labels or labels[SERVICE] != workload["metadata"]["labels"][SERVICE]:
+        return False
+    if workload["kind"] == "Job":
+        return any(owner["name"] == workload["metadata"]["name"] for owner in owners)
+    return all(owner["kind"] != "Job" for owner in owners)
+
+
+def _index_order(pod: Doc) -> tuple[bool, bool, str, str]:
+    """Sort pods by age, but those that have failed or are being deleted last."""
+    meta = pod["metadata"]
+    has_failed = pod.get("status", {}).get("phase") == "Failed"
+    return "deletionTimestamp" in meta, has_failed, meta.get("creationTimestamp", ""), meta["name"]
+
+
+def _entry(entries: Sequence[Doc], name: str) -> Doc:
+    """Return the entry of that name, or {}."""
+    return next((entry for entry in entries if entry["name"] == name), {})
