@@ -10,7 +10,7 @@ from edgek.api.core import Service
 from edgek.api.kinds.httproute import HTTPRoute
 from edgek.api.kinds.ingress import Ingress
 from edgek.api.kinds.ingressroute import IngressRoute
-from edgek.api.kinds.persistentvolume import PLACED
+from edgek.api.kinds.persistentvolume import FROM_COPY, PLACED
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint
 from edgek.api.kinds.service import held_addresses
@@ -25,13 +25,14 @@ from edgek.api.updates import as_run
 from edgek.behaviours.registry import behaviour_of, settled
 from edgek.cache import update_marks
 from edgek.cache.snapshot import Snapshot
-from edgek.controllers.storage import losses
+from edgek.controllers.storage import losses, move
 from edgek.document import Doc
 from edgek.explain.settled import SETTLED, UNSETTLED, at_rest, summarise
 from edgek.projects import state
 from edgek.projects.project import Project, every_project, updatable
 from edgek.updates import (
     coverage,
+    group_waits,
     history,
     last_update,
     project_attempts,
@@ -39,6 +40,7 @@ from edgek.updates import (
     saved_config,
     versions,
 )
+from edgek.updates.group_waits import Wait
 from edgek.updates.point_requests import RequestState
 
 DOWN = "Down"  # the state of a project that has data or a history, and no workload
@@ -112,6 +114,39 @@ def _newer_images(project: Project) -> Iterator[Doc]:
         for name, offer in offers.of(workload).items():
             image = ImageVersion(image=name, digests=(offer.digest,), version=offer.version)
             yield {"workload": _title(workload.key), **_image_item(image)}
+
+
+def activity(project: Project) -> Doc:
+    """Say which hosts of the project's pods are unreachable, and what is replacing its data."""
+    hosts = {pod.spec.node_name or "" for pod in project.snapshot.list(Pod, project.name)}
+    wait = min(_data_changes(project), key=lambda wait: not wait.remedy, default=Wait("", ""))
+    return {
+        "unreachable": sorted(host for host in hosts if host in project.snapshot.presence.away),
+        "awaited": wait.awaited,
+        "remedy": wait.remedy,
+    }
+
+
+def _data_changes(project: Project) -> Iterator[Wait]:
+    """Yield the restores, rollbacks and moves that write the project's data, or are about to."""
+    snapshot = project.snapshot
+    attempt = project_attempts.under_way(project.name, snapshot)
+    if attempt and attempt.group.purpose == groups.RESTORE:
+        yield Wait("a restore is under way", "")
+        yield from project_attempts.waits(attempt, snapshot)
+    elif open_request(project, groups.RESTORE):
+        yield Wait("a restore is about to begin", "")
+    for update in project_attempts.open_updates(project.name, snapshot):
+        if update.group.phase == groups.REVERTING and update.group.claims:
+            yield Wait("a rollback is under way", "")
+            yield from group_waits.waits(update, snapshot)
+    for claim in snapshot.list(PersistentVolumeClaim, project.name):
+        name = claim.key.name
+        volume = update_marks.volume_named(project.name, name, snapshot.find)
+        if volume and FROM_COPY in volume.metadata.annotations:
+            progress, is_stalled = move.state(volume, snapshot)
+            remedy = f"see `edgek why pvc/{name} -n {project.name}`" if is_stalled else ""
+            yield Wait(f"the claim {name}: {progress}", remedy)
 
 
 def points_of(project: Project) -> list[RestorePoint]:

@@ -110,6 +110,15 @@ class PodFiles:
         self._final(c).write_text(str(c.exit_code))
         _sync_soon(self._final(c))
 
+    def killed_exit(self, c: ObservedContainer) -> int | None:
+        """Return the exit code of an attempt that a person's signal has ended."""
+        text = _tail(self._killed(c), 3)
+        return int(text) if text.isdecimal() else None
+
+    def note_killed_exit(self, c: ObservedContainer) -> None:
+        self._killed(c).write_text(str(c.exit_code))
+        _sync_soon(self._killed(c))
+
     # --- paths - ------------------------------------------------------------------------------
 
     def _log(self, container: str, attempt: int) -> Path:
@@ -124,6 +133,9 @@ class PodFiles:
 
     def _final(self, c: ObservedContainer) -> Path:
         return self._termination_file(c.name, c.attempt).with_suffix(".final")
+
+    def _killed(self, c: ObservedContainer) -> Path:
+        return self._final(c).with_suffix(".killed")
 
     def values(self) -> Path:
         """The folder on tmpfs in which `mounts/staleness.py` notes what the containers got."""

@@ -69,6 +69,21 @@ class Pods:
                 for worker in known:
                     await worker.wait_ended()
 
+    def signal(self, uid: str, container: str, number: int) -> None:
+        """Send a person's signal to the container, if it is running."""
+        from edgek.pods.options import ends
+
+        worker = self.workers.get(uid)
+        c = worker.state.running(container) if worker else None
+        if worker and c and c.pid:
+            ends.note_signal(worker.state, c, number, trio.current_time())
+            self._deps.runtime.signal(c.id, c.pid, number)
+
+    def set_grace(self, uid: str, seconds: int) -> None:
+        """Set the grace period of the pod's deletion, which has begun or is about to."""
+        if worker := self.workers.get(uid):
+            worker.set_grace(seconds)
+
     def processes(self) -> dict[str, dict[str, int]]:
         """Return pod uid -> container name -> pid for all running containers."""
         return {

@@ -29,7 +29,7 @@ from math import inf
 from edgek.api.container import Container
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import RESTART, restart_rule
-from edgek.api.podspec.state import AWAITS, is_evicted
+from edgek.api.podspec.state import AWAITS, SIGNALLED, is_evicted
 from edgek.classes import evolve, frozen
 from edgek.controllers.policies import CUT_OFF
 from edgek.pods.plan_builder import PlanBuilder
@@ -139,6 +139,8 @@ def has_ended(pod: Pod, c: ObservedContainer) -> bool:
     """Apply Docker's rule in the restart annotation. It is only for a program's own exit."""
     if c.phase is not Phase.EXITED or c.kind is not ContainerKind.APP:
         return False
+    if c.reason == SIGNALLED:
+        return True
     rule, _, limit = restart_rule(pod.metadata.annotations, c.name).partition(":")
     if rule == "always" or c.probe_failed or c.reason in _NOT_ITS_OWN:
         return False

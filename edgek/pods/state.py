@@ -59,6 +59,8 @@ class PodState:
     probes: dict[str, ProbeFacts] = field(factory=dict)  # of running containers, by name
     stopping: dict[str, Stopping] = field(factory=dict)  # by container id, until it has exited
     confirmed: set[str] = field(factory=set)  # the ids of those that ended by themselves
+    # By container id: until when an exit counts as the effect of a person's signal.
+    signalled: dict[str, float] = field(factory=dict)
     # What each container that this agent has created cannot open.
     closed_devices: dict[str, ClosedDevices] = field(factory=dict)
     unkept: dict[str, list[str]] = field(factory=dict)  # likewise, the VOLUMEs that it loses

@@ -101,6 +101,7 @@ log = logging.getLogger(__name__)
 # deletionTimestamp has whole seconds, so a smaller difference does not prove that the agent was
 # down.
 CLOCK_GRAIN_S = 2.0
+ASKED_GRACE_LASTS_S = 60.0  # A deletion that begins later has the pod's own grace period again.
 
 
 class PodWorker:
@@ -140,6 +141,8 @@ class PodWorker:
         self._was_wanted = False  # this agent saw the pod before its deletion began
         self._deleting_since: float | None = None
         self._drained_at: float | None = None  # when Services stopped routing to it
+        self._asked_grace_s = 0  # It counts for a deletion that begins before the next time.
+        self._asked_grace_until = float("-inf")
         self._done = False
         self._closing = ""  # why its containers are being stopped for a host shutdown
         self._woken = trio.Event()
@@ -177,6 +180,14 @@ class PodWorker:
             if waiting.reason in (AWAITS_POINT, NO_POINT, IMAGE_UNDONE):
                 self.state.blocked[target] = evolve(waiting, retry_at=trio.current_time())
                 self.wake()
+
+    def set_grace(self, seconds: int) -> None:
+        """Replace the grace period of the pod's deletion, which has begun or is about to.
+
+        A client cannot give it with the deletion, because a workload's controller deletes pods."""
+        self._asked_grace_s = seconds
+        self._asked_grace_until = trio.current_time() + ASKED_GRACE_LASTS_S
+        self.wake()
 
     def retry_fetch(self) -> None:
         """End the back-off of a fetch for the pod's successor."""
@@ -290,7 +301,8 @@ class PodWorker:
         return not (may_start or self.state.is_ending())
 
     def _confirm_ends(self, now: float) -> float:
-        if RESTART not in self.state.pod.metadata.annotations:
+        meta = self.state.pod.metadata
+        if RESTART not in meta.annotations and COMPOSE_SERVICE not in meta.labels:
             return float("inf")
         from edgek.pods.options import ends
 
@@ -377,6 +389,9 @@ class PodWorker:
                 self._was_wanted = True
             elif self._deleting_since is None:
                 self._deleting_since = self._deletion_began(found)
+            if self._deleting_since is not None and self._deleting_since < self._asked_grace_until:
+                meta = evolve(found.metadata, deletion_grace_period_seconds=self._asked_grace_s)
+                state.pod = evolve(state.pod, metadata=meta)
         elif self.left or self._deps.store.tombstoned(state.uid):
             state.gone = True
             self._quarantine(False)

@@ -15,6 +15,7 @@ from edgek.document import Doc, Document
 
 STOPPED = "edgek.dev/replicas-before-stop"
 DEPENDS_ON = "edgek.dev/depends-on"  # as in `api/podspec/options.py`
+SIGNALLED = "Killed"  # as in `api/podspec/state.py`
 KINDS = ("Deployment", "StatefulSet", "Job")  # those that stop and start with their project
 
 Lookup = Callable[[Document], Iterable[Document]]  # finds the objects that belong to a workload
@@ -31,10 +32,22 @@ class Step(NamedTuple):
         return bool(self.patch or self.pods_to_delete)
 
 
+def in_stop_order(workloads: Sequence[Document]) -> list[Document]:
+    """Return the workloads, each before those that it depends on."""
+    return list(_with_dependencies(reversed(workloads), lambda _: workloads, set()))[::-1]
+
+
+def depends_on_any(
+    workload: Document, others: Iterable[Document], peers: Sequence[Document]
+) -> bool:
+    """Return whether the workload is one of the others, or depends on one through its peers."""
+    needed = _with_dependencies([workload], lambda _: peers, set())
+    return not set(map(_uid, needed)).isdisjoint(map(_uid, others))
+
+
 def plan_stop(chosen: Sequence[Document]) -> Iterator[Step]:
     """Yield a step for each chosen workload that runs, before the workloads that it depends on."""
-    start_order = list(_with_dependencies(reversed(chosen), lambda _: chosen, set()))
-    for workload in reversed(start_order):
+    for workload in in_stop_order(chosen):
         if not (is_stopped(workload) or has_ended(workload)):
             replicas = workload["spec"].get("replicas", 1)
             yield Step(workload, _scaling_patch(workload, 0, note=str(replicas)))
@@ -86,11 +99,13 @@ def has_ended(doc: Document | None) -> bool:
 
 
 def _has_exited(pod: Document) -> bool:
-    """Return whether all the pod's containers have exited while it still counts as a replica."""
+    """Return whether the pod still counts as a replica although all its containers have exited, or
+    a person has killed one."""
     statuses = (pod.get("status") or {}).get("containerStatuses")
     if not statuses or has_ended(pod):
         return False
-    return all("terminated" in status.get("state", ()) for status in statuses)
+    ends = [status.get("state", {}).get("terminated") for status in statuses]
+    return None not in ends or any(end and end.get("reason") == SIGNALLED for end in ends)
 
 
 def _with_dependencies(

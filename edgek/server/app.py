@@ -227,6 +227,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.streams.pods import exec_ as serve
         case "attach":
             from edgek.server.streams.pods import attach as serve
+        case "signal" | "grace":
+            from edgek.server.streams.signals import serve
         case "portforward":
             from edgek.server.streams.portforward import port_forward as serve
         case "proxy":

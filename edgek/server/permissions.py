@@ -62,6 +62,12 @@ def _enter_pod(route: Route, _request: Request, rights: Rights) -> Iterator[Acce
     powers.refuse(key_of(route), rights)
 
 
+def _as_exec(route: Route, _request: Request, rights: Rights) -> Iterator[Access]:
+    """Require the rights of exec, with which a client could signal the processes itself."""
+    yield Access.to("create", key_of(route), "exec")
+    powers.refuse(key_of(route), rights)
+
+
 def _proxy(route: Route, request: Request, rights: Rights) -> Iterator[Access]:
     """The name in the path has the form [SCHEME:]NAME[:PORT]."""
     parts = route.name.split(":")
@@ -159,6 +165,8 @@ RULES: dict[str, Rule] = {
     "exec": _enter_pod,
     "attach": _enter_pod,
     "portforward": _enter_pod,
+    "signal": _as_exec,
+    "grace": _as_exec,
     "proxy": _proxy,
     "nodeproxy": _proxy,
     "token": _token,

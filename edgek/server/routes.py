@@ -72,6 +72,8 @@ _CONNECT = {
     "attach": ("GET", "POST"),
     "portforward": ("GET", "POST"),
     "eviction": ("POST",),
+    "signal": ("POST",),
+    "grace": ("POST",),
 }
 _PROXIED = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS")
 _PAGES = {"version", "healthz", "livez", "readyz", "api", "apis", "openapi"}

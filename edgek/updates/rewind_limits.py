@@ -125,6 +125,8 @@ def _was_killed(container: ContainerStatus, since: float) -> bool:
     end = container.state.terminated or container.last_state.terminated
     if not (end and end.finished_at) or times.to_epoch(end.finished_at) < int(since):
         return False
+    if end.reason == podstate.SIGNALLED:
+        return True
     return end.exit_code in KILLED and end.reason not in NOT_BY_A_PERSON
 
 

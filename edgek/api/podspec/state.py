@@ -13,6 +13,7 @@ from edgek.api.podspec.options import COMPOSE_SERVICE, restart_rule
 FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running"
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
+SIGNALLED = "Killed"  # reason of an end: a person's signal, after which the container stays ended
 AWAITS = "WaitingForDependency"  # waiting reason: another container must come first
 AWAITS_POINT = "WaitingForRestorePoint"  # waiting reason: its image is new to the project's data
 NO_POINT = "NoRestorePoint"  # waiting reason: the same, and the point cannot be taken

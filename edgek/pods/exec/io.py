@@ -47,6 +47,8 @@ class Pods(Protocol):
 
     def running(self, uid: str, container: str) -> Running | None: ...
     def processes(self) -> Mapping[str, Mapping[str, int]]: ...
+    def signal(self, uid: str, container: str, number: int) -> None: ...
+    def set_grace(self, uid: str, seconds: int) -> None: ...
 
 
 class NodePodIO:
@@ -152,6 +154,18 @@ class NodePodIO:
             if running is not None:
                 return await dial(self._zygote, running.pid, port)
         raise BadRequest(f"connect to port {port}: pod {pod.metadata.name} is not running")
+
+    async def signal(self, pod: Pod, container: str, number: int) -> None:
+        """See PodIO. Raises NotFound (no such container) and Unavailable."""
+        self._check(pod, container)
+        if await self._adopted(pod, container) and self.pods:
+            self.pods.signal(pod.metadata.uid or "", container, number)
+
+    def set_grace(self, pod: Pod, seconds: int) -> None:
+        """See PodIO. Raises Unavailable."""
+        if self.pods is None or not self.pods.adopted.is_set():
+            raise Unavailable("the container runtime has not been read yet")
+        self.pods.set_grace(pod.metadata.uid or "", seconds)
 
     async def _adopted(self, pod: Pod, container: str) -> Running | None:
         """As `_running`, but right after the agent's start it waits until pods are adopted."""

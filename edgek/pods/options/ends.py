@@ -1,7 +1,8 @@
 """Tells a container that ended by itself from one that ended with its host.
 
 At a shutdown that the agent does not see, a server ends with 0 like a finished task. So an end is
-final only if the pod's sandbox outlives it, which is then noted on disk to last a reboot.
+final only if the pod's sandbox outlives it, which is then noted on disk to last a reboot. An end
+by a person's signal is final whatever the restart rule says, as in Docker.
 """
 
 from __future__ import annotations
@@ -9,18 +10,21 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 from math import inf
+from signal import SIGKILL
 
 from attrs import evolve
 
 from edgek.api.podspec.options import restart_rule
+from edgek.api.podspec.state import SIGNALLED
 from edgek.controllers.policies import CUT_OFF
 from edgek.pods.adopt import interrupted
 from edgek.pods.plan import has_ended
 from edgek.pods.state import PodState
 from edgek.pods.status import end_reason
-from edgek.runtime.model import Phase
+from edgek.runtime.model import ObservedContainer, Phase
 
 OUTLIVE_S = 3.0
+SIGNAL_ACTS_S = 10.0  # A later exit is not the effect of a signal such as SIGHUP.
 
 
 def confirm(state: PodState, now: float) -> float:
@@ -28,6 +32,8 @@ def confirm(state: PodState, now: float) -> float:
     sandbox, wake_at = state.observed.sandbox, inf
     for spec in () if state.is_ending() else state.pod.spec.containers:
         if (c := state.observed.newest(spec.name)) is None or c.id in state.confirmed:
+            continue
+        if c.phase is not Phase.RUNNING and _confirm_killed(state, c):
             continue
         is_forgotten = c.removed or (c.phase is Phase.CREATED and c.started_at)  # as at a reboot
         if not ((is_ended := has_ended(state.pod, c)) or is_forgotten):
@@ -51,3 +57,23 @@ def confirm(state: PodState, now: float) -> float:
             with suppress(OSError):  # With a full disk, it runs again after a reboot.
                 state.files.note_final_exit(c)
     return wake_at
+
+
+def note_signal(state: PodState, c: ObservedContainer, number: int, now: float) -> None:
+    """Remember that a person has sent this signal to a running container."""
+    until = inf if number in (SIGKILL, c.stop_signal) else now + SIGNAL_ACTS_S
+    state.signalled[c.id] = max(until, state.signalled.get(c.id, until))
+
+
+def _confirm_killed(state: PodState, c: ObservedContainer) -> bool:
+    """Make the container's end final if a person's signal caused it, and return whether so."""
+    code = state.files.killed_exit(c)
+    if c.since < state.signalled.pop(c.id, -inf) and c.reason != CUT_OFF:
+        code = c.exit_code
+        with suppress(OSError):  # With a full disk, it runs again when the agent restarts.
+            state.files.note_killed_exit(c)
+    if code is None:
+        return False
+    state.confirmed.add(c.id)
+    state.replace(evolve(c, phase=Phase.EXITED, exit_code=code, reason=SIGNALLED))
+    return True

@@ -2,6 +2,7 @@
 
 GET                                           the projects that the client may see
 GET    /NAME/history                          the restore points
+GET    /NAME/activity                         its unreachable hosts, and what replaces its data
 POST   /NAME/snapshot[?dryRun=]               asks for a point, and answers with the request's id
 POST   /NAME/restore?point=[&discard=&dryRun=]  the same for a restore, with what it rewinds
 DELETE /NAME/restore[?dryRun=]                withdraws the open restore
@@ -42,6 +43,8 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
             answer = _list(context)
         case ("GET", name, "history"):
             answer = reports.history_of(_project(context, name))
+        case ("GET", name, "activity"):
+            answer = reports.activity(_project(context, name))
         case ("POST", name, "snapshot"):
             answer = await _snapshot(context, _project(context, name), request)
         case ("POST", name, "restore"):

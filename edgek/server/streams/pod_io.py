@@ -89,3 +89,11 @@ class PodIO(Protocol):
     async def dial(self, pod: Pod, port: int) -> HalfCloseableStream:
         """A connection to that port as from inside the pod (127.0.0.1)."""
         ...
+
+    async def signal(self, pod: Pod, container: str, number: int) -> None:
+        """Send a person's signal to the container's main process, if that runs."""
+        ...
+
+    def set_grace(self, pod: Pod, seconds: int) -> None:
+        """Set the grace period of the pod's deletion, which has begun or is about to."""
+        ...
