@@ -324,3 +324,8 @@ def backend_failure(message: str, key: str) -> dict[str, str]:
             fault, _, remedy = text.partition("; ")
             return {"fault": fault, "remedy": remedy, "since": since.removesuffix(")")}
     return {}
+
+
+def is_exec_without_command(message: str) -> bool:
+    """Return whether an agent up to 2026.12.3 has refused an exec that it does not understand."""
+    return message == "exec in pod: no command given"

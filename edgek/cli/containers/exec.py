@@ -11,10 +11,11 @@ import os
 import select
 import shutil
 import signal
+import stat
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlencode
 
 import click
@@ -34,6 +35,62 @@ READ_BYTES = 32_768
 _CRASHES = (signal.SIGKILL, signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGILL)
 
 
+user_option = click.option(
+    "-u", "--user", metavar="USER[:GROUP]", default="", help="Run as this name or number."
+)
+workdir_option = click.option(
+    "-w", "--workdir", metavar="PATH", default="", help="Run in this directory."
+)
+env_option = click.option(
+    "-e",
+    "--env",
+    metavar="NAME[=VALUE]",
+    multiple=True,
+    help="Set a variable. A name alone passes on your own value.",
+)
+
+
+class Program(NamedTuple):
+    """A program to run in a container, and how to run it."""
+
+    argv: Sequence[str]
+    stdin: bool = False
+    tty: bool = False
+    user: str = ""
+    workdir: str = ""
+    env: Sequence[str] = ()  # as given to --env
+    detach: bool = False
+
+    def overrides(self) -> list[tuple[str, str]]:
+        """Return the query parameters that Kubernetes and older agents do not have."""
+        query = [("user", self.user), ("workingDir", self.workdir)]
+        query += [("env", f"{name}={value}") for name, value in variables(self.env).items()]
+        query += [("detach", "true")] if self.detach else []
+        return [(name, value) for name, value in query if value]
+
+    def query(self) -> list[tuple[str, str]]:
+        """Return the query of the exec. An agent that would ignore a part finds no command."""
+        query = self.overrides()
+        key = "program" if query else "command"
+        query += [(key, word) for word in self.argv]
+        query += [("stdin", "true")] if self.stdin else []
+        return [*query, ("stdout", "true"), ("tty" if self.tty else "stderr", "true")]
+
+
+def variables(entries: Sequence[str]) -> dict[str, str]:
+    """Return the variables that --env options set. Raises Failure for one without a name."""
+    values = {}
+    for entry in entries:
+        name, equals, value = entry.partition("=")
+        if not name:
+            raise Failure("--env: a variable has no name", "write -e NAME=VALUE")
+        if equals:
+            values[name] = value
+        elif name in os.environ:
+            values[name] = os.environ[name]
+    return values
+
+
 class ProgramCommand(click.Command):
     """As in kubectl, options may stand anywhere before `--`. Without `--`, the program and its
     arguments start after the pod's name."""
@@ -51,17 +108,29 @@ class ProgramCommand(click.Command):
 edgek exec web -- ls /
 edgek exec -it web -- sh               an interactive shell
 edgek exec deploy/web -c app -- env    in a running pod of a Deployment
+edgek exec -u www-data web -- id       as another user
 tar c . | edgek exec -i web -- tar x -C /srv
 """),
 )
 @click.option("-i", "--stdin", is_flag=True, help="Pass standard input to the program.")
 @click.option("-t", "--tty", is_flag=True, help="Give the program a terminal.")
 @click.option("-c", "--container", metavar="NAME", default="", help="[default: the first]")
+@user_option
+@workdir_option
+@env_option
 @options.namespace_option
 @click.argument("pod", metavar="POD | KIND/NAME", shell_complete=complete.pods)
 @click.argument("argv", metavar="-- PROGRAM [ARGUMENT...]", nargs=-1, type=click.UNPROCESSED)
 def exec_(
-    stdin: bool, tty: bool, container: str, namespace: str, pod: str, argv: tuple[str, ...]
+    stdin: bool,
+    tty: bool,
+    container: str,
+    user: str,
+    workdir: str,
+    env: tuple[str, ...],
+    namespace: str,
+    pod: str,
+    argv: tuple[str, ...],
 ) -> None:
     """Run a program in a container, and exit with its exit code."""
     if argv[:1] == ("--",):
@@ -71,16 +140,42 @@ def exec_(
     tty = tty and has_terminal()
     client = Client()
     name = pods.running(client, namespace, pod)
-    query = [("command", word) for word in argv]
-    query += [("stdin", "true")] if stdin else []
-    query += [("stdout", "true"), ("tty" if tty else "stderr", "true")]
-    socket = open_in(client, namespace, name, container, "exec", query)
-    with raw_terminal(tty and stdin), resizes(tty) as resized:
-        code = pump(socket, stdin=stdin, resized=resized)
+    program = Program(argv, stdin=stdin, tty=tty, user=user, workdir=workdir, env=env)
+    code = run_program(client, namespace, name, container, program)
+    if not stdin and _has_unread_input():  # By now, a pipe's writer has had time to write.
+        sys.stderr.write(f"edgek: standard input was not passed to {argv[0]}; add -i to pass it\n")
+    sys.exit(code)
+
+
+def run_program(client: Client, namespace: str, pod: str, container: str, program: Program) -> int:
+    """Run a program on this process's streams, and return its exit code. Raises Failure."""
+    try:
+        socket = open_in(client, namespace, pod, container, "exec", program.query())
+        with raw_terminal(program.tty and program.stdin), resizes(program.tty) as resized:
+            code = pump(socket, stdin=program.stdin, resized=resized)
+    except Failure as failure:
+        if program.overrides() and released_texts.is_exec_without_command(failure.message):
+            message = "nothing was run: the agent here or on the container's host is too old"
+            raise Failure(message, "upgrade both, or leave out -u, -w, -e and -d") from None
+        raise
     if code - 128 in _CRASHES:  # A program that crashes prints no message itself.
         name = signal.Signals(code - 128).name
-        sys.stderr.write(f"edgek: {argv[0]} was ended by {name} (exit code {code})\n")
-    sys.exit(code)
+        sys.stderr.write(f"edgek: {program.argv[0]} was ended by {name} (exit code {code})\n")
+    return code
+
+
+def _has_unread_input() -> bool:
+    """Return whether standard input is a file or a pipe with data in it."""
+    import fcntl
+    import termios
+
+    try:
+        status = os.fstat(0)
+        if stat.S_ISREG(status.st_mode):  # One that is partly read belongs to the calling script.
+            return status.st_size > 0 and os.lseek(0, 0, os.SEEK_CUR) == 0
+        return stat.S_ISFIFO(status.st_mode) and any(fcntl.ioctl(0, termios.FIONREAD, bytes(4)))
+    except OSError:
+        return False
 
 
 def has_terminal() -> bool:

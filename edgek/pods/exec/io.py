@@ -27,6 +27,7 @@ from edgek.pods.logs.reader import LogOptions, log_path, read_log, since_time
 from edgek.pods.usage import Gauge
 from edgek.runtime.exec.nsexec import Session, Zygote
 from edgek.runtime.exec.oci import conmon_of
+from edgek.runtime.exec.overrides import NONE, Overrides
 
 ADOPTION_WAIT_S = 10.0  # Podman's service starts within a second unless something is wrong.
 
@@ -112,6 +113,7 @@ class NodePodIO:
         stdout: bool = True,
         stderr: bool = True,
         tty: bool = False,
+        overrides: Overrides = NONE,
     ) -> Session:
         """See PodIO. Raises NotFound (no such container), BadRequest (it does not run, or there is
         no command), TooManyRequests, RuntimeFailed, Unavailable."""
@@ -121,7 +123,13 @@ class NodePodIO:
             raise BadRequest(f"exec in {_where(pod, container)}: the container is not running")
         try:
             return await self._zygote.start(
-                running.pid, argv, stdin=stdin, stdout=stdout, stderr=stderr, tty=tty
+                running.pid,
+                argv,
+                stdin=stdin,
+                stdout=stdout,
+                stderr=stderr,
+                tty=tty,
+                overrides=overrides,
             )
         except NotFound as error:
             raise BadRequest(

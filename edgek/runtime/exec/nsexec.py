@@ -32,6 +32,7 @@ from trio.lowlevel import FdStream
 from edgek.classes import frozen
 from edgek.errors import BadRequest, RuntimeFailed, TooManyRequests
 from edgek.runtime.exec import oci
+from edgek.runtime.exec.overrides import NONE, Overrides
 from edgek.runtime.exec.zygote_link import Child, Link, in_memory
 from edgek.util.gates import Gates
 
@@ -258,6 +259,7 @@ class Zygote:
         stderr: bool = True,
         tty: bool = False,
         in_mntns: bool = False,
+        overrides: Overrides = NONE,
     ) -> Session:
         """Start a command in the container. With `tty`, one terminal carries all three streams.
         With `in_mntns`, it is a program of the host, as for `run_in_mntns`."""
@@ -276,8 +278,13 @@ class Zygote:
                 if in_mntns:
                     request = _host_request(pid, argv, ("user", "mnt"))
                     session.started(await self._link.start(request, stdio))
+                elif overrides.detach:  # The session has no child, so it ends at once with 0.
+                    child = await self._exec(pid, argv, [null] * 3, overrides=overrides)
+                    child.close()
+                    session.stdin = None
                 else:
-                    session.started(await self._exec(pid, argv, stdio, tty=tty))
+                    child = await self._exec(pid, argv, stdio, tty=tty, overrides=overrides)
+                    session.started(child)
         except _CannotExecute as error:
             session.failed(*error.args, tty=tty)
         except BaseException:
@@ -286,11 +293,18 @@ class Zygote:
         return session
 
     async def _exec(
-        self, pid: int, argv: Sequence[str], stdio: Sequence[int], *, tty: bool = False
+        self,
+        pid: int,
+        argv: Sequence[str],
+        stdio: Sequence[int],
+        *,
+        tty: bool = False,
+        overrides: Overrides = NONE,
     ) -> Child:
         try:
             async with self.gates.passing([pid]):
-                return await self._link.start(oci.exec_request(pid, argv, tty=tty), stdio)
+                request = oci.exec_request(pid, argv, tty=tty, overrides=overrides)
+                return await self._link.start(request, stdio)
         except RuntimeFailed as error:
             oci.check_running(pid)
             message = oci.log_message(error.message)

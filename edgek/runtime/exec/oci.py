@@ -22,6 +22,7 @@ import orjson
 
 from edgek.classes import frozen
 from edgek.errors import BadRequest, NotFound, RuntimeFailed, TooLarge
+from edgek.runtime.exec.overrides import NONE, Overrides, apply, set_variable
 
 ARGUMENT_BYTES_MAX = 2 << 20  # The kernel's limit for arguments and environment together.
 _RUNTIME_ENVIRONMENT = ("XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS", "HOME")
@@ -66,7 +67,9 @@ def check_running(pid: int) -> None:
         raise NotFound("the container has exited")
 
 
-def exec_request(pid: int, argv: Sequence[str], *, tty: bool) -> dict[str, Any]:
+def exec_request(
+    pid: int, argv: Sequence[str], *, tty: bool, overrides: Overrides = NONE
+) -> dict[str, Any]:
     """Return the helper's request that runs `argv` in the container of process `pid`."""
     if not argv or not argv[0]:
         raise BadRequest("exec: no command was given")
@@ -85,8 +88,8 @@ def exec_request(pid: int, argv: Sequence[str], *, tty: bool) -> dict[str, Any]:
         raise RuntimeFailed(f"cannot read the container's configuration: {error}") from error
     process |= {"args": list(argv), "terminal": tty}
     if tty:
-        others = [entry for entry in process.get("env", ()) if not entry.startswith("TERM=")]
-        process["env"] = [*others, "TERM=xterm"]
+        set_variable(process, "TERM=xterm")
+    apply(overrides, process, pid)
     entries = (entry.partition("=") for entry in _strings(f"/proc/{conmon.pid}/environ"))
     env = {name: value for name, _, value in entries if name in _RUNTIME_ENVIRONMENT}
     stem = f"{env.get('XDG_RUNTIME_DIR') or '/run'}/exec-{os.urandom(8).hex()}"
@@ -105,6 +108,7 @@ def exec_request(pid: int, argv: Sequence[str], *, tty: bool) -> dict[str, Any]:
         "oom_score_adj": _read(f"/proc/{pid}/oom_score_adj"),
         "pid_file": pid_file,
         "console_socket": console_socket,
+        "detach": overrides.detach,
     }
 
 

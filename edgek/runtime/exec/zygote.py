@@ -48,6 +48,7 @@ def main() -> None:
     oom_score_adj    the container's, which the process is to inherit
     pid_file         where the runtime writes that process's pid
     console_socket   where the runtime sends that process's terminal, if it has one
+    detach           whether the program goes on when the reply socket is closed
     """
     control = _socket.socket(fileno=int(sys.argv[1]))
     control.setblocking(True)
@@ -97,7 +98,9 @@ def _supervise(reply: _socket.socket, request_fd: int, stdio: list[int]) -> None
     # The terminal stays open here. A hangup would end a shell before its jobs could be killed.
     for fd in stdio:
         posix.close(fd)
-    if reply.fileno() in select.select([pidfd, reply.fileno()], [], [])[0]:
+    if request.get("detach"):
+        _signal.pthread_sigmask(_signal.SIG_UNBLOCK, [_signal.SIGTERM])
+    elif reply.fileno() in select.select([pidfd, reply.fileno()], [], [])[0]:
         kill_sessions(pid, session)
     reply.send(REPLY.pack(EXITED, _wait(pid)))
 

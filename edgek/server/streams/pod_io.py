@@ -13,6 +13,7 @@ from trio.abc import HalfCloseableStream
 
 from edgek.api.pod import Pod
 from edgek.node.usage import Measured, Sample
+from edgek.runtime.exec.overrides import NONE, Overrides
 
 
 class ExecSession(Protocol):
@@ -74,6 +75,7 @@ class PodIO(Protocol):
         stdout: bool = True,
         stderr: bool = True,
         tty: bool = False,
+        overrides: Overrides = NONE,
     ) -> ExecSession:
         """Starts the process. Raises when it cannot be started."""
         ...

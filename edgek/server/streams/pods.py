@@ -4,6 +4,9 @@ exec and attach use WebSocket with the subprotocol v5 or v4.channel.k8s.io. The 
 message is its channel: 0 stdin, 1 stdout, 2 stderr, 3 the final Status, 4 resize. In v5, 255 closes
 the channel that the next byte names. `remote_command.py` translates SPDY to these messages.
 
+An exec may also have the parameters `user`, `workingDir`, `env` and `detach`. A client that uses
+them sends `program` in place of `command`, so that an agent which would ignore them runs nothing.
+
 A log can also be read over WebSocket. Kubernetes' subprotocols carry only its bytes. The dashboard
 uses log.edgek.dev, with the channels 1 and 3, because a browser cannot read why a handshake failed.
 
@@ -20,12 +23,16 @@ from typing import Any
 import orjson
 import trio
 
+from edgek.admission.podsecurity import ENFORCE
 from edgek.api import codec
 from edgek.api.advice import command
+from edgek.api.container import PodSecurityContext, SecurityContext
+from edgek.api.core import Namespace
 from edgek.api.pod import Pod
 from edgek.classes import evolve, frozen
 from edgek.errors import BadRequest, EdgekError
 from edgek.printers.ages import seconds_of
+from edgek.runtime.exec.overrides import NONE, Overrides
 from edgek.server import statuses
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import TEXT, Answer, Query, Request, Send, Socket, Stream, Upgrade
@@ -115,7 +122,7 @@ def _log(context: Context, route: Route, request: Request) -> Stream:
 async def exec_(context: Context, route: Route, request: Request) -> Answer:
     doc, query = fetch(context, route), request.query
     pod, container = _pod_and_container(doc, query)
-    argv = query.all("command")
+    argv = query.all("program") or query.all("command")
     if not argv:
         raise BadRequest("exec in pod: no command given")
     options = Streams.of(query)
@@ -129,9 +136,29 @@ async def exec_(context: Context, route: Route, request: Request) -> Answer:
             stdout=options.stdout,
             stderr=options.stderr,
             tty=options.tty,
+            overrides=_overrides(context, query, pod, container) if query.all("program") else NONE,
         )
 
     return _session(context, request, pod, options, start)
+
+
+def _overrides(context: Context, query: Query, pod: Pod, container: str) -> Overrides:
+    """Return what an exec asks for beyond its command, with the pod's rules for its users."""
+    spec = next(c for c in pod.spec.every_container if c.name == container)
+    of_pod = pod.spec.security_context or PodSecurityContext()
+    own = spec.security_context or SecurityContext()
+    non_root = of_pod.run_as_non_root if own.run_as_non_root is None else own.run_as_non_root
+    namespace = context.cache.snapshot.get(Namespace, "", pod.key.namespace)
+    is_restricted = namespace is not None and namespace.metadata.labels.get(ENFORCE) == "restricted"
+    groups = (*of_pod.supplemental_groups, of_pod.fs_group)
+    return Overrides(
+        user=query.get("user"),
+        directory=query.get("workingDir"),
+        variables=tuple(query.all("env")),
+        detach=query.flag("detach"),
+        non_root=bool(non_root) or is_restricted,
+        groups=tuple(group for group in groups if group is not None),
+    )
 
 
 async def attach(context: Context, route: Route, request: Request) -> Answer:
