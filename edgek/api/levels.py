@@ -95,6 +95,7 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
         options.RESTART: 4,
         options.DOCKER_DEFAULTS: 4,
         options.HOSTNAME: 4,
+        options.ONE_OFF: 5,
     },
     "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3),
 }

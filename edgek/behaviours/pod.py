@@ -183,6 +183,9 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         ended_s = max(0.0, now - podstate.ended_at(pod))
         outcome = "completed" if pod.status.phase == podstate.SUCCEEDED else "failed"
         return Settled(SETTLED, f"{outcome}; its Job has the result", ended_s)
+    if podstate.is_one_off(pod):
+        age_s = seconds_since(pod.metadata.creation_timestamp, now)
+        return Settled(SETTLED, "it runs once, and its client has the result", age_s)
     if not pod.spec.node_name:
         return _unbound(pod, snapshot, now)
     if out_of_reach := _out_of_reach(pod, snapshot, now):

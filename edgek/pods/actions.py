@@ -710,6 +710,10 @@ class ActionRunner:
                 from edgek.pods.host import monitoring
 
                 await monitoring.make_read_only(c.id, spec, self._deps)
+            if client := state.first_client:
+                await client.connect(await self._deps.runtime.init(action.id))
+            if state.awaits_client():
+                return  # its client has given up since planning
             pid = await self._deps.runtime.start(action.id)
         except RuntimeFailed as error:
             # Remove the container id, so that repeated failures are counted in one Event.

@@ -14,6 +14,7 @@ from edgek.images.store import ImageStore
 from edgek.node.health import RUNTIME, HealthRegistry
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.eviction.ranking import CRITICAL
+from edgek.pods.exec.attach import Attached
 from edgek.pods.volume_users import VolumeUsers
 from edgek.runtime.model import Phase
 from edgek.storage.task import Storage
@@ -50,6 +51,15 @@ class Pods:
         worker = self.workers.get(uid)
         c = worker.state.running(container) if worker is not None else None
         return RunningContainer(c.id, c.pid, c.attempt) if c is not None and c.pid else None
+
+    async def start_attached(self, uid: str, container: str, *, stdin: bool) -> Attached | None:
+        """Start a one-off pod and return its session, or None if it waits for no client."""
+        from edgek.pods.exec import one_off
+
+        worker = self.workers.get(uid)
+        if worker is None or not worker.state.awaits_client():
+            return None
+        return await one_off.start_attached(worker, container, stdin=stdin)
 
     async def close(self, message: str, budget_s: float) -> None:
         """Stop all containers for a host shutdown, and start no more.

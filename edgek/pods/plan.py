@@ -29,7 +29,7 @@ from math import inf
 from edgek.api.container import Container
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import RESTART, restart_rule
-from edgek.api.podspec.state import AWAITS, SIGNALLED, is_evicted
+from edgek.api.podspec.state import AWAITS, AWAITS_CLIENT, SIGNALLED, is_evicted
 from edgek.classes import evolve, frozen
 from edgek.controllers.policies import CUT_OFF
 from edgek.pods.plan_builder import PlanBuilder
@@ -327,6 +327,8 @@ def _start(draft: PlanBuilder, newest: ObservedContainer, observed: ObservedPod)
         draft.waiting[newest.name] = WaitingReason("WaitingForLanAddress", inputs.no_lan)
     elif newest.name in inputs.unmet and awaits_its_turn(draft.pod, newest):
         draft.waiting[newest.name] = WaitingReason(AWAITS, inputs.unmet[newest.name])
+    elif inputs.awaits_client:
+        draft.waiting[newest.name] = WaitingReason(AWAITS_CLIENT, "it starts when it is attached")
     else:
         draft.do(action)
 

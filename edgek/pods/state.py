@@ -12,9 +12,11 @@ from edgek.api.container import Container
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import ClosedDevices
+from edgek.api.podspec.state import is_one_off
 from edgek.classes import define, evolve, field, frozen
 from edgek.mounts.pinned import Pinned
 from edgek.mounts.prepare import Prepared, Source
+from edgek.pods.exec.attach import FirstClient
 from edgek.pods.files import PodFiles
 from edgek.pods.plan import finished
 from edgek.runtime.model import (
@@ -69,6 +71,7 @@ class PodState:
     identity: str = ""
     leased: bool = False  # it runs or will run under that lease, and is killed if it is lost
     lan_sandbox: str = ""  # the infra container whose network may have a LAN address
+    first_client: FirstClient | None = None  # of a one-off pod, until its container has started
 
     @property
     def key(self) -> ObjectKey:
@@ -107,6 +110,12 @@ class PodState:
         """Return whether a container of the pod runs, or may yet be started."""
         starting = self.start_unconfirmed or any(t.startswith("container ") for t in self.busy)
         return bool(self.running_ids()) or starting or (self.admitted and not self.is_ending())
+
+    def awaits_client(self) -> bool:
+        """Return whether it is a one-off pod that no client has started yet."""
+        if not is_one_off(self.pod) or self.first_client is not None:
+            return False
+        return all(c.phase is Phase.CREATED for c in self.observed.containers)
 
     def is_ending(self) -> bool:
         """Return whether no container of the pod will be started any more."""

@@ -237,7 +237,11 @@ class PodWorker:
 
     async def wait_ended(self) -> None:
         """Wait until none of the pod's containers runs."""
-        while not self._done and self.state.running_ids():
+        await self.wait_until(lambda: not self.state.running_ids())
+
+    async def wait_until(self, is_met: Callable[[], bool]) -> None:
+        """Wait until a condition on the pod's state is met, or the pod is gone."""
+        while not self._done and not is_met():
             await self._turned.wait()
 
     # --- the loop ----------------------------------------------------------------------------
@@ -458,6 +462,7 @@ class PodWorker:
             unheard=unheard_message(state.pod, self._deps.snapshot) or obstacle.unheard,
             unleased=lease.why_waiting(state, self._deps.leases),
             no_port=self.no_port,
+            awaits_client=state.awaits_client(),
             unmet=self._unmet(),
             hold_at=now + hold_s if hold_s else None,
             gone=state.gone,

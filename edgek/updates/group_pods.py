@@ -18,6 +18,7 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
+from edgek.api.podspec.state import is_one_off
 from edgek.api.updates import as_run, group_of, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
@@ -43,6 +44,8 @@ def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> Hold:
     knows is never older than its own data."""
     if why := _why_project_stops(pod, top, snapshot):
         return Hold(why, stops=True)
+    if is_one_off(pod) and _is_going_back(pod.key.namespace, snapshot):
+        return Hold("its project's data is being put back", stops=True)
     if _would_spoil_point(pod, top, snapshot):
         return Hold("its project is being saved", stops=True)
     if isinstance(top, Job):
@@ -80,6 +83,15 @@ def _why_project_stops(pod: Pod, top: Object, snapshot: Snapshot) -> str:
     if group.phase == REVERTING or _is_saved_beside(pod, attempt, snapshot):
         return "its project is being " + ("restored" if group.purpose == RESTORE else "saved")
     return ""
+
+
+def _is_going_back(namespace: str, snapshot: Snapshot) -> bool:
+    """Return whether a restore or a rollback is replacing some of the project's data.
+
+    A one-off must end then even without a claim, since it may be migrating a peer's database."""
+    restore = project_attempts.under_way(namespace, snapshot)
+    attempts = filter(None, (restore, *project_attempts.open_updates(namespace, snapshot)))
+    return any(attempt.group.phase == REVERTING and attempt.group.claims for attempt in attempts)
 
 
 def _would_spoil_point(pod: Pod, top: Object, snapshot: Snapshot) -> bool:

@@ -20,6 +20,7 @@ HEALTHCHECK = "edgek.dev/healthcheck"
 HOST_NAMES = "edgek.dev/host-names"
 HOSTNAME = "edgek.dev/hostname"
 INIT = "edgek.dev/init"
+ONE_OFF = "edgek.dev/one-off"
 RESTART = "edgek.dev/restart"
 ULIMITS = "edgek.dev/ulimits"
 USERS = "edgek.dev/users"
@@ -46,6 +47,7 @@ FORMS: Mapping[str, tuple[str, str, str]] = {
     HOST_NAMES: (f"({DNS_NAME})", "host.docker.internal", ""),
     HOSTNAME: (r"(\w[\w.-]{0,63})(?:/(\w[\w.-]{0,187}))?", "mail/example.org", ""),
     INIT: (_NAME, "web", "container"),
+    ONE_OFF: ("(keep|remove)", "keep", ""),
     RESTART: (f"{_NAME}=({RESTART_RULE})", "web=on-failure:3", "container"),
     ULIMITS: (f"{_NAME}:{_LIMIT}={_AMOUNT}:{_AMOUNT}", "web:nofile=1024:4096", "container"),
     USERS: (f"{_NAME}=({_ID}(?::{_ID})?)", "web=www-data:www-data", "container"),
@@ -71,6 +73,8 @@ def restart_rule(annotations: StrMap, container: str) -> str:
 
 
 def validate(found: Findings, path: str, annotations: StrMap, spec: PodSpec) -> None:
+    if ONE_OFF in annotations and (spec.restart_policy != "Never" or len(spec.every_container) > 1):
+        found.bad(f"{path}[{ONE_OFF}]", "it needs restartPolicy Never and a single container")
     for key, (pattern, example, what) in FORMS.items():
         for entry in listed(annotations, key):
             names = [it.name for it in (spec.volumes if what == "volume" else spec.every_container)]

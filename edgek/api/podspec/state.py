@@ -8,23 +8,30 @@ from __future__ import annotations
 from edgek.api.kinds.pod import ContainerStatus, Pod
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, get_condition
-from edgek.api.podspec.options import COMPOSE_SERVICE, restart_rule
+from edgek.api.podspec.options import COMPOSE_SERVICE, ONE_OFF, restart_rule
 
 FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running"
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
 SIGNALLED = "Killed"  # reason of an end: a person's signal, after which the container stays ended
 AWAITS = "WaitingForDependency"  # waiting reason: another container must come first
+AWAITS_CLIENT = "WaitingForClient"  # waiting reason: a one-off pod starts when it is attached
 AWAITS_POINT = "WaitingForRestorePoint"  # waiting reason: its image is new to the project's data
 NO_POINT = "NoRestorePoint"  # waiting reason: the same, and the point cannot be taken
 IMAGE_UNDONE = "ImageUndone"  # waiting reason: a rollback or a restore has undone its image
 COMPLETED = "PodCompleted"  # the reason why a pod whose containers have succeeded is not ready
-_STARTING = (None, "ContainerCreating", "PodInitializing", AWAITS, AWAITS_POINT)  # no errors
+# The waiting reasons that are no errors.
+_STARTING = (None, "ContainerCreating", "PodInitializing", AWAITS, AWAITS_CLIENT, AWAITS_POINT)
 
 
 def is_terminal(pod: Pod) -> bool:
     """It ran and will not run again."""
     return pod.status.phase in (FAILED, SUCCEEDED)
+
+
+def is_one_off(pod: Pod) -> bool:
+    """Return whether the pod runs once for a client, as that of `edgek compose run` does."""
+    return ONE_OFF in pod.metadata.annotations and pod.metadata.controller_ref() is None
 
 
 def is_evicted(pod: Pod) -> bool:

@@ -24,7 +24,16 @@ import click
 from edgek.cli import options
 from edgek.cli.client import complete, kinds, pods
 from edgek.cli.client.http import Client
-from edgek.cli.containers.exec import CLOSE, ERROR, STDERR, STDIN, STDOUT, exit_code, open_in
+from edgek.cli.containers.exec import (
+    CLOSE,
+    ERROR,
+    STDERR,
+    STDIN,
+    STDOUT,
+    Program,
+    exit_code,
+    open_in,
+)
 from edgek.cli.failure import Failure
 
 CHUNK_BYTES = 32_768
@@ -93,13 +102,14 @@ def _is_kind(prefix: str) -> bool:
 # --- programs in the container --------------------------------------------------------------
 
 
-class _Remote:
+class Remote:
     """A program in the container, with its input and output as streams."""
 
-    def __init__(self, place: Place, container: str, argv: list[str], *, stdin: bool) -> None:
+    def __init__(
+        self, place: Place, container: str, argv: list[str], *, stdin: bool, user: str = ""
+    ) -> None:
         client = Client()
-        query = [("command", word) for word in argv] + [("stdout", "true"), ("stderr", "true")]
-        query += [("stdin", "true")] if stdin else []
+        query = Program(argv, stdin=stdin, user=user).query()
         name = pods.running(client, place.namespace, place.pod)
         self._socket = open_in(client, place.namespace, name, container, "exec", query)
         self._stderr = b""
@@ -170,14 +180,14 @@ def _upload(source: Path, place: Place, container: str) -> None:
     if not source.exists():
         raise Failure(f"{source}: no such file")
     path = place.path.rstrip("/") or "/"
-    probe = _Remote(place, container, ["test", "-d", path], stdin=False)
+    probe = Remote(place, container, ["test", "-d", path], stdin=False)
     if probe.finish() == 0:
         own = source.name if source.name not in ("", "..") else source.resolve().name
         path = posixpath.join(path, own)
     elif place.path.endswith("/"):
         raise Failure(f"{place.pod}:{place.path}: no such folder")
     folder, name = posixpath.split(path)
-    remote = _Remote(place, container, ["tar", "-xmf", "-", "-C", folder or "."], stdin=True)
+    remote = Remote(place, container, ["tar", "-xmf", "-", "-C", folder or "."], stdin=True)
     with tarfile.open(fileobj=remote, mode="w|") as archive:  # type: ignore[call-overload]
         archive.add(source.resolve(), arcname=name, filter=_without_owner)  # Follow a link.
     if remote.finish():
@@ -198,7 +208,7 @@ def _without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
 class _Stream(io.RawIOBase):
     """A program's output as a file object."""
 
-    def __init__(self, remote: _Remote) -> None:
+    def __init__(self, remote: Remote) -> None:
         self._remote = remote
         self._rest = b""
 
@@ -216,29 +226,39 @@ def _download(place: Place, target: Path, container: str) -> None:
     elif not target.parent.is_dir():
         raise Failure(f"{target.parent}: no such folder")
     argv = ["tar", "-cf", "-", "-C", folder or ".", name or "."]
-    remote = _Remote(place, container, argv, stdin=False)
+    receive(Remote(place, container, argv, stdin=False), name or ".", target)
+
+
+def receive(remote: Remote, root: str, target: Path, *, exact: bool = False) -> None:
+    """Unpack the output of a container's tar, as `extract` does. Raises Failure."""
     try:
         with tarfile.open(fileobj=_Stream(remote), mode="r|") as archive:
-            extract(archive, name or ".", target)
+            extract(archive, root, target, exact=exact)
     except OSError as error:
         raise Failure(f"write {error.filename or target}: {error.strerror}") from error
     except tarfile.TarError as error:
         if remote.finish():
             raise remote.failure() from error
-        raise Failure(f"read {place.pod}:{place.path}: {error}") from error
+        raise Failure(f"read {root} in the container: {error}") from error
     if remote.finish():
         raise remote.failure()
 
 
-def extract(archive: tarfile.TarFile, root: str, target: Path) -> None:
-    """Files and folders of an archive whose members begin with `root`, which becomes `target`.
+def extract(archive: tarfile.TarFile, root: str, target: Path, *, exact: bool = False) -> None:
+    """Write the files and folders of an archive whose members begin with `root` to `target`.
+
+    With `exact`, symbolic links, the times of files and the modes of new folders are kept too.
     Raises Failure for a member that would end up elsewhere."""
-    for member in _members(archive):
+    links = {}
+    for member in _members(archive, with_links=exact):
         path = target / _inside(member.name, root)
+        if member.issym():
+            links[path] = member.linkname
+            continue
         if path != target and _leads_out(path, target):
             raise Failure(f"refused {member.name!r}: its path in {target} contains a link")
         if member.isdir():
-            path.mkdir(exist_ok=True)
+            path.mkdir(member.mode & 0o777 | 0o700 if exact else 0o777, exist_ok=True)
             continue
         path.parent.mkdir(parents=True, exist_ok=True)
         if member.islnk():  # another name of a file that came before
@@ -254,6 +274,18 @@ def extract(archive: tarfile.TarFile, root: str, target: Path) -> None:
             while chunk := data.read(CHUNK_BYTES):
                 file.write(chunk)
         os.chmod(path, member.mode & 0o777)
+        if exact:
+            os.utime(path, (member.mtime, member.mtime))
+    _make_links(links, target)
+
+
+def _make_links(links: dict[Path, str], target: Path) -> None:
+    """Create symbolic links, the deepest first, so that none is created through another."""
+    for path in sorted(links, key=lambda link: -len(link.parts)):
+        if path != target and not path.parent.resolve().is_relative_to(target.resolve()):
+            raise Failure(f"refused {path}: its path in {target} contains a link")
+        path.unlink(missing_ok=True)
+        path.symlink_to(links[path])
 
 
 def _leads_out(path: Path, target: Path) -> bool:
@@ -261,9 +293,9 @@ def _leads_out(path: Path, target: Path) -> bool:
     return path.is_symlink() or not path.parent.resolve().is_relative_to(target.resolve())
 
 
-def _members(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
+def _members(archive: tarfile.TarFile, *, with_links: bool) -> Iterator[tarfile.TarInfo]:
     for member in archive:
-        if member.isreg() or member.isdir() or member.islnk():
+        if member.isreg() or member.isdir() or member.islnk() or (with_links and member.issym()):
             yield member
         else:
             _leave_out(member)

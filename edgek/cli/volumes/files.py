@@ -125,11 +125,11 @@ def cp(source: str, target: str, owner: Owner | None, namespace: str) -> None:
     if not source or not target:
         raise Failure("the local path is empty", "write . for the current directory")
     if places.is_local(source):
-        _upload(source, places.parse(target, namespace), owner)
+        upload(source, places.parse(target, namespace), owner)
     elif owner is not None:
         raise Failure("--chown is only for copies into a volume")
     else:
-        _download(places.parse(source, namespace), target)
+        download(places.parse(source, namespace), target)
 
 
 @click.command(
@@ -220,18 +220,19 @@ def _local_time(seconds: int) -> str:
         return "-"
 
 
-def _own_name(path: str) -> str:
+def own_name(path: str) -> str:
     """Return the name under which a source goes into a directory, or "" for its contents."""
     name = os.path.basename(path.rstrip("/"))
     return "" if name in (".", "..") else name
 
 
-def _upload(source: str, place: Place, owner: Owner | None) -> None:
+def upload(source: str, place: Place, owner: Owner | None) -> None:
+    """Copy a local file or directory into a volume."""
     os.stat(source)
     parent, name = os.path.split(os.path.realpath(source))
     with (
         file_access.opened(parent, os.O_PATH) as directory,
-        session("upload", place, name=_own_name(source), owner=owner) as records,
+        session("upload", place, name=own_name(source), owner=owner) as records,
     ):
         name, shown = name or ".", options.on_terminal(sys.stderr)
         total = file_access.size_of(directory, name, source) if shown else None
@@ -242,7 +243,8 @@ def _upload(source: str, place: Place, owner: Owner | None) -> None:
             records.receive()
 
 
-def _download(place: Place, target: str) -> None:
+def download(place: Place, target: str) -> None:
+    """Copy a file or directory out of a volume."""
     parent, name = (target, ".") if os.path.isdir(target) else os.path.split(target.rstrip("/"))
     umask, shown = os.umask(0o077), options.on_terminal(sys.stderr)
     os.umask(umask)
@@ -255,4 +257,4 @@ def _download(place: Place, target: str) -> None:
         with progress_bar("Copying", records.receive()["size"] if shown else None) as bar:
             records.on_data = bar.advance
             receiver = file_access.Receiver(records, in_volume=False, umask=umask)
-            receiver.receive(directory, name, target, _own_name(place.path))
+            receiver.receive(directory, name, target, own_name(place.path))

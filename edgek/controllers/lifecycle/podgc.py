@@ -4,6 +4,7 @@ Pods on other nodes are left to those nodes' agents, and an absent Node object i
 removal. A finalizer holds a deleted Node until its pods are gone. If its host is still live, its
 own agent handles the deletion by registering again. A pod that the other side of a partition bound
 to a removed node is deleted once both the Node and the Member are known to be deleted.
+It also deletes the one-off pods that ask to be removed when they have ended.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from edgek.api.core import Node
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import ONE_OFF
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.nodes.node import PODS_FINALIZER, without_finalizer
 from edgek.controllers.runtime.disruptions import disrupt
@@ -47,6 +49,8 @@ def make(node_name: str) -> Controller:
 def reconcile_pod(pod: Pod, snapshot: Snapshot) -> Result:
     if _is_orphan(pod, snapshot):
         return Result(_remove(pod))
+    if _is_spent(pod):
+        return Result((Delete(pod.key, uid=pod.metadata.uid),))
     if not podstate.is_deleting(pod) or pod.spec.node_name:
         return DONE
     # The delete is conditional: if the pod was just bound, its node must stop it first.
@@ -72,6 +76,12 @@ def _remove(pod: Pod) -> tuple[Write, ...]:
     return disrupt(pod, "DeletionByPodGC", Delete(pod.key, uid=pod.metadata.uid))
 
 
+def _is_spent(pod: Pod) -> bool:
+    """Return whether it is a one-off pod that has ended and is not to be kept."""
+    is_removed = podstate.is_one_off(pod) and pod.metadata.annotations[ONE_OFF] == "remove"
+    return is_removed and podstate.is_terminal(pod) and not podstate.is_deleting(pod)
+
+
 def _is_orphan(pod: Pod, snapshot: Snapshot) -> bool:
     """Return whether both the Node and the Member of the pod's host are known to be deleted."""
     name = pod.spec.node_name
@@ -88,7 +98,8 @@ def is_live(node: Node, snapshot: Snapshot) -> bool:
 
 
 def _keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    if (podstate.is_deleting(pod) and not pod.spec.node_name) or _is_orphan(pod, snapshot):
+    is_unbound = podstate.is_deleting(pod) and not pod.spec.node_name
+    if is_unbound or _is_orphan(pod, snapshot) or _is_spent(pod):
         yield pod.key
     elif pod.spec.node_name:
         node = snapshot.get(Node, "", pod.spec.node_name)

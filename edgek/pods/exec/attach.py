@@ -11,12 +11,14 @@ from __future__ import annotations
 
 import os
 import socket
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 
 import trio
 
 from edgek.errors import BadRequest, Unavailable
+from edgek.runtime.exec.oci import conmon_of
 
 PACKET_BYTES_MAX = 8192 + 1  # conmon's buffer and the stream byte.
 STDIN_BYTES_MAX = 8192  # conmon reads no more of one packet.
@@ -31,11 +33,15 @@ class Attached:
         self._connection = connection
         self._bundle = bundle
         self._stdin = stdin
+        self.exit_code: Callable[[], Awaitable[int]] | None = None  # for a one-off's first client
 
     async def __aenter__(self) -> Attached:
         return self
 
     async def __aexit__(self, *exc: object) -> None:
+        self.close()
+
+    def close(self) -> None:
         self._connection.close()
 
     async def send_stdin(self, data: bytes) -> None:
@@ -64,6 +70,8 @@ class Attached:
         while True:
             try:
                 packet = await self._connection.recv(PACKET_BYTES_MAX)
+            except ConnectionResetError:
+                continue  # The program left input unread. Its last output follows this error.
             except ConnectionError:
                 return None
             if not packet:
@@ -73,8 +81,28 @@ class Attached:
                 return channel, packet[1:]
 
     async def wait(self) -> int:
-        """Attaching always succeeds. The process's own exit code is in the pod's status."""
-        return 0
+        """Return a one-off's exit code to its first client, and 0 to any other."""
+        return await self.exit_code() if self.exit_code else 0
+
+
+class FirstClient:
+    """A client that waits to be attached to a container before its program runs."""
+
+    def __init__(self, stdin: bool) -> None:
+        self._stdin = stdin
+        self.session: Attached | None = None
+
+    async def connect(self, pid: int) -> None:
+        """Attach to the container that has been set up as `pid`. Raises Unavailable."""
+        conmon = conmon_of(pid)
+        if conmon is None:
+            raise Unavailable("attach to container: its conmon has exited")
+        if self.session is None:  # A start may be tried again.
+            self.session = await attach(conmon.bundle, stdin=self._stdin)
+
+    def disconnect(self) -> None:
+        if self.session is not None:
+            self.session.close()
 
 
 async def attach(bundle: Path, *, stdin: bool) -> Attached:

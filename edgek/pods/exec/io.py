@@ -16,6 +16,7 @@ import trio
 
 from edgek.api.container import Container
 from edgek.api.pod import ContainerStatus, Pod
+from edgek.api.podspec.state import is_one_off
 from edgek.config import Config
 from edgek.errors import BadRequest, NotFound, Unavailable
 from edgek.mounts.cleanup import pause_pid
@@ -48,6 +49,7 @@ class Pods(Protocol):
 
     def running(self, uid: str, container: str) -> Running | None: ...
     def processes(self) -> Mapping[str, Mapping[str, int]]: ...
+    async def start_attached(self, uid: str, container: str, *, stdin: bool) -> Attached | None: ...
     def signal(self, uid: str, container: str, number: int) -> None: ...
     def set_grace(self, uid: str, seconds: int) -> None: ...
 
@@ -149,6 +151,10 @@ class NodePodIO:
         spec = _spec(pod, container)
         check_stdin(stdin, spec.stdin if spec is not None else None, _where(pod, container))
         running = await self._adopted(pod, container)
+        if self.pods is not None and is_one_off(pod):
+            first = await self.pods.start_attached(pod.metadata.uid or "", container, stdin=stdin)
+            if first is not None:
+                return first
         conmon = conmon_of(running.pid) if running is not None else None
         if conmon is None:
             raise BadRequest(f"attach to {_where(pod, container)}: the container is not running")

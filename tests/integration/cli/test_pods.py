@@ -82,7 +82,7 @@ def test_cp_gets_the_result_of_a_program_that_ends_before_its_input(code, monkey
     status = {"status": "Failure", "reason": "NonZeroExitCode", **failed}
     last = bytes([cp.ERROR]) + json.dumps(status if code else {"status": "Success"}).encode()
     with near:
-        remote = cp._Remote(cp.Place("default", "pod", "/"), "", ["test"], stdin=False)
+        remote = cp.Remote(cp.Place("default", "pod", "/"), "", ["test"], stdin=False)
         with far:
             far.sendall(Connection(ConnectionType.SERVER).send(BytesMessage(last)))
         assert remote.finish() == code

@@ -1,0 +1,94 @@
+"""`edgek compose exec`: runs a program in a running service. `run` shares its options."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Any
+
+import click
+
+from edgek.cli import options
+from edgek.cli.compose import flags, services
+from edgek.cli.compose.context import Context
+from edgek.cli.containers.exec import Program, env_option, run_program, user_option, workdir_option
+
+# Docker's flags also take a value, which scripts use for these.
+_SPELLINGS = {
+    "--interactive=false": "--no-interactive",
+    "--interactive=true": "--interactive",
+    "-i=false": "--no-interactive",
+    "--tty=false": "--no-tty",
+    "--tty=true": "--tty",
+}
+
+index_option = click.option(
+    "--index", type=click.IntRange(0), default=0, metavar="N", help="Choose a replica, from 1."
+)
+
+
+class ServiceCommand(click.Command):
+    """A verb whose options end at the service's name. The rest belongs to the program."""
+
+    allow_interspersed_args = False
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        rest = super().parse_args(ctx, [_SPELLINGS.get(word, word) for word in args])
+        count = len(ctx.params.get("argv") or ())
+        ctx.params["argv"] = tuple(args[len(args) - count :])  # as they were spelled
+        return rest
+
+
+def program_options(command: options.F) -> options.F:
+    """Add the options that `program_of` reads, and the argument `service`."""
+    for add in (
+        click.argument("service", shell_complete=services.complete),
+        env_option,
+        workdir_option,
+        user_option,
+        click.option("-d", "--detach", is_flag=True, help="Run it in the background."),
+        click.option("-T", "--no-tty", "--no-TTY", is_flag=True, help="Give it no terminal."),
+        click.option("-i", "--interactive/--no-interactive", default=True, hidden=True),
+        flags.harmless("-t", "--tty"),
+    ):
+        command = add(command)
+    return command
+
+
+def program_of(given: dict[str, Any]) -> Program:
+    """Return the program that a command line asks for.
+
+    A terminal changes the bytes that pass it, so there is none if input or output is redirected."""
+    return Program(
+        given["argv"],
+        stdin=given["interactive"] and not given["detach"] and sys.stdin is not None,
+        tty=not given["no_tty"] and os.isatty(0) and os.isatty(1),
+        user=given["user"],
+        workdir=given["workdir"],
+        env=given["env"],
+        detach=given["detach"],
+    )
+
+
+@click.command(
+    "exec",
+    cls=ServiceCommand,
+    epilog=options.examples("""
+edgek compose exec web sh
+edgek compose exec -T db psql -U app < dump.sql
+edgek compose exec -u www-data app php occ upgrade
+"""),
+)
+@program_options
+@index_option
+@flags.refused("--privileged", hint="use `-u root`, or give the service `cap_add`")
+@click.argument("argv", metavar="PROGRAM [ARGUMENT]...", nargs=-1, required=True)
+@click.pass_obj
+def exec_(context: Context, /, service: str, index: int, **given: Any) -> None:
+    """Run a program in a running service, and exit with its exit code."""
+    target = services.running(context, service, index)
+    program = program_of(given)
+    code = run_program(
+        context.client, context.namespace, target.pod_name, target.container, program
+    )
+    sys.exit(code)
