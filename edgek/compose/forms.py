@@ -212,6 +212,11 @@ def short_device(spec: str) -> dict[str, Any]:
     return {"source": match[1], "target": match[2], "permissions": match[3]}
 
 
+def volumes_from(value: Any) -> str:
+    """Check an entry of `volumes_from`, and return it."""
+    return _match(r"(container:)?[\w.-]+(:r[ow])?", value, "SERVICE, SERVICE:ro or SERVICE:rw")[0]
+
+
 def assignment(entry: str) -> tuple[str, str | None]:
     """Split NAME=VALUE into the name and the value, which is None without the equals sign."""
     name, equals, value = entry.partition("=")

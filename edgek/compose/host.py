@@ -90,6 +90,7 @@ class Host:
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE
     claims: Collection[str] = ()  # the names of all in the project's namespace
     runs: bool = False  # That namespace has pods.
+    services: frozenset[str] | None = None  # the containers of its workloads, if they are known
     mounted: Sequence[Mounted] = ()
     images: Collection[str] = ()  # those that the project's workloads have
     # Takes an image, and whether it may be pulled. Returns its VOLUMEs, or None if it is not there.

@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 
 from edgek.api.podspec import options
 from edgek.compose import extension, storage
-from edgek.compose.draft import Draft, Unit, dns_name
+from edgek.compose.draft import Draft, Node, Unit, dns_name
 from edgek.compose.host import IMAGE_VOLUME
 
 
@@ -15,7 +15,10 @@ def mount(draft: Draft, unit: Unit) -> None:
     """Mount a claim at each VOLUME of a service's image that has no mount.
 
     Call it when the service has its own mounts. Replicas would share a claim, and a Job ends."""
-    if unit.workload["kind"] == "Job" or unit.workload["spec"].get("replicas", 1) > 1:
+    for entry in unit.node["volumes_from"].each():
+        _mount_those_of(draft, unit, entry)
+    is_passing = unit.workload["kind"] == "Job" and not _lends_volumes(draft, unit)
+    if is_passing or unit.workload["spec"].get("replicas", 1) > 1:
         return
     host = draft.site.host
     at = unit.node["image"]
@@ -42,6 +45,32 @@ def mount(draft: Draft, unit: Unit) -> None:
         draft.claims[name]["metadata"]["annotations"][IMAGE_VOLUME] = f"{unit.name}:{path}"
         unit.claims.append(name)
         unit.annotate(options.FILL_VOLUMES, storage.add_mount(draft, unit, at, name, source, path))
+
+
+def _lends_volumes(draft: Draft, unit: Unit) -> bool:
+    """Return whether another service names this one in `volumes_from`."""
+    lists = (other.node["volumes_from"].value or () for other in draft.units.values())
+    return any(entry.partition(":")[0] == unit.key for entries in lists for entry in entries)
+
+
+def _mount_those_of(draft: Draft, unit: Unit, entry: Node) -> None:
+    """Mount the claims for VOLUMEs that the service in an entry of `volumes_from` has."""
+    key, _, mode = entry.value.partition(":")
+    lender = draft.units[key]
+    if lender.workload["spec"].get("replicas", 1) > 1:
+        message = f"{key} has replicas, so the VOLUMEs of its image are not shared"
+        draft.warn(entry, message, "mount a named volume there")
+    volumes = {volume["name"]: volume for volume in lender.pod.get("volumes", ())}
+    taken = {own["mountPath"] for own in unit.container.get("volumeMounts", ())}
+    taken |= {listed["target"] for listed in lender.node["volumes"].value or ()}
+    for lent in lender.container.get("volumeMounts", ()):
+        name = volumes[lent["name"]].get("persistentVolumeClaim", {}).get("claimName")
+        if name not in draft.claims or lent["mountPath"] in taken:
+            continue
+        source = {"persistentVolumeClaim": {"claimName": name}}
+        at = Node({"read_only": mode == "ro" or lent.get("readOnly")}, entry.place, entry.path)
+        storage.add_mount(draft, unit, at, name, source, lent["mountPath"])
+        unit.claims.append(name)
 
 
 def _is_mounted(unit: Unit, path: str) -> bool:

@@ -57,8 +57,7 @@ def as_written(value: Any) -> Any:
     return value
 
 
-BUILD = Unused("nothing is built; build the image and run `edgek image push`")
-_FLATTEN = _refused("write it out, for example with `docker compose config --no-interpolate`")
+BUILD = Unused("`apply` builds nothing; run `edgek compose build` first")
 _MODELS = _refused("run the model's server as a service")
 _LABELS = Unused("only a service's labels are read")
 _SWARM = Unused("it is for Swarm")
@@ -193,9 +192,9 @@ _SERVICE = _keys(
         "blkio_config storage_opt": Unused("limit a service with `cpus` and `mem_limit`"),
         "device_cgroup_rules": Unused("list each device in `devices`"),
         "annotations attach develop pull_refresh_after": Unused("it is for Docker's own tools"),
-        "extends": _FLATTEN,
+        "extends": Short(lambda name: {"service": name}, {"service": Always(text), "file": text}),
         "models": _MODELS,
-        "volumes_from": _refused("mount the volumes by name"),
+        "volumes_from": [forms.volumes_from],
         "label_file": _refused("write the labels in `labels`"),
         "external_links": _refused("give both projects the same external network"),
         "pre_start post_start pre_stop": _refused(
@@ -230,6 +229,7 @@ _NETWORK = {
         }
     ),
 }
+_INCLUDE = {"path": Always(_TEXTS), "env_file": _TEXTS, "project_directory": text}
 PROJECT = _keys(
     {
         "name": text,
@@ -239,7 +239,7 @@ PROJECT = _keys(
         "networks": {"*": _NETWORK},
         "secrets configs": {"*": _SOURCE},
         "version": Unused("it is obsolete, so remove it"),
-        "include": _FLATTEN,
+        "include": [Short(lambda path: {"path": path}, _INCLUDE)],
         "models": _MODELS,
     }
 )

@@ -9,22 +9,22 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
-from edgek.api.files import yamltext
-from edgek.api.files.places import FileSpot, Place, Spot, TextError
+from edgek.api.files.places import FileSpot
 from edgek.api.machinery.fields import did_you_mean
-from edgek.classes import Factory, evolve, frozen
-from edgek.compose import keys
+from edgek.classes import evolve, frozen
+from edgek.compose import builds, volumes_from
 from edgek.compose.inputs import Inputs
-from edgek.compose.parsing import Parser, drop_unused
+from edgek.compose.merging import SECTIONS, Merger, Scope
+from edgek.compose.names import Purpose
+from edgek.compose.parsing import drop_reset, drop_unused
 from edgek.compose.project import Project, Tree
 from edgek.compose.selection import Request, Selection, select, select_as_before
-from edgek.compose.values import Report, Value, merge
+from edgek.compose.values import Report, Value
 from edgek.compose.variables import read_env, substitute
-from edgek.errors import FieldError
+from edgek.document import Doc
 
 DISABLED = "disabled"  # A profile whose services, while it is not chosen, no other waits for.
 COMPLETED = "service_completed_successfully"
-_SECTIONS = ("volumes", "networks", "secrets", "configs")
 _TARGETS = {"secrets": "/run/secrets", "configs": "/", "devices": "", "volumes": ""}
 _REPEATING = ("command", "entrypoint", "gpus", "x-edgek")  # lists that may have an entry twice
 
@@ -38,12 +38,6 @@ class _Merged(NamedTuple):
     loader: _Loader
     root: Value
     name: str  # of the project
-
-
-class _Document(NamedTuple):
-    parser: Parser
-    data: Any
-    place: Place
 
 
 class _Reference(NamedTuple):
@@ -66,6 +60,7 @@ def load(
     folder: str = "",
     project_directory: str = "",
     selects: bool = True,
+    purpose: Purpose = Purpose.RUN,
     on_definition: Callable[[str], None] | None = None,
 ) -> Project:
     """Load a project. `variables` win over `env_files`, which replace `.env`. Raises Invalid.
@@ -76,16 +71,21 @@ def load(
     inputs = Inputs(tree, Report(), on_definition)
     choose = select if selects else select_as_before
     chosen = choose(Request(files, env_files, folder, project_directory), inputs, given)
-    loader, root, name = _merged(chosen, inputs, name, default_name, project_directory)
+    loader, root, name = _merged(chosen, inputs, name, default_name, project_directory, purpose)
     report = loader.report
     defined = root.entries("services")
-    built = frozenset(key for key, at in defined.items() if at.get("build") is keys.BUILD)
+    built = frozenset(key for key, at in defined.items() if at.get("build"))
+    every_profile = {profile for at in defined.values() for profile in at.get("profiles", ())}
     profiles = profiles or re.split("[, ]+", loader.known.get("COMPOSE_PROFILES", ""))
     for service in defined.keys() & services:
         own = defined[service].get("profiles", ())
-        if isinstance(own, list) and not {*own} & {*profiles}:
+        if not {*own} & {*profiles}:
             profiles = [*profiles, *own]
-    loader.complete(root, {*profiles}, {*without})
+    completed_builds = {}
+    if purpose is not Purpose.SHOW_WRITTEN:
+        completed_builds = loader.complete_builds(defined)
+        loader.complete(root, {*profiles}, {*without})
+    dockerfiles = filter(None, map(builds.dockerfile, completed_builds.values()))
     _check_text(root, report)
     report.check()
     once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.
@@ -108,7 +108,9 @@ def load(
         variables=given.used,
         inputs=tuple(inputs.paths),
         texts=inputs.texts,
-        dockerfiles=loader.dockerfiles(built),
+        dockerfiles=tuple(sorted({*map(loader.path, dockerfiles)})),
+        builds=completed_builds,
+        profiles=frozenset(every_profile),
         options=options,
         environment={variable: variables[variable] for variable in given.used},
         defined=frozenset(defined),
@@ -122,7 +124,7 @@ def outline(
     """Return the project's name and all its services, active or not. Raises Invalid."""
     inputs = Inputs(tree, Report())
     chosen = select(Request(files, env_files), inputs, dict(variables))
-    _, root, name = _merged(chosen, inputs, "", "", "")
+    _, root, name = _merged(chosen, inputs, "", "", "", Purpose.RUN)
     return name, {
         key: Outline(
             [each.data for each in service.items("profiles")],
@@ -146,28 +148,29 @@ class _Variables(dict[str, str]):
 
 
 def _merged(
-    chosen: Selection, inputs: Inputs, name: str, default_name: str, folder: str
+    chosen: Selection, inputs: Inputs, name: str, default_name: str, folder: str, purpose: Purpose
 ) -> _Merged:
     """Parse and merge the chosen Compose files, and name the project. Raises Invalid."""
     files, known = chosen.files, chosen.known
     report = inputs.report
     folder = folder or posixpath.dirname(files[0])
-    loader = _Loader(inputs, folder, known, report)
+    merger = Merger(inputs, folder, interpolates=purpose is not Purpose.SHOW_WRITTEN)
+    loader = _Loader(inputs, folder, known, report, merger.variables, purpose)
     root = Value({}, FileSpot((1, 1), files[0]))
-    parsed = [each for file in files for each in loader.documents(file, chosen.named_at)]
+    parsed = [each for file in files for each in merger.documents(file, chosen.named_at)]
     report.check()
-    written = [doc["name"] for _, doc, _ in parsed if isinstance(doc, dict) and doc.get("name")]
+    mappings = [document.data for document in parsed if isinstance(document.data, dict)]
+    written = [doc["name"] for doc in mappings if doc.get("name")]
     name = name or known.get("COMPOSE_PROJECT_NAME", "")
     name = name or substitute(str(written[-1]) if written else "", known, root, Report())
     name = name or default_name or posixpath.basename(posixpath.abspath(folder))
     name = re.sub("[^a-z0-9_-]", "", name.lower()).lstrip("_-")
     known["COMPOSE_PROJECT_NAME"] = name
-    for parser, doc, place in parsed:
-        substituted = parser.value(doc, place, place.spot)
-        loader.note_builds(substituted)
-        for whole in parser.long(keys.PROJECT, substituted):
-            for key, each in whole.data.items() if isinstance(whole.data, dict) else ():
-                merge(root.data, key, each)
+    root.data = merger.merged(parsed, Scope(".", known))
+    services = dict(root.entries("services"))
+    drop_reset(root)
+    if purpose is not Purpose.SHOW_WRITTEN:  # A service that was reset counts as inactive.
+        root.entries("services").update(services)
     report.check()
     if not name:
         report.refuse(root, "the project's name has no letter from a to z", "write `name: shop`")
@@ -180,62 +183,45 @@ class _Loader:
     folder: str
     known: ChainMap[str, str]
     report: Report
-    builds: dict[str, dict[str, Any]] = Factory(dict)  # the merged `build` of each service
+    included_variables: Mapping[tuple[str, str], ChainMap[str, str]]  # as `Merger.variables`
+    purpose: Purpose
 
-    def note_builds(self, document: Value) -> None:
-        """Remember each service's `build` in one document, since parsing discards its content."""
-        for name, service in document.entries("services").items():
-            build = {key: value.data for key, value in service.entries("build").items()}
-            if isinstance(service.get("build"), str):
-                build = {"context": service.get("build")}
-            if build and service.data["build"].replaces:
-                self.builds.pop(name, None)
-            self.builds.setdefault(name, {}).update(build)
+    def known_to(self, section: str, name: str) -> ChainMap[str, str]:
+        """Return the variables of the project that defines a service, a secret or a config."""
+        return self.included_variables.get((section, name), self.known)
 
-    def dockerfiles(self, services: Collection[str]) -> tuple[str, ...]:
-        """Return the paths of the Dockerfiles that these services are built from."""
-        paths = set()
-        for build in (self.builds[name] for name in services):
-            context = build.get("context", ".")
-            file = build.get("dockerfile", "Dockerfile")
-            is_path = isinstance(context, str) and isinstance(file, str)
-            if is_path and "dockerfile_inline" not in build:
-                paths.add(self.path(posixpath.join(context, file)))
-        return tuple(sorted(paths))
+    def complete_builds(self, services: dict[str, Value]) -> dict[str, Doc]:
+        """Return the completed `build` of each service that has one."""
+        return {
+            name: builds.complete(service, self.known_to("services", name))
+            for name, service in services.items()
+            if service.entries("build")
+        }
 
     def path(self, relative: str) -> str:
         """Return the path of a file that is named relative to the project's folder."""
         return posixpath.normpath(posixpath.join(self.folder, relative))
 
-    def documents(self, file: str, at: Value | None) -> list[_Document]:
-        """Read the YAML documents of one Compose file. Errors go to the report."""
-        errors: list[FieldError] = []
-        tags: dict[Spot, str] = {}
-        try:
-            found = list(yamltext.read(self.inputs.definition(file, at), errors, tags=tags))
-        except TextError as error:
-            found = []
-            errors.append(error.error)
-        self.report.errors += [evolve(error, file=file) for error in errors]
-        return [_Document(Parser(file, tags, self.known, self.report), *each) for each in found]
-
     def complete(self, root: Value, profiles: set[str], without: set[str]) -> None:
         """Keeps the active services and what they use, and fills in what they leave out."""
         defined = root.entries("services")
         services = self._active_services(root, profiles, without)
-        sections = {section: root.entries(section) for section in _SECTIONS}
+        sections = {section: root.entries(section) for section in SECTIONS}
         sections["networks"].setdefault("default", root.made({}))
-        root.data |= {key: root.made({}) for key in (*_SECTIONS, "services")}
+        root.data |= {key: root.made({}) for key in (*SECTIONS, "services")}
         root.data["services"].data = services
-        drop_unused(root, self.report)
+        if self.purpose is Purpose.RUN:
+            drop_unused(root, self.report)
         self.report.check()
-        if not services:
+        if not services and (self.purpose is Purpose.RUN or not defined):
             hint = "choose a profile with COMPOSE_PROFILES" if defined else "add `services`"
             if defined.keys() & without:
                 hint = "all are left out, so skip this project"
             self.report.refuse(root, "the project has no active service", hint)
         for name, service in services.items():
             self._complete_service(name, service)
+            if self.purpose is Purpose.RUN:
+                volumes_from.name_services(service, services, self.report)
             self._complete_dependencies(service, services, defined, without)
             for section, key, at in _references(service):
                 found = sections[section].get(key)
@@ -243,8 +229,12 @@ class _Loader:
                     hint = did_you_mean(key, sections[section]) or f"add it to the top `{section}`"
                     self.report.refuse(at, f"the {section[:-1]} {key[:80]!r} is not defined", hint)
                 elif key not in root.entries(section):
-                    root.data[section].data[key] = self._complete_resource(section, found)
-        self._refuse_circles(services)
+                    root.data[section].data[key] = self._complete_resource(section, key, found)
+        order = self._in_order(services)
+        if self.purpose is Purpose.RUN:
+            self.report.check()
+            for name in order:
+                volumes_from.add_mounts(services[name], services, self.report)
 
     def _active_services(
         self, root: Value, profiles: set[str], without: set[str]
@@ -261,7 +251,11 @@ class _Loader:
             wanted = {each.data for each in service.items("profiles")}
             if not wanted or "*" in profiles or wanted & profiles:
                 services[name] = service
-                if service.get("image") in (None, "") and service.get("build") is keys.BUILD:
+                if (
+                    self.purpose is Purpose.RUN
+                    and service.get("build")
+                    and not service.get("image")
+                ):
                     self._use_built_image(name, service)
             elif DISABLED in wanted:
                 without.add(name)
@@ -271,29 +265,28 @@ class _Loader:
         """Give a service without `image` the name of the image that Docker builds for it."""
         image = f"{self.known['COMPOSE_PROJECT_NAME']}-{name}".lower()
         service.data |= service.made({"image": image, "pull_policy": "never"}).data
-        hint = f"nothing is built; run `docker compose build && edgek image push {image}`"
-        service.data["build"].data = keys.Unused(hint)
 
-    def _refuse_circles(self, services: dict[str, Value]) -> None:
-        """Report an error if services depend on each other in a circle."""
+    def _in_order(self, services: dict[str, Value]) -> list[str]:
+        """Return the services, each after its dependencies. Raises Invalid for a circle."""
+        graph = {name: service.entries("depends_on") for name, service in services.items()}
         try:
-            TopologicalSorter({n: s.entries("depends_on") for n, s in services.items()}).prepare()
+            return list(TopologicalSorter(graph).static_order())
         except CycleError as error:
             circle = error.args[1][::-1]
             at = services[circle[0]].entries("depends_on")[circle[1]]
-            self.report.refuse(at, f"a circle: {' -> '.join(circle)}", "remove one dependency")
+            self.report.fail(at, f"a circle: {' -> '.join(circle)}", "remove one dependency")
 
     def _complete_service(self, name: str, service: Value) -> None:
         """Check one service, fill in its defaults, and drop repeated entries of its lists."""
         if not re.fullmatch(r"[\w.-]+", name, re.ASCII):
             self.report.refuse(service, "expected a name of letters, digits, '.', '_' and '-'")
-        if not service.get("image"):
+        if not service.get("image") and not service.get("build"):
             self.report.refuse(service, "the service has no image", "name one in `image`")
         if service.get("network_mode") and service.get("networks"):
             self.report.refuse(service.data["networks"], "excludes network_mode", "remove one")
         elif not service.get("network_mode") and not service.get("networks"):
             service.data["networks"] = service.made({"default": {}})
-        self._complete_environment(service)
+        self._complete_environment(service, self.known_to("services", name))
         for mount in service.items("volumes"):
             if mount.get("type") == "bind":
                 mount.data["source"] = mount.made(self._host_path(mount.get("source", ""), mount))
@@ -302,17 +295,17 @@ class _Loader:
                 target = each.get("target") or each.get("source", "")
                 each.data["target"] = each.made(posixpath.join(base, target))
         for key, each in service.data.items():
-            if isinstance(each.data, list) and key not in _REPEATING:
+            if isinstance(each.data, list) and key not in _REPEATING and not each.unused:
                 same = {v.get("target") if key in _TARGETS else _identity(v): v for v in each.data}
                 each.data = list(same.values())
 
-    def _complete_environment(self, service: Value) -> None:
+    def _complete_environment(self, service: Value, variables: ChainMap[str, str]) -> None:
         """Merge a service's env files and inherited variables into its `environment`."""
         given = service.entries("environment")
         for name, each in given.items():
-            each.data = self.known.get(name) if each.data is None else each.data
+            each.data = variables.get(name) if each.data is None else each.data
         own = {name: each.data for name, each in given.items() if each.data is not None}
-        known = ChainMap(*self.known.maps, own, {})
+        known = ChainMap(*variables.maps, own, {})
         read: dict[str, Value] = {}
         for each in service.items("env_file"):
             file = self.path(self._host_path(each.get("path", ""), each))
@@ -323,7 +316,9 @@ class _Loader:
             service.data["env_file"] = service.data["env_file"].made(names)
         if given or read:
             at = service.data.setdefault("environment", service.made({}))
-            at.data = {name: v for name, v in (read | given).items() if name and v.data is not None}
+            at.data = read | given
+            if self.purpose is Purpose.RUN:
+                at.data = {name: v for name, v in at.data.items() if name and v.data is not None}
 
     def _host_path(self, path: str, at: Value) -> str:
         """Normalize a path on the host: expand `~`, and begin a relative one with a dot."""
@@ -342,10 +337,13 @@ class _Loader:
         """Add the implied entries to `depends_on`, and drop or refuse inactive services."""
         needed = service.entries("depends_on")
         implied = [(v.data, v) for v in service.items("links")]
-        for at in (service.data[key] for key in ("network_mode", "pid") if key in service.data):
-            if not at.data.startswith("service:"):
-                continue
-            other = at.data.removeprefix("service:")
+        modes = [service.data[key] for key in ("network_mode", "pid") if key in service.data]
+        shared = [at for at in modes if at.data.startswith("service:")]
+        shared += [
+            at for at in service.items("volumes_from") if not at.data.startswith("container:")
+        ]
+        for at in shared:
+            other = at.data.removeprefix("service:").partition(":")[0]
             implied.append((other, at))
             if other in without & defined.keys():
                 message = f"it cannot run without the service {other[:80]!r}, which is left out"
@@ -364,14 +362,18 @@ class _Loader:
         if needed:
             service.data.setdefault("depends_on", service.made({})).data = needed
 
-    def _complete_resource(self, section: str, resource: Value) -> Value:
+    def _complete_resource(self, section: str, key: str, resource: Value) -> Value:
         """Complete a volume, network, secret or config. The last two get their `data`."""
-        drop_unused(resource, self.report)
+        if self.purpose is Purpose.RUN:
+            drop_unused(resource, self.report)
         name = resource.get("external")
         if isinstance(name, str):
             resource.data |= resource.data["external"].made({"external": True, "name": name}).data
         if section in ("volumes", "networks") or resource.get("external"):
             return resource
+        if self.purpose is not Purpose.RUN:
+            return resource
+        known = self.known_to(section, key)
         data = b""
         given = [key for key in ("file", "environment", "content") if key in resource.data]
         at = resource.data[given[0]] if given else resource
@@ -382,10 +384,10 @@ class _Loader:
             data = self.inputs.read(file, at)
             if data and self.inputs.tree.executable(file):
                 resource.data["executable"] = at.made(True)
-        elif given == ["environment"] and at.data not in self.known:
+        elif given == ["environment"] and at.data not in known:
             self.report.refuse(at, f"the variable {at.data[:80]} is not set", "set it in .env")
         else:
-            text = at.data if given == ["content"] else self.known[at.data]
+            text = at.data if given == ["content"] else known[at.data]
             data = text.encode(errors="surrogateescape")
         resource.data["data"] = at.made(data)
         return resource

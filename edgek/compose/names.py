@@ -2,12 +2,21 @@
 
 import re
 from collections.abc import Collection
+from enum import Enum, auto
 
 VARIABLE_PREFIX = "COMPOSE_"  # of the variables that Compose itself follows
 NAME_CHARS_MAX = 52  # A DNS label has 63, and the rest is for suffixes such as "-ports".
 # Each in Docker's order of preference.
 _FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 OVERRIDES = [f"{p}compose.override.{end}" for p in ("", "docker-") for end in ("yml", "yaml")]
+
+
+class Purpose(Enum):
+    """What a project is read for."""
+
+    RUN = auto()
+    SHOW = auto()  # The keys that edgek does not use stay, and secrets' files are not read.
+    SHOW_WRITTEN = auto()  # The files are only merged, and their variables stay.
 
 
 def files_in(names: Collection[str]) -> list[str]:

@@ -15,6 +15,8 @@ from edgek.compose.values import Report, Value, merge
 from edgek.compose.variables import substitute
 
 _ABSENT = Unused("")  # Until the files are merged, it hides what an earlier one says.
+_EXTENSION = Unused("")  # a key that begins with x-
+_SPLIT_AT_COLONS = (forms.short_ports, forms.short_volume, forms.short_device)
 
 
 @frozen
@@ -23,6 +25,7 @@ class Parser:
     tags: dict[Spot, str]
     known: Mapping[str, str]
     report: Report
+    interpolates: bool = True  # If not, text with a variable stays as it is written.
 
     def value(self, data: Any, place: Place, spot: Spot, path: str = "") -> Value:
         """Returns parsed YAML with its variables substituted. `spot` is that of its key."""
@@ -30,7 +33,7 @@ class Parser:
         result = Value(data, FileSpot(spot, self.file), path, replaces=tag is not None)
         if tag == "!reset":
             result.data = _ABSENT
-        elif isinstance(data, str):
+        elif isinstance(data, str) and self.interpolates:
             result.data = substitute(data, self.known, result, self.report)
         elif isinstance(data, list):
             pairs = enumerate(zip(data, place.items, strict=True))
@@ -51,8 +54,10 @@ class Parser:
         several values for a range of ports."""
         self.report.spend(value, len(value.data) if isinstance(value.data, str) else 0)
         try:
-            if value.data is _ABSENT or form is as_written:
+            if value.data is _ABSENT or form is as_written or self._needs_variable(form, value):
                 return [value]
+            if isinstance(form, Unused):
+                return [evolve(value, unused=form, replaces=value.replaces or not value.data)]
             if isinstance(form, Short) and not isinstance(value.data, dict | list):
                 long = value.made(form.expand(forms.text(value.data)))
                 long.replaces = value.replaces
@@ -68,10 +73,14 @@ class Parser:
             self.report.refuse(value, *error.args)
             return []
 
+    def _needs_variable(self, form: Any, value: Value) -> bool:
+        """Return whether a value cannot be converted, because its variable is not substituted."""
+        if self.interpolates or not isinstance(value.data, str) or "$" not in value.data:
+            return False
+        return form.expand in _SPLIT_AT_COLONS if isinstance(form, Short) else callable(form)
+
     def _contents(self, form: Any, value: Value) -> Any:
-        """Convert the entries of a list or a mapping, or return the marker of an unused key."""
-        if isinstance(form, Unused):
-            return form if value.data else _ABSENT
+        """Convert the entries of a list or a mapping."""
         if isinstance(form, list):
             if not isinstance(value.data, list):
                 raise ValueError("expected a list", 'begin each entry with "- "')
@@ -85,8 +94,9 @@ class Parser:
     def _pairs(self, form: Pairs, entries: list[Value]) -> dict[str, Value]:
         """Convert a list of entries such as NAME=VALUE into a mapping."""
         mapping: dict[str, Value] = {}
+        splitter = evolve(self, interpolates=True)
         for entry in entries:
-            for pair in self.long(lambda data: form.split(forms.text(data)), entry):
+            for pair in splitter.long(lambda data: form.split(forms.text(data)), entry):
                 for converted in self.long(form.form, entry.made(pair.data[1])):
                     merge(mapping, pair.data[0], converted)
         return mapping
@@ -110,21 +120,35 @@ class Parser:
                         mapping[key] = converted
             elif not key.startswith("x-") or re.sub("[^a-z]", "", key.lower()) == "xedgek":
                 self.report.refuse(entry, "unknown key", did_you_mean(key, form))
+            else:
+                mapping[key] = evolve(entry, unused=_EXTENSION)
         return mapping
 
 
+def drop_reset(value: Value) -> None:
+    """Remove the keys that `!reset` has marked."""
+    if isinstance(value.data, dict):
+        for key, child in list(value.data.items()):
+            if child.data is _ABSENT:
+                del value.data[key]
+            drop_reset(child)
+    elif isinstance(value.data, list):
+        for child in value.data:
+            drop_reset(child)
+
+
 def drop_unused(value: Value, report: Report) -> None:
-    """Removes and reports the keys that edgek does not use."""
+    """Remove and report the keys that edgek does not use."""
     if isinstance(value.data, list):
         for child in value.data:
             drop_unused(child, report)
     elif isinstance(value.data, dict):
         for key, child in list(value.data.items()):
-            if not isinstance(child.data, Unused):
+            if child.unused is None:
                 drop_unused(child, report)
                 continue
             del value.data[key]
-            if child.data.refused:
-                report.refuse(child, "is not supported", child.data.hint)
-            elif child.data is not _ABSENT:
-                report.warn(child, "has no effect", child.data.hint)
+            if child.data and child.unused.refused:
+                report.refuse(child, "is not supported", child.unused.hint)
+            elif child.data and child.unused is not _EXTENSION:
+                report.warn(child, "has no effect", child.unused.hint)

@@ -46,6 +46,8 @@ class Project:
     dockerfiles: tuple[str, ...] = ()  # those that `build` names, which need not exist
     options: dict[str, tuple[str, ...]] = field(factory=dict)  # by the flags of `edgek apply`
     environment: dict[str, str] = field(factory=dict, repr=False)  # the values of `variables`
+    builds: dict[str, dict[str, Any]] = field(factory=dict, repr=False)  # `build`, by service
+    profiles: frozenset[str] = frozenset()  # all that its services name
     defined: frozenset[str] = frozenset()  # all services, also those of other profiles
     settings: dict[str, str] = field(factory=dict, repr=False)  # the COMPOSE_ variables
 

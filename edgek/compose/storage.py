@@ -189,11 +189,12 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     key = at["source"].value
     part = at["volume"]["subpath"].value or ""
     if not key:
-        if unit.workload["spec"].get("replicas", 1) > 1:
+        owner = at["owner"].value or unit.key  # It is another service after `volumes_from`.
+        if owner == unit.key and unit.workload["spec"].get("replicas", 1) > 1:
             draft.refuse(at, "the replicas would share it", "name the volume, or use `tmpfs`")
-        return *claim(draft, unit.key + at["target"].value, at), part
+        return *claim(draft, owner + at["target"].value, at), part
     volume = draft.root["volumes"][key]
-    key = volume["name"].value or key
+    key = _volume_name(draft, key)
     given = volume["driver_opts"].value or {}
     name = dns_name(key)
     flags = given.get("o", "")
@@ -220,6 +221,17 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
         draft.refuse(volume["driver_opts"], "a rootless agent cannot mount this", hint)
     size = re.sub(r"(?i)([kmgt])i?b?$", lambda m: f"{m[1].upper()}i", given.get("size", ""))
     return *claim(draft, key, volume, size), part
+
+
+def _volume_name(draft: Draft, key: str) -> str:
+    """Return the name from which the claim of a named volume gets its own.
+
+    `compose config` writes out the default name, PROJECT_KEY, which must lead to the same data."""
+    volume = draft.root["volumes"][key]
+    name = str(volume["name"].value or key)
+    claims = draft.site.host.claims
+    is_default = name == f"{draft.name}_{key}" and not volume["external"]
+    return key if is_default and dns_name(key) in claims and dns_name(name) not in claims else name
 
 
 def _host_path(draft: Draft, at: Node, path: str, leads_to: str | None) -> tuple[str, Doc]:

@@ -27,6 +27,11 @@ def host(docs: Lister, project: str, node: str = "") -> Host:
         doc for kind in ("Deployment", "Job") for doc in docs(kind, project) if _service_name(doc)
     ]
     granted = _granted_folders(docs, node) if node else ()
+    containers = [
+        container
+        for workload in workloads
+        for container in workload["spec"]["template"]["spec"]["containers"]
+    ]
     return Host(
         has_folder_claims=bool(granted) and _peers_know_folder_claims(docs, node),
         granted=granted,
@@ -36,11 +41,8 @@ def host(docs: Lister, project: str, node: str = "") -> Host:
         image_claims=_claimed_image_volumes(claims),
         unkept={volume for pod in pods for volume in _unkept_image_volumes(pod)},
         mounted=[mount for workload in workloads for mount in _mounts(workload, pods)],
-        images={
-            container["image"]
-            for workload in workloads
-            for container in workload["spec"]["template"]["spec"]["containers"]
-        },
+        images={container["image"] for container in containers},
+        services=frozenset(container["name"] for container in containers),
     )
 
 

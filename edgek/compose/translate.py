@@ -51,6 +51,7 @@ def translate(
     extension.prepare(draft)
     for key, _ in root["services"].items():
         _unit(draft, key)
+    _check_container_names(draft)
     existing_data.keep(draft)
     folders.choose(draft)
     for unit in draft.units.values():
@@ -87,6 +88,8 @@ def _unit(draft: Draft, key: str) -> Unit:
         return draft.units[key]
     services = draft.root["services"]
     service = services[key]
+    for entry in service["volumes_from"].value or ():  # Their mounts must be known first.
+        _unit(draft, entry.partition(":")[0])
     name = dns_name(key)
     how, _, other = (service["network_mode"].value or "").partition(":")
     named = {at["container_name"].value: k for k, at in services.items() if not at["network_mode"]}
@@ -113,6 +116,19 @@ def _unit(draft: Draft, key: str) -> Unit:
     draft.append(unit.pod, "containers", service, container)
     draft.units[key] = unit
     return unit
+
+
+def _check_container_names(draft: Draft) -> None:
+    """Refuse two services with one `container_name`. Only warn if both may be running already."""
+    existing = draft.site.host.services
+    owners: dict[str, Unit] = {}
+    for unit in draft.units.values():
+        at = unit.node["container_name"]
+        first = owners.setdefault(at.value, unit)
+        if at and first is not unit:
+            may_run = existing is None or {first.name, unit.name} <= existing
+            report = draft.warn if may_run else draft.refuse
+            report(at, f"the service {first.key} has this container name too", "rename one")
 
 
 def _workload(draft: Draft, service: Node, name: str, *, is_job: bool) -> Doc:

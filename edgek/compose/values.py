@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NoReturn
 
 from attrs import Factory, define
 
 from edgek.api.files.documents import invalid
 from edgek.api.files.places import ERRORS_MAX, FileSpot, Place
+from edgek.compose.keys import Unused
 from edgek.errors import FieldError
 
 # Variables, port ranges and env files can each multiply a small file, so a project has one budget.
@@ -23,6 +24,17 @@ class Value:
     spot: FileSpot
     path: str = ""
     replaces: bool = False  # It is not merged with what an earlier file says.
+    unused: Unused | None = None  # why edgek does not use its key
+
+    def copy(self, report: Report) -> Value:
+        """Return a deep copy, which counts against the project's size budget."""
+        data = self.data
+        report.spend(self, len(data) if isinstance(data, str) else 0)
+        if isinstance(data, dict):
+            data = {key: child.copy(report) for key, child in data.items()}
+        elif isinstance(data, list):
+            data = [child.copy(report) for child in data]
+        return Value(data, self.spot, self.path, self.replaces, self.unused)
 
     def made(self, data: Any) -> Value:
         """Wrap plain data, recursively, in a Value that has this value's place in the file."""
@@ -97,6 +109,11 @@ class Report:
         if len(self.errors) >= ERRORS_MAX:
             self.check()
 
+    def fail(self, at: Value, message: str, hint: str = "") -> NoReturn:
+        """Record an error after which reading cannot go on, and raise Invalid."""
+        self.refuse(at, message, hint)
+        raise invalid(self.errors, self.errors[0].file)
+
     def warn(self, at: Value, message: str, hint: str = "") -> None:
         """Record a warning at a value's place, unless there are ERRORS_MAX already."""
         if len(self.warnings) < ERRORS_MAX:
@@ -110,8 +127,7 @@ class Report:
         """Count a value against the project's size budget. Raises Invalid if that is exceeded."""
         self.spent += size + VALUE_BYTES
         if self.spent > BYTES_MAX:
-            self.refuse(at, f"the project expands to more than {BYTES_MAX} bytes", "split it")
-            self.check()
+            self.fail(at, f"the project expands to more than {BYTES_MAX} bytes", "split it")
 
     def check(self) -> None:
         """Raises Invalid if there are errors."""

@@ -35,6 +35,7 @@ class Options(NamedTuple):
     survey: Callable[[str], Host] | None = None  # It takes the namespace.
     as_docker: bool = True  # as in Host, if there is no `survey`
     selects: bool = True  # Variables such as COMPOSE_FILE choose files.
+    purpose: names.Purpose = names.Purpose.RUN
     on_definition: Callable[[str], None] | None = None  # as in `Inputs`
     on_record: Callable[[ProjectRecord], None] | None = None  # It gets the project's own files.
     warns: bool = True  # of how the services would run, and not only of how the files are read
@@ -91,6 +92,7 @@ def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Pro
         folder=folder,
         project_directory=options.project_directory,
         selects=options.selects,
+        purpose=options.purpose,
         on_definition=options.on_definition,
     )
     if options.on_record:

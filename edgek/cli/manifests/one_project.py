@@ -13,7 +13,7 @@ from edgek.api.files.documents import Written
 from edgek.cli.failure import Failure
 from edgek.cli.manifests import compose, files, trust
 from edgek.cli.manifests.files import Loaded
-from edgek.compose import selection
+from edgek.compose import keys, selection
 from edgek.compose.project import Project
 from edgek.errors import FieldError, Invalid
 from edgek.sources import objects
@@ -95,4 +95,6 @@ def _reporting() -> Iterator[list[FieldError]]:
         raise Failure("\n".join(map(str, invalid.errors))) from None
     finally:
         only_for_apply = (selection.FILE, selection.ORPHANS)
-        files.warn([warning for warning in warnings if warning.path not in only_for_apply])
+        for warning in warnings:
+            if warning.path not in only_for_apply and warning.hint != keys.BUILD.hint:
+                files.warn([warning])

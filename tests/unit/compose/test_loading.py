@@ -135,7 +135,7 @@ WRONG = {
     "enviroment: {}": 'unknown key (did you mean "environment"?)',
     "x-EdgeK: {}": "unknown key",
     "image: redis": "written twice",
-    "extends: base": "services.web.extends: is not supported (write it out",
+    "extends: base": "services.web.extends: shop/compose.yaml has no service 'base'",
     "label_file: labels": "is not supported",
     "env_file: a.env": "read shop/a.env: there is no such file",
     "env_file: ../a.env": "read a.env: it is outside the tree",
@@ -155,7 +155,7 @@ def test_errors_have_their_line(line):
 def test_a_build_without_an_image_gets_dockers_name_and_is_never_pulled():
     built = project("name: shop\nservices: {web: {build: .}}")
     assert built.doc["services"]["web"].items() >= {("image", "shop-web"), ("pull_policy", "never")}
-    assert "edgek image push shop-web`" in built.warnings[0].hint
+    assert "edgek compose build`" in built.warnings[0].hint
     loaded = project(web("build: .") + "    logging: {driver: local}\nx-mine: 1\n")
     assert [(w.line, w.message) for w in loaded.warnings] == [(n, "has no effect") for n in (4, 5)]
     assert loaded.doc["services"]["web"].keys() == {"image", "networks"}
@@ -164,7 +164,7 @@ def test_a_build_without_an_image_gets_dockers_name_and_is_never_pulled():
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("include: [a.yaml]", "include: is not supported"),
+        ("include: [a.yaml]", "include[0]: read shop/a.yaml: there is no such file"),
         (web("") + "name: 商店", "no letter from a to z"),
         ("", "no active service"),
         ("[]", "expected a mapping"),
