@@ -50,11 +50,19 @@ def of_apply(objects: Sequence[Object], snapshot: Snapshot) -> Iterator[Document
     services = [obj for obj in objects if isinstance(obj, Workload) and compose_name(obj)]
     for project in sorted({service.key.namespace for service in services}):
         known = _known_images(project, snapshot)
-        own = (service for service in services if service.key.namespace == project)
+        own = [service for service in services if service.key.namespace == project]
+        pulled = [service for service in own if _takes_digests(service, snapshot)]
         new = [service for service in own if set(digests.names_in(service.template())) - known]
-        if known and new:
+        if known and (new or pulled):
             has_policy = any(policy_for(service, "rollback", after) for service in new)
-            yield {**describe(project, snapshot, objects), "hasPolicy": has_policy}
+            yield {**describe(project, snapshot, objects), "hasPolicy": has_policy or bool(pulled)}
+
+
+def _takes_digests(service: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the apply updates the service to an image that was pulled or built."""
+    stored = snapshot.find(service.key)
+    before = digests.record_of(stored).count if stored else 0
+    return digests.record_of(service).count > before
 
 
 def _known_images(project: str, snapshot: Snapshot) -> set[str]:

@@ -9,14 +9,16 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import trio
 
+from edgek.api.kinds.image import Image as SharedImage
 from edgek.cache.snapshot import Snapshot
 from edgek.errors import BadRequest, Conflict, NotFound, RuntimeFailed
 from edgek.images import architectures
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, ImageUnavailable
 from edgek.runtime import image_names
+from edgek.runtime.credentials import Credentials
 from edgek.runtime.interface import Runtime
-from edgek.runtime.model import StoredImage
+from edgek.runtime.model import Image, StoredImage
 
 if TYPE_CHECKING:
     from edgek.images.sharing import Sharing
@@ -67,6 +69,24 @@ class ImageStore:
                 policy = "IfNotPresent" if pull else "Never"
                 return (await self._images.ensure(reference, policy, lambda *_: None)).volumes
         return None
+
+    async def present(self, reference: str, logins: Sequence[Credentials]) -> Image | None:
+        """Return the image if a pod with these credentials would get it without a registry."""
+        assert self._images is not None
+        with suppress(ImageUnavailable):
+            return await self._images.ensure(reference, "Never", lambda *_: None, logins)
+        return None
+
+    async def fetch(self, reference: str, logins: Sequence[Credentials]) -> Image:
+        """Return the image from this host, another host or its registry. Raises EdgekError."""
+        assert self._images is not None
+        return await self._images.ensure(reference, "IfNotPresent", lambda *_: None, logins)
+
+    def is_imported(self, reference: str) -> bool:
+        """Return whether the name means an image that was imported on any host."""
+        if self._snapshot and self._snapshot.indexed(SharedImage, "reference", reference):
+            return True
+        return not set(image_names.meanings(reference)).isdisjoint(self._imported.names)
 
     async def list_cluster(self) -> Sequence[dict[str, Any]]:
         """This host's entries, and those of the images that only other hosts have."""

@@ -179,6 +179,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.native.images import serve
         case "rebalance":
             from edgek.server.native.rebalance import serve
+        case "pulls":
+            from edgek.server.native.pulls import serve
         case "updates":
             from edgek.server.native.updates import serve
         case "project":

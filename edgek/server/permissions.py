@@ -192,6 +192,7 @@ RULES: dict[str, Rule] = {
     "devices": _devices,
     "data": _for_each_object,
     "project": _for_each_object,
+    "pulls": _for_each_object,
     "updates": _for_each_object,
     "volumes": _volumes,
     "backup": _administrator,

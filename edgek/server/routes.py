@@ -169,6 +169,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
             _allow(method, ("POST",))
         case ("devices" | "data" | "updates",) | ("inspect" | "plan" | "autoscaling", *_):
             _allow(method, ("GET",))
+        case ("updates", "pull" | "history" | "next" as part):
+            _allow(method, ("GET",) if part == "next" else ("POST",))
+            return Route("pulls", rest=rest)
         case ("data", "next-point" | "point-size"):
             _allow(method, ("GET",))
         case ("loops", *_):

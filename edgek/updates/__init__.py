@@ -40,6 +40,8 @@ rounds.py         when tags are checked, and which unattended update is next
 start_update.py   takes the offered digests, or says why not
 pins.py           records the digests that pods have run
 imports.py        takes a new import under a recorded image's name
+pulled.py         remembers what `edgek compose pull` has fetched
+on_up.py          takes what was pulled or built, for `edgek compose up`
 image_gate.py     whether an image may start on a project's data, or needs a restore point
 controller.py     puts this package in front of a workload's controller
 restarts.py       makes a new template when a ConfigMap or Secret changes

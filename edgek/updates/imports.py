@@ -1,7 +1,8 @@
 """Makes an update of a new import under an image's name, in a project with a history. Pure.
 
 Such a project records an imported image by its id, so a crash or a reboot starts the same image.
-The newest import comes with the workload's next template, as after `rollout restart` or an edit.
+The newest import comes with `edgek compose up`, or with the workload's next template, as after
+`rollout restart` or an edit.
 """
 
 from __future__ import annotations
@@ -33,7 +34,15 @@ def version_of(reference: str, image_id: str) -> ImageVersion:
 
 def with_new_imports(workload: Workload, snapshot: Snapshot, node: str) -> Workload:
     """Return the workload with an update to its newer imports if its template is new, or else the
-    workload itself. An import that was undone is not taken."""
+    workload itself."""
+    updated = taken(workload, snapshot, node)
+    is_due = updated is not workload and _has_new_template(workload, snapshot)
+    return updated if is_due else workload
+
+
+def taken(workload: Workload, snapshot: Snapshot, node: str) -> Workload:
+    """Return the workload with an update to its newer imports, or itself if it has none. An import
+    that was undone is not taken."""
     project = history.of(workload.key.namespace, snapshot)
     if project is None or not history.takes_points(workload, snapshot):
         return workload
@@ -48,7 +57,7 @@ def with_new_imports(workload: Workload, snapshot: Snapshot, node: str) -> Workl
         if not history.is_undone(project, version_of(reference, new_id)):
             due[reference] = digests.of_import(new_id)
             ids |= {f"{host} {due[reference]}": image_id for host, image_id in imported.items()}
-    if not due or not _has_new_template(workload, snapshot):
+    if not due:
         return workload
     return digests.taken(digests.with_record(workload, evolve(record, ids=ids), node), due, node)
 

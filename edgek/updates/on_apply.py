@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from edgek.api import digests, levels, project_record, updates
 from edgek.api.advice import command
@@ -18,6 +18,7 @@ from edgek.api.kinds.restorepoint import (
     RestorePoint,
 )
 from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
@@ -36,9 +37,7 @@ def writes(
 
     A person's apply creates a project's history. A source does so only for a new project, and only
     once another project has one, since a source also applies after a mere upgrade."""
-    members = snapshot.list(Member)
-    is_unlisted = config.joined and snapshot.get(Member, "", config.node_name) is None
-    if is_unlisted or levels.lacking(LEVEL, members, config.node_name):
+    if not keeps_histories(snapshot, config):
         return []
     services = list(_services(applied))
     added = list[Write]()
@@ -56,9 +55,17 @@ def writes(
     return added
 
 
-def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
+def keeps_histories(snapshot: Snapshot, config: Config) -> bool:
+    """Return whether every member is known to have the feature level of a ProjectHistory."""
+    is_unlisted = config.joined and snapshot.get(Member, "", config.node_name) is None
+    return not (is_unlisted or levels.lacking(LEVEL, snapshot.list(Member), config.node_name))
+
+
+def warnings(
+    applied: Sequence[Write], snapshot: Snapshot, updated: Collection[ObjectKey] = ()
+) -> Iterator[str]:
     """Yield a warning for each undone or earlier version that the applied services name, and for
-    settings that stay undone."""
+    settings that stay undone. The services in `updated` get a new image with this apply."""
     for service in _services(applied):
         own = history.of(service.key.namespace, snapshot)
         entry = versions.present(service.key.namespace, snapshot).get(service.key)
@@ -73,7 +80,9 @@ def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
             continue
         running = {c.name: c.image for c in entry.template.spec.every_container}
         names = digests.names_in(service.template())
-        if names == digests.names_in(entry.template) and _stays_undone(service, snapshot):
+        is_updated = service.key in updated
+        keeps_images = names == digests.names_in(entry.template) and not is_updated
+        if keeps_images and _stays_undone(service, snapshot):
             yield (
                 f"{service.key.name}: what this file asks for was undone, so the earlier image and "
                 "settings keep running; edit the service, or try the file again with "
@@ -84,7 +93,7 @@ def warnings(applied: Sequence[Write], snapshot: Snapshot) -> Iterator[str]:
             runs = running.get(container.name)
             if runs in (None, name):
                 continue
-            if history.is_undone(own, ImageVersion(image=name)):
+            if not is_updated and history.is_undone(own, ImageVersion(image=name)):
                 yield (
                     f"{container.name}: the file names {name}, which was undone, so {runs} runs, "
                     "and further edits apply to it; put that back, or try the undone one again "

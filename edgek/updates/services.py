@@ -38,7 +38,7 @@ def take_up(workload: Workload, snapshot: Snapshot, now: float, me: str) -> tupl
         return record_good(workload, good, now, me) if good else ()
     if entry.uid == workload.metadata.uid:
         return record_good(workload, entry.template, now, me)
-    record = _digests_from(entry, own, workload)
+    record = digests_from(entry, own, workload)
     with_digests = edit(workload, digests.with_record(workload, record, me))
     if resumed := _resumed(entry, own, snapshot):
         recorded = probation.record(workload, evolve(resumed, since=now), me).writes
@@ -109,10 +109,11 @@ def record_good(
     return probation.record(workload, update, me).writes
 
 
-def _digests_from(
+def digests_from(
     entry: WorkloadVersion, own: ProjectHistory, workload: Workload
 ) -> digests.Digests:
-    """Return the record of digests for a service that was created again."""
+    """Return the record of digests for a service that was created again, with the new images that
+    its `up` has taken."""
     kept = digests.merged(entry.records)
     last = versions.last_run(entry)
     new = versions.pinned(kept, versions.with_restart_of(workload, last.template), last.images)
@@ -120,8 +121,10 @@ def _digests_from(
     failed = {
         i.image: list(i.digests) for i in history.undone(own) if i.digests and i.image in named
     }
-    count = new.count + digests.record_of(workload).count
-    return evolve(new, count=count, taken=new.taken | kept.taken, failed=failed)
+    asked = digests.record_of(workload)
+    taken = new.taken | kept.taken | asked.taken
+    count = new.count + asked.count
+    return evolve(new, count=count, taken=taken, ids=asked.ids | new.ids, failed=failed)
 
 
 def _resumed(entry: WorkloadVersion, own: ProjectHistory, snapshot: Snapshot) -> Update | None:

@@ -56,7 +56,7 @@ def import_(file: str, name: str, form: str) -> None:
         raise Failure("import image: standard input is a terminal, not an archive", hint)
     try:
         with click.open_file(file, "rb") as source:
-            _import(source, name, form)
+            _show(_import(source, name), form)
     except BrokenPipeError:
         raise
     except OSError as error:
@@ -95,14 +95,18 @@ def convert() -> None:
 @cluster.form_option
 def push(name: str, tool: str | None, form: str) -> None:
     """Copy an image from your own Podman or Docker to edgek."""
-    import subprocess
-
     if not any(mark in name.rpartition("/")[2] for mark in ":@") and not _is_id(name):
         name += ":latest"  # or Docker would save every tag
     if "@" in name or _is_id(name):
         hint = f"podman save {name} | edgek image import --name myapp:1 -"
         raise Failure(f"push image {name}: a pod needs a name with a tag", hint)
-    tool = _tool_with(name, (tool,) if tool else TOOLS)
+    _show(push_from(_tool_with(name, (tool,) if tool else TOOLS), name), form)
+
+
+def push_from(tool: str, name: str) -> dict[str, Any]:
+    """Import an image of the caller's Podman or Docker, and return the agent's response."""
+    import subprocess
+
     argv = [tool, "save", *(["--quiet"] if tool == "podman" else []), "--", name]
     with subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as saving:
 
@@ -112,7 +116,7 @@ def push(name: str, tool: str | None, form: str) -> None:
 
         assert saving.stdout is not None
         try:
-            _import(saving.stdout, "", form, check)
+            return _import(saving.stdout, "", check)
         finally:
             saving.terminate()
 
@@ -158,9 +162,11 @@ def rm(names: tuple[str, ...]) -> None:
 
 
 def _import(
-    source: IO[bytes], name: str, form: str, check: Callable[[], None] = lambda: None
-) -> None:
-    """`check` is called at the end of `source`; if it raises, nothing is imported."""
+    source: IO[bytes], name: str, check: Callable[[], None] = lambda: None
+) -> dict[str, Any]:
+    """Send an archive to the agent, and return its response.
+
+    `check` is called at the end of `source`; if it raises, nothing is imported."""
     about = os.fstat(source.fileno())
 
     def chunks(bar: Bar) -> Iterator[bytes]:
@@ -187,6 +193,11 @@ def _import(
                 f"It is kept for other hosts; to run it here, build it with --platform linux/{own}"
             )
             sys.stderr.write(printable(f"{message}\n"))
+    return response
+
+
+def _show(response: dict[str, Any], form: str) -> None:
+    """Print the images of an import."""
     if form != "text":
         cluster.show(response, form)
         return

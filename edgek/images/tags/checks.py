@@ -96,6 +96,10 @@ class Checker:
         await self.commit(writes)
         return uses
 
+    async def digest_of(self, image: str, logins: Sequence[Credentials]) -> str:
+        """Return the digest that the image's tag names in its registry. Raises EdgekError."""
+        return (await self._registries.look(image_names.full(image), logins, {})).digest
+
     async def commit(self, writes: Sequence[Write]) -> None:
         if writes:
             await self._store.commit(writes)

@@ -7,6 +7,7 @@ at all.
 from __future__ import annotations
 
 import time
+from collections.abc import Collection
 from itertools import compress
 from typing import Any, NamedTuple
 
@@ -24,6 +25,7 @@ from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.machinery.decode import tidy
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS, Kind
+from edgek.api.workload import WORKLOADS, Workload
 from edgek.behaviours.registry import behaviour_of
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
 from edgek.printers.describe import describe
@@ -37,7 +39,7 @@ from edgek.server.rest.events import cluster_events
 from edgek.server.rest.read import unstored
 from edgek.server.routes import Route
 from edgek.server.statuses import of_error, warning_headers
-from edgek.store.api import Apply, Document, Listing, Write, Written
+from edgek.store.api import Apply, Document, Listing, Replace, Write, Written
 from edgek.store.preview import applied, without_omitted
 from edgek.util import memory
 from edgek.util.timeslice import TimeSlice, pause_after
@@ -92,9 +94,14 @@ async def _apply(context: Context, request: Request) -> Reply:
         return Reply.json({**of_error(error), "lacks": await lacks_of_valid(context, planned)}, 422)
     ordered = sorted(range(len(items)), key=lambda n: items[n].key.kind != "Namespace")
     writes: list[Write] = [Apply(items[n].key, items[n].doc) for n in ordered]
-    warnings = [*batch.warnings, *await _version_warnings(context, writes)]
+    warnings = [*batch.warnings]
+    taken = await _image_writes(context, items, warnings) if body.get("takeImages") else {}
+    warnings += await _version_warnings(context, writes, taken)
     if dry:
         previews = [_previewed(context, item) for item in items]
+        for item, preview in zip(items, previews, strict=True):
+            if item.key in taken:
+                _add_next_images(preview, taken[item.key])
         extra = {} if planned is None else await plan(context, previews)
         return Reply.json({"items": previews, **extra}, 200, warning_headers(tuple(warnings)))
     first: list[Write] = []
@@ -104,16 +111,50 @@ async def _apply(context: Context, request: Request) -> Reply:
         await insight.caught_up(context)
         writes += _record_writes(context, request, body["projectFiles"], items, warnings)
         first = on_apply.writes(writes, context.cache.snapshot, context.config, by_hand=True)
+    writes += taken.values()
     written = await gate.commit(context.store, context.cache, [*first, *writes]) if writes else []
     written = written[len(first) :]
     await all_addressed(context, [item.key for item in items if item.key.kind == "Service"])
     outcomes: list[dict[str, Any]] = [{}] * len(items)
     for n, done in zip(ordered, written[: len(ordered)], strict=True):
         outcomes[n] = _outcome(items[n], done)
+        if items[n].key in taken and items[n].old:
+            outcomes[n]["outcome"] = "configured"
     return Reply.json({"items": outcomes}, 200, warning_headers(tuple(warnings)))
 
 
-async def _version_warnings(context: Context, writes: list[Write]) -> list[str]:
+async def _image_writes(
+    context: Context, items: list[_Item], warnings: list[str]
+) -> dict[ObjectKey, Replace]:
+    """Return the writes that give the applied services their pulled or built images."""
+    from edgek.updates import on_up
+
+    await insight.caught_up(context)
+    snapshot = context.cache.snapshot
+    writes = {}
+    for item in (item for item in items if item.key.kind in WORKLOADS):
+        stored = item._replace(old=context.store.get(item.key))
+        service = codec.structure_lenient(_previewed(context, stored)["after"])
+        assert isinstance(service, Workload)
+        new = on_up.with_next_images(service, snapshot, context.config.node_name, warnings.append)
+        if new is not service:
+            base = codec.unstructure(service)
+            writes[item.key] = Replace(item.key, codec.unstructure(new), base=base)
+    return writes
+
+
+def _add_next_images(preview: dict[str, Any], write: Replace) -> None:
+    """Make the preview of a service show the record with its new images."""
+    after = preview["after"]
+    annotations = write.doc["metadata"]["annotations"]
+    preview["after"] = {**after, "metadata": {**after["metadata"], "annotations": annotations}}
+    if preview["before"]:
+        preview["outcome"] = "configured"
+
+
+async def _version_warnings(
+    context: Context, writes: list[Write], updated: Collection[ObjectKey]
+) -> list[str]:
     """Return the warnings about undone and earlier versions of the applied Compose services."""
     namespaces = {write.key.namespace for write in writes}
     if not any(context.cache.snapshot.has(ProjectHistory, name) for name in namespaces):
@@ -121,7 +162,7 @@ async def _version_warnings(context: Context, writes: list[Write]) -> list[str]:
     from edgek.updates import on_apply
 
     await insight.caught_up(context)
-    return list(on_apply.warnings(writes, context.cache.snapshot))
+    return list(on_apply.warnings(writes, context.cache.snapshot, updated))
 
 
 def _record_writes(

@@ -8,25 +8,21 @@ GET point-size?namespace=&node=&claim=...   what one node would write, and wheth
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
-
-import orjson
-import trio
+from functools import partial
 
 from edgek.access import powers
 from edgek.access.authorizer import Access
 from edgek.api.meta import Object, ObjectKey
 from edgek.document import Document
-from edgek.errors import BadRequest, EdgekError
+from edgek.errors import BadRequest
 from edgek.explain import next_point
 from edgek.server.context import Context
-from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
+from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.native.insight import DATA_KINDS, caught_up
+from edgek.server.native.slow_answer import slow_answer
 from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.updates import coverage
-
-KEEP_ALIVE_S = 5.0  # Measuring a large library takes longer than a client waits in silence.
 
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
@@ -76,25 +72,4 @@ async def _size(context: Context, request: Request, project: str) -> Answer:
     snapshot = context.cache.snapshot
     covered = coverage.of(project, snapshot).claims
     claims = [claim for claim in covered if claim.name in names and claim.volume.node() == node]
-    answer = dict[str, Any]()
-    measured = trio.Event()
-
-    async def measure() -> None:
-        """Fill the answer with the sizes, or with the problem that leaves them unknown."""
-        try:
-            answer.update(await point_size.measure(volumes, claims, snapshot))
-        except (EdgekError, OSError) as error:
-            answer["problem"] = str(error)
-        measured.set()
-
-    async def produce(send: Send) -> None:
-        """Send white space while the claims are measured, and then the answer."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(measure)
-            while not measured.is_set():
-                await send(b"\n")
-                with trio.move_on_after(KEEP_ALIVE_S):
-                    await measured.wait()
-        await send(orjson.dumps(answer))
-
-    return Stream(produce)
+    return slow_answer(partial(point_size.measure, volumes, claims, snapshot))

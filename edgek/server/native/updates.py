@@ -77,7 +77,8 @@ async def _take(context: Context, request: Request) -> None:
     chosen = _chosen(context, request)
     result = taking(context, request)
     for workload in (w for w in chosen if any(n.about.key == w.key for n in result.notices)):
-        _require(context, Project(workload.key.namespace, snapshot).affected_by_update(workload))
+        members = Project(workload.key.namespace, snapshot).affected_by_update(workload)
+        require_rollback_rights(context, members)
     if result.refusal:
         raise Conflict(f"nothing was updated: {result.refusal}")
     if result.writes and not dry_run(request):
@@ -87,8 +88,8 @@ async def _take(context: Context, request: Request) -> None:
         await caught_up(context)
 
 
-def _require(context: Context, members: Iterable[Workload]) -> None:
-    """A rollback restarts every member, and replaces the files of its claims."""
+def require_rollback_rights(context: Context, members: Iterable[Workload]) -> None:
+    """Raise Forbidden unless the client may restart every member and replace its claims' files."""
     if (rights := context.rights) is None or rights.is_administrator:
         return
     for member in members:
