@@ -5,6 +5,8 @@ from __future__ import annotations
 from edgek.api.pruning import PROJECT
 from edgek.document import Document
 
+SERVICE = "edgek.dev/compose-service"  # as in `api/podspec/options.py`
+
 
 def compose_project(doc: Document) -> str:
     """Return the project of a namespaced object that a Compose file made, or "" for any other.
@@ -12,3 +14,9 @@ def compose_project(doc: Document) -> str:
     That is its namespace. Its label has another value if an overlay has moved it."""
     meta = doc["metadata"]
     return str(meta["namespace"]) if PROJECT in (meta.get("labels") or {}) else ""
+
+
+def service_of(doc: Document) -> str:
+    """Return the Compose service that alone has this object, or "". A pod of `run` has one too."""
+    labels = doc["metadata"].get("labels") or {}
+    return str(labels.get("edgek.dev/compose-run") or labels.get(SERVICE, ""))

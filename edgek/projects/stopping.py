@@ -15,7 +15,6 @@ from edgek.document import Doc, Document
 
 STOPPED = "edgek.dev/replicas-before-stop"
 DEPENDS_ON = "edgek.dev/depends-on"  # as in `api/podspec/options.py`
-SIGNALLED = "Killed"  # as in `api/podspec/state.py`
 KINDS = ("Deployment", "StatefulSet", "Job")  # those that stop and start with their project
 
 Lookup = Callable[[Document], Iterable[Document]]  # finds the objects that belong to a workload
@@ -99,13 +98,11 @@ def has_ended(doc: Document | None) -> bool:
 
 
 def _has_exited(pod: Document) -> bool:
-    """Return whether the pod still counts as a replica although all its containers have exited, or
-    a person has killed one."""
+    """Return whether all the pod's containers have exited while it still counts as a replica."""
     statuses = (pod.get("status") or {}).get("containerStatuses")
     if not statuses or has_ended(pod):
         return False
-    ends = [status.get("state", {}).get("terminated") for status in statuses]
-    return None not in ends or any(end and end.get("reason") == SIGNALLED for end in ends)
+    return all("terminated" in status.get("state", ()) for status in statuses)
 
 
 def _with_dependencies(

@@ -16,27 +16,20 @@ from edgek.cli.objects.pruning import Leftover, key_of, listed
 from edgek.compose import changes
 from edgek.compose.draft import PROJECT, SERVICE
 from edgek.document import Doc
+from edgek.projects import stopping
 
 # In the order of deletion: nothing is left reachable without its login or its policy.
-REMOVABLE = (
-    "Ingress",
-    "HTTPRoute",
-    "Deployment",
-    "Job",
-    "Service",
-    "Middleware",
-    "ConfigMap",
-    "NetworkPolicy",
-    "WorkloadPolicy",
-)
+USED_BY_PODS = ("Service", "Middleware", "ConfigMap", "NetworkPolicy", "WorkloadPolicy")
+REMOVABLE = ("Ingress", "HTTPRoute", "Deployment", "Job", *USED_BY_PODS)
 
 
 def present(client: Client, project: str) -> Iterator[Doc]:
+    """Yield the project's objects in the order of deletion, without its data."""
     for kind in filter(None, map(kinds.named, REMOVABLE)):
-        for doc in listed(client, kind, [project], f"{PROJECT}={project}") or ():
-            meta = doc["metadata"]
-            if meta["namespace"] == project and not meta.get("ownerReferences"):
-                yield doc
+        docs = listed(client, kind, [project], f"{PROJECT}={project}") or []
+        docs = [doc for doc in docs if doc["metadata"]["namespace"] == project]
+        docs = [doc for doc in docs if not stopping.has_owner(doc)]
+        yield from map(Doc, stopping.in_stop_order(docs)) if kind.name == "Deployment" else docs
 
 
 def to_delete(client: Client, loaded: Sequence[Loaded]) -> list[Target]:

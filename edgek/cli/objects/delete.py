@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
 import click
 
 from edgek.cli import options
-from edgek.cli.client import complete
+from edgek.cli.client import complete, kinds
 from edgek.cli.client.http import Client, warn
 from edgek.cli.client.selection import chosen
 from edgek.cli.client.targets import Target
 from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
+from edgek.document import Doc
 from edgek.projects.membership import compose_project
 
 _CASCADE = {"background": "Background", "foreground": "Foreground", "orphan": "Orphan"}
@@ -116,6 +118,18 @@ def delete(
         _wait_gone(client, going, timeout_s)
     if missing and not ignore_not_found:
         raise Failure("\n".join(missing), reason="NotFound")
+
+
+def delete_all(client: Client, docs: Sequence[Doc], *, dry_run: bool = False) -> None:
+    """Request the deletion of the objects. One that is gone is no error. Raises Failure."""
+    body = {"propagationPolicy": "Background", "dryRun": ["All"] if dry_run else []}
+    for doc in docs:
+        meta = doc["metadata"]
+        try:
+            _delete(client, Target(kinds.find(doc["kind"]), meta["name"]), meta["namespace"], body)
+        except Failure as failure:
+            if failure.reason != "NotFound":
+                raise
 
 
 def _warn_of_pull(client: Client, target: Target, namespace: str) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Any
 
 import click
@@ -17,8 +18,9 @@ from edgek.cli.client import complete, kinds, pods
 from edgek.cli.client.http import Client
 from edgek.cli.client.selection import chosen
 from edgek.cli.client.targets import Target
-from edgek.cli.client.watching import Deadline, timed_out, until
+from edgek.cli.client.watching import Deadline
 from edgek.cli.failure import Failure
+from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.document import Doc, Document
 from edgek.projects import stopping
@@ -57,12 +59,10 @@ def stop(timeout_s: float, **opts: Any) -> None:
     """
     client, deadline = Client(), Deadline(timeout_s)
     workloads = [doc for doc in _asked(client, **opts) if not stopping.has_ended(doc)]
-    steps = list(stopping.plan_stop(workloads))
-    _check(client, steps)
-    for step in steps:
-        _send(client, step)
+    stop_workloads(client, workloads, deadline)
+    for namespace in sorted({workload["metadata"]["namespace"] for workload in workloads}):
+        ending.wait_for_data(client, namespace, deadline)
     for target in map(_target, workloads):
-        _wait_for_pods(client, target, deadline)
         output.write(f"{target} stopped\n")
     if _is_whole_project(opts):
         _warn_of_rest(client, opts["namespace"])
@@ -86,20 +86,31 @@ def start(**opts: Any) -> None:
     def peers_of(workload: Document) -> list[Doc]:
         return _of_project(client, _target(workload).namespace)
 
-    def pods_of(workload: Document) -> list[Doc]:
-        target = _target(workload)
-        return pods.of(client, target.namespace, target)
-
-    steps = list(stopping.plan_start(_asked(client, **opts), peers_of, pods_of, by_name=by_name))
-    _check(client, steps)
-    for step in steps:
+    for step in start_workloads(client, _asked(client, **opts), peers_of, by_name=by_name):
         target = _target(step.workload)
         if step.has_requests():
-            _send(client, step)
             output.write(f"{target} started\n")
         else:
             hint = f"to start it, run: edgek start {target.at(target.namespace)}"
             output.write(f"{target} was turned off in another way; {hint}\n")
+
+
+def stop_workloads(client: Client, workloads: Sequence[Doc], deadline: Deadline) -> None:
+    """Stop the workloads, and wait until their pods have ended. Raises Failure."""
+    _send_all(client, list(stopping.plan_stop(workloads)))
+    for workload in workloads:
+        namespace = workload["metadata"]["namespace"]
+        ending.wait_for_pods(client, namespace, partial(_pods_of, client, workload), deadline)
+
+
+def start_workloads(
+    client: Client, workloads: Sequence[Doc], peers_of: stopping.Lookup, *, by_name: bool = False
+) -> list[stopping.Step]:
+    """Start the workloads and their dependencies, and return the steps. Raises Failure."""
+    pods_of = partial(_pods_of, client)
+    steps = list(stopping.plan_start(workloads, peers_of, pods_of, by_name=by_name))
+    _send_all(client, steps)
+    return steps
 
 
 def start_with(docs: Sequence[Doc], previews: Sequence[Doc], projects: Sequence[str]) -> None:
@@ -190,10 +201,12 @@ def _target(workload: Document) -> Target:
     return Target(kinds.find(workload["kind"]), meta["name"], meta["namespace"])
 
 
-def _check(client: Client, steps: Sequence[stopping.Step]) -> None:
-    """Raise Failure if the agent would refuse a later step, so that none is carried out."""
+def _send_all(client: Client, steps: Sequence[stopping.Step]) -> None:
+    """Carry out the steps. If the agent would refuse any, raise Failure and carry out none."""
     for step in steps[1:]:
         _send(client, step, query="?dryRun=All")
+    for step in steps:
+        _send(client, step)
 
 
 def _send(client: Client, step: stopping.Step, query: str = "") -> None:
@@ -207,12 +220,6 @@ def _send(client: Client, step: stopping.Step, query: str = "") -> None:
         client.request("DELETE", kinds.find("pods").path(target.namespace, name) + query)
 
 
-def _wait_for_pods(client: Client, target: Target, deadline: Deadline) -> None:
-    """Wait until all the workload's pods have ended. Raises Failure at the deadline."""
-    where = target.namespace
-    while left := [pod for pod in pods.of(client, where, target) if not stopping.has_ended(pod)]:
-        name = left[0]["metadata"]["name"]
-        if not until(client, kinds.find("pods"), where, name, stopping.has_ended, deadline):
-            failure = timed_out(f"pod/{name} to end")
-            failure.hint = f"find out why: edgek why pod/{name} -n {where}"
-            raise failure
+def _pods_of(client: Client, workload: Document) -> list[Doc]:
+    target = _target(workload)
+    return pods.of(client, target.namespace, target)

@@ -1,0 +1,213 @@
+"""`edgek compose down` and `rm`: remove services, and on request their volumes and images."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+from urllib.parse import urlencode
+
+import click
+
+from edgek.cli.client import kinds, pods
+from edgek.cli.client.http import warn
+from edgek.cli.client.watching import Deadline
+from edgek.cli.compose import flags, lifecycle, progress, services, volumes
+from edgek.cli.compose.context import Context
+from edgek.cli.compose.services import Service
+from edgek.cli.failure import Failure
+from edgek.cli.manifests import projects, trust
+from edgek.cli.objects import ending
+from edgek.cli.objects.delete import delete_all
+from edgek.compose.names import dns_name
+from edgek.projects.membership import service_of
+from edgek.projects.stopping import depends_on_any
+
+if TYPE_CHECKING:
+    from edgek.compose.project import Project
+
+_GIT_SOURCE = "edgek.dev/created-by-gitsource"  # as in `api/kinds/gitsource.py`
+
+
+@click.command()
+@services.arguments
+@click.option(
+    "-v",
+    "--volumes",
+    "--volume",
+    "with_volumes",
+    is_flag=True,
+    help="Put the volumes into the trash. Folders and external volumes stay.",
+)
+@click.option("--remove-orphans", is_flag=True, help="Also remove services that the file lacks.")
+@click.option(
+    "--rmi",
+    type=click.Choice(["local", "all"]),
+    help="Remove the images too: those of services without `image`, or all.",
+)
+@lifecycle.timeout_option
+@click.pass_obj
+def down(
+    context: Context,
+    names: Sequence[str],
+    with_volumes: bool,
+    remove_orphans: bool,
+    rmi: str | None,
+    timeout: int | None,
+) -> None:
+    """Stop and remove services, and wait until their files are closed.
+
+    A named service goes with those that depend on it. Data and restore points stay.
+    """
+    present = services.listed(context)
+    project = _load(context)
+    going = _chosen(context, names, present, project)
+    if project and (remove_orphans or context.is_on("COMPOSE_REMOVE_ORPHANS")):
+        defined = set(map(dns_name, services.defined(context)))
+        going += [s for s in present if s.container not in defined and s not in going]
+    staying = [service for service in present if service not in going]
+    claims = volumes.removable(context, project, going, whole=not names) if with_volumes else []
+    claims = volumes.unused(claims, staying)
+    delete_all(context.client, claims, dry_run=True)
+    _remove(context, going, staying, timeout, with_one_offs=True)
+    volumes.trash(context, claims)
+    if rmi:
+        _remove_images(context, going, only_local=rmi == "local")
+    if staying and not names:
+        warn(
+            f"{context.name} still has {', '.join(service.name for service in staying)}; to remove "
+            "everything, run `edgek compose --profile '*' down --remove-orphans`"
+        )
+
+
+@click.command()
+@services.arguments
+@click.option("-f", "--force", is_flag=True, help="Do not ask.")
+@click.option("-s", "--stop", is_flag=True, help="Stop the services first.")
+@click.option(
+    "-v", "--volumes", "with_volumes", is_flag=True, help="Put anonymous volumes into the trash."
+)
+@flags.harmless("-a", "--all")
+@click.pass_obj
+def rm(context: Context, names: Sequence[str], force: bool, stop: bool, with_volumes: bool) -> None:
+    """Remove stopped services. `up` creates them again."""
+    chosen = services.chosen(context, names)
+    going = [service for service in chosen if stop or lifecycle.is_down(service)]
+    if not going:
+        click.echo("No stopped containers", err=True)
+        return
+    _require_removable(context, going)
+    if stop:
+        lifecycle.stop_services(context, going)
+    listed = [service.name for service in going]
+    click.echo(f"Going to remove {', '.join(listed)}")
+    if not (force or context.dry_run or _is_confirmed()):
+        return
+    staying = [service for service in services.listed(context) if service.name not in listed]
+    claims = volumes.anonymous(context, _load(context), going) if with_volumes else []
+    _remove(context, going, staying, None, with_one_offs=False)
+    volumes.trash(context, volumes.unused(claims, staying))
+
+
+def _is_confirmed() -> bool:
+    """Ask whether to go on. As in Docker, the answer may be piped in, and none means no."""
+    click.echo("Are you sure? [y/N] ", nl=False, err=True)
+    return bool(sys.stdin) and sys.stdin.readline().strip().lower() in ("y", "yes")
+
+
+def _load(context: Context) -> Project | None:
+    """Return the parsed project, or None if its files are broken or gone."""
+    with suppress(Failure):
+        return context.load()
+    return None
+
+
+def _chosen(
+    context: Context, names: Sequence[str], present: list[Service], project: Project | None
+) -> list[Service]:
+    """Return the named services with their dependents, or else the file's active services."""
+    if names:
+        named = services.chosen(context, names)
+        workloads = lifecycle.workloads_of(named)
+        peers = lifecycle.workloads_of(present)
+        return [s for s in present if depends_on_any(s.workload, workloads, peers)]
+    if project is None:
+        return list(present)
+    active = set(map(dns_name, project.doc["services"]))
+    workloads = lifecycle.workloads_of(s for s in present if s.container in active)
+    return [service for service in present if service.workload in workloads]
+
+
+def _require_removable(context: Context, going: Sequence[Service]) -> None:
+    """Raise Failure if the services cannot go alone, or if git would bring them back at once."""
+    if others := ", ".join(lifecycle.others_in_pods(going)):
+        message = f"services that share a network by `network_mode` go together with {others}"
+        raise Failure(message, "name them all, and stop them first")
+    metas = (service.workload["metadata"] for service in going)
+    for name in {meta.get("annotations", {}).get(_GIT_SOURCE) for meta in metas} - {None}:
+        spec = {}
+        with suppress(Failure):  # It is gone, or the user may not read it.
+            spec = context.client.get(kinds.find("GitSource").path("", name))["spec"]
+        if spec.get("selfHeal") and not spec.get("suspend"):
+            hint = "use `edgek compose stop`, or remove the project from git"
+            raise Failure(f"gitsource/{name} would bring {context.name} back at once", hint)
+
+
+def _remove(
+    context: Context,
+    going: Sequence[Service],
+    staying: Sequence[Service],
+    timeout: int | None,
+    *,
+    with_one_offs: bool,
+) -> None:
+    """Delete all of the project that the staying services do not need, except its data.
+
+    That includes what an interrupted command has left. Raises Failure."""
+    _require_removable(context, going)
+    client = context.client
+    namespace = context.namespace
+    kept = {service.container for service in staying}
+    doomed = pods.labelled(client, namespace, services.SERVICE)
+    doomed = [{"kind": "Pod", **pod} for pod in doomed if service_of(pod) not in kept]
+    one_offs = [pod for pod in doomed if services.ONE_OFF in pod["metadata"]["labels"]]
+    if kept or (one_offs and not with_one_offs):
+        kept.add("")  # Objects without a service are shared.
+    objects = [doc for doc in projects.present(client, namespace) if service_of(doc) not in kept]
+    if with_one_offs:
+        objects = [*one_offs, *objects]
+    else:
+        doomed = [pod for pod in doomed if pod not in one_offs]
+    delete_all(client, objects, dry_run=True)
+    if not context.dry_run:
+        trust.remember()  # The workloads will no longer tell what the project had.
+        deadline = lifecycle.allow_time(context, doomed, timeout)
+        delete_all(client, [doc for doc in objects if doc["kind"] not in projects.USED_BY_PODS])
+        ending.wait_for_deleted(client, namespace, doomed, deadline)
+        delete_all(client, [doc for doc in objects if doc["kind"] in projects.USED_BY_PODS])
+        ending.wait_for_data(client, namespace, Deadline(0))
+    for service in lifecycle.dependents_first(going):
+        progress.report(context, service.name, "Removed")
+
+
+def _remove_images(context: Context, removed: Sequence[Service], *, only_local: bool) -> None:
+    """Remove the services' images. One that is in use stays, with a warning."""
+    from edgek.cli.host.image import PATH
+
+    images = set()
+    for service in removed:
+        specs = service.workload["spec"]["template"]["spec"]["containers"]
+        image = next(spec["image"] for spec in specs if spec["name"] == service.container)
+        if not only_local or dns_name(image) == dns_name(f"{context.name}-{service.name}"):
+            images.add(image)
+    for image in sorted(images):
+        try:
+            if not context.dry_run:
+                context.client.request("DELETE", f"{PATH}?{urlencode({'name': image})}").body()
+        except Failure as failure:
+            if failure.reason not in ("Conflict", "Forbidden", "NotFound"):
+                raise
+            warn(failure.message)
+        else:
+            progress.report(context, image, "Removed", kind="Image")

@@ -1,0 +1,232 @@
+"""`edgek compose stop`, `start`, `restart` and `kill`. None of them changes a pod template."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterable, Sequence
+from urllib.parse import urlencode
+
+import click
+
+from edgek.cli.client import kinds
+from edgek.cli.client.http import warn
+from edgek.cli.client.watching import Deadline, timed_out, until
+from edgek.cli.compose import flags, progress, services
+from edgek.cli.compose.context import Context
+from edgek.cli.compose.services import Container, Service
+from edgek.cli.failure import INTERRUPTED, Failure
+from edgek.cli.objects import ending, stopping
+from edgek.document import Doc
+from edgek.projects.stopping import has_ended, in_stop_order, is_stopped
+from edgek.util.signal_names import signal_number
+
+PATIENCE_S = 120  # how long a host may take beyond the grace periods
+NO_LIMIT_S = 365 * 86400
+
+timeout_option = click.option(
+    "-t",
+    "--timeout",
+    type=int,
+    metavar="SECONDS",
+    callback=lambda _ctx, _param, seconds: NO_LIMIT_S if seconds and seconds < 0 else seconds,
+    help="Kill a service that takes longer to stop.  [default: its stop_grace_period]",
+)
+
+
+@click.command()
+@services.arguments
+@timeout_option
+@click.pass_obj
+def stop(context: Context, names: Sequence[str], timeout: int | None) -> None:
+    """Stop services, and wait until they have ended. They stay stopped through reboots."""
+    stop_services(context, services.chosen(context, names), timeout)
+    for one_off in () if names else services.one_offs(context):
+        if one_off.state == "running":
+            warn(f"{one_off.name} still runs; `edgek compose down` ends it")
+
+
+@click.command()
+@services.arguments
+@click.option("--wait", is_flag=True, help="Wait until the services are healthy.")
+@click.option(
+    "--wait-timeout",
+    type=click.IntRange(min=0),
+    default=0,
+    metavar="SECONDS",
+    help="Give up waiting after this long.",
+)
+@click.pass_obj
+def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int) -> None:
+    """Start stopped or exited services, and those that they depend on."""
+    chosen = services.chosen(context, names)
+    if not chosen or len(chosen) < len(set(names)):
+        missing = set(names) - {service.name for service in chosen}
+        subject = f'service "{min(missing)}"' if missing else f'project "{context.name}"'
+        raise Failure(f"{subject} has no container to start", "run `edgek compose up -d`")
+    _stop(context, [service for service in chosen if is_down(service) and service.pods], None)
+    _start(context, chosen, healthy=wait, timeout_s=wait_timeout)
+
+
+@click.command()
+@services.arguments
+@timeout_option
+@flags.harmless("--no-deps")
+@click.pass_obj
+def restart(context: Context, names: Sequence[str], timeout: int | None) -> None:
+    """Stop services and start them again. Only `up` takes new images and the file's edits."""
+    chosen = services.chosen(context, names)
+    away = ending.unreachable_hosts(context.client, context.namespace)
+    for service in chosen:
+        for node in {pod["spec"].get("nodeName") for pod in service.pods}.intersection(away):
+            raise Failure(f"nothing was restarted: node {node} of {service.name} is unreachable")
+    # The service may carry the caller's own connection, as a VPN does.
+    on_hangup = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    hint = f"to start the stopped services, run `{' '.join(('edgek compose start', *names))}`"
+    try:
+        _stop(context, chosen, timeout)
+    except KeyboardInterrupt:
+        raise Failure("interrupted", hint, code=INTERRUPTED) from None
+    else:
+        _start(context, chosen)
+    finally:
+        signal.signal(signal.SIGHUP, on_hangup)
+
+
+@click.command()
+@services.arguments
+@click.option("-s", "--signal", "name", default="SIGKILL", metavar="SIGNAL", help="What to send.")
+@flags.harmless("--remove-orphans")
+@click.pass_obj
+def kill(context: Context, names: Sequence[str], name: str) -> None:
+    """Send SIGKILL or another signal. A service that it ends stays down until `start` or `up`."""
+    if signal_number(name) is None:
+        raise Failure(f"invalid signal: {name}", "give a name such as HUP, or a number")
+    kill_services(context, services.chosen(context, names), name)
+
+
+def kill_services(context: Context, chosen: Sequence[Service], name: str = "SIGKILL") -> None:
+    """Send a signal to the services and their one-off containers. After SIGKILL, wait for them."""
+    is_fatal = signal_number(name) == signal.SIGKILL
+    wanted = {service.name for service in chosen}
+    containers = [container for service in chosen for container in service.containers]
+    containers += [c for c in services.one_offs(context) if c.service in wanted]
+    running = [container for container in containers if container.state == "running"]
+    # These have no process now, but the agent is about to give them one.
+    starting = {c.service for c in containers if c.state in ("created", "restarting") and is_fatal}
+    if not (running or starting):
+        click.echo("No container to kill", err=True)
+    if not context.dry_run:
+        for container in running:
+            _post(context, container.pod, "signal", container=container.container, signal=name)
+        _stop(context, [service for service in chosen if service.name in starting], 0)
+        for container in running if is_fatal else ():
+            _wait_for_exit(context, container)
+    for killed in sorted(starting | {container.service for container in running}):
+        progress.report(context, killed, "Killed")
+
+
+def stop_services(context: Context, chosen: Sequence[Service], timeout: int | None = None) -> None:
+    """Stop the services, and wait until nothing of theirs writes any more. Raises Failure.
+
+    `timeout` replaces their grace periods, also if they are stopping already."""
+    _stop(context, chosen, timeout)
+    if not context.dry_run:
+        ending.wait_for_data(context.client, context.namespace, Deadline(0))
+    for service in dependents_first(chosen):
+        progress.report(context, service.name, "Stopped")
+
+
+def is_down(service: Service) -> bool:
+    """Return whether the service was stopped, or all its containers have exited."""
+    states = {container.state for container in service.containers}
+    return is_stopped(service.workload) or has_ended(service.workload) or states == {"exited"}
+
+
+def workloads_of(chosen: Iterable[Service]) -> list[Doc]:
+    """Return the workloads of the services, each once."""
+    by_uid = {service.workload["metadata"]["uid"]: service.workload for service in chosen}
+    return list(by_uid.values())
+
+
+def dependents_first(chosen: Sequence[Service]) -> list[Service]:
+    """Return the services in the order in which they stop."""
+    order = in_stop_order(workloads_of(chosen))
+    return sorted(chosen, key=lambda service: order.index(service.workload))
+
+
+def others_in_pods(chosen: Sequence[Service]) -> list[str]:
+    """Return the other services that share a pod with a chosen one, through `network_mode`."""
+    specs = (workload["spec"]["template"]["spec"] for workload in workloads_of(chosen))
+    in_pods = {container["name"] for spec in specs for container in spec["containers"]}
+    return sorted(in_pods - {service.container for service in chosen})
+
+
+def allow_time(context: Context, pods: Sequence[Doc], timeout: int | None) -> Deadline:
+    """Give pods that are about to stop the grace period `timeout`, if there is one.
+
+    Return when all should have ended, even if each container waits for another."""
+    total_s = PATIENCE_S
+    away = () if timeout is None else ending.unreachable_hosts(context.client, context.namespace)
+    for pod in pods:
+        spec = pod["spec"]
+        grace_s = timeout or spec.get("terminationGracePeriodSeconds", 0)
+        total_s += grace_s * len(spec["containers"])
+        if timeout is not None and spec.get("nodeName") not in (None, *away):
+            _post(context, pod, "grace", seconds=str(timeout))
+    return Deadline(total_s)
+
+
+def _stop(context: Context, chosen: Sequence[Service], timeout: int | None) -> None:
+    """Scale the services to zero, and wait until their pods have ended."""
+    if others := others_in_pods(chosen):
+        warn(f"this also stops {', '.join(others)}, because of `network_mode`")
+    if not context.dry_run:
+        deadline = allow_time(context, [pod for each in chosen for pod in each.pods], timeout)
+        stopping.stop_workloads(context.client, workloads_of(chosen), deadline)
+
+
+def _start(
+    context: Context, chosen: Sequence[Service], *, healthy: bool = False, timeout_s: int = 0
+) -> None:
+    """Start the services and their dependencies, and wait until they run."""
+    if context.dry_run:
+        for service in chosen:
+            progress.report(context, service.name, "Started")
+        return
+    names = {service.name for service in chosen}
+    present = services.listed(context)
+    workloads = workloads_of(service for service in present if service.name in names)
+    steps = stopping.start_workloads(context.client, workloads, lambda _: workloads_of(present))
+    started = [step.workload for step in steps if step.has_requests()]
+    awaited = [s for s in present if s.workload in started or (healthy and s.name in names)]
+    if awaited:
+        from edgek.cli.compose import waiting
+
+        waiting.until_started(
+            context, [s.name for s in awaited], healthy=healthy, timeout_s=timeout_s
+        )
+
+
+def _post(context: Context, pod: Doc, subresource: str, **query: str) -> None:
+    """Call one of the routes in `server/streams/signals.py`. A pod that is gone is no error."""
+    path = kinds.find("pods").path(context.namespace, pod["metadata"]["name"], subresource)
+    try:
+        context.client.request("POST", f"{path}?{urlencode(query)}", b"").body()
+    except Failure as failure:
+        if failure.facts.get("cause") == "UnknownRoute":
+            hint = "upgrade edgek on all hosts; until then, use `stop` or `down` without -t"
+            raise Failure("an agent is too old for `kill` and --timeout", hint) from None
+        if failure.reason != "NotFound":
+            raise
+
+
+def _wait_for_exit(context: Context, container: Container) -> None:
+    """Wait until the run that the container had has ended. Raises Failure."""
+
+    def has_exited(pod: Doc | None) -> bool:
+        return container._replace(pod=pod or {}).status.get("state") != container.status["state"]
+
+    kind = kinds.find("pods")
+    deadline = Deadline(PATIENCE_S)
+    if not until(context.client, kind, context.namespace, container.pod_name, has_exited, deadline):
+        raise timed_out(f"{container.name} to end")

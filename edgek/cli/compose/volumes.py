@@ -1,0 +1,151 @@
+"""Chooses the claims that `down -v` and `rm -v` delete, and puts their data into the trash."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+import click
+
+from edgek.cli.client import kinds
+from edgek.cli.client.http import warn
+from edgek.cli.client.watching import Deadline, timed_out, until
+from edgek.cli.compose import progress
+from edgek.cli.compose.context import Context
+from edgek.cli.compose.services import PROJECT, Service
+from edgek.cli.objects.delete import delete_all
+from edgek.compose.names import dns_name
+from edgek.document import Doc
+
+if TYPE_CHECKING:
+    from edgek.compose.project import Project
+
+CLAIM = "PersistentVolumeClaim"
+FOLDER = "edgek.dev/folder"  # as in `api/kinds/persistentvolumeclaim.py`
+IMAGE_VOLUME = "edgek.dev/compose-image-volume"  # as in `compose/host.py`
+DELETION_S = 60.0
+
+
+class _Mount(NamedTuple):
+    claim: str
+    is_anonymous: bool  # The claim is named after the service and the path.
+
+
+def removable(
+    context: Context, project: Project | None, going: Sequence[Service], *, whole: bool
+) -> list[Doc]:
+    """Return the volumes of these services or, with `whole`, also all that the file has.
+
+    As in Docker, the volume that a service had under a former name stays, unless there is no file.
+    """
+    claims = _volumes(context, project)
+    names = {mount.claim for mount in _mounts(going)}
+    if whole and project is None:
+        return claims
+    if whole and project:
+        names |= _declared(project).keys()
+        for key, service in project.doc["services"].items():
+            unnamed = (mount for mount in service.get("volumes", ()) if not mount.get("source"))
+            names |= {dns_name(key + mount["target"]) for mount in unnamed}
+            names |= {_name(claim) for claim in claims if _image_service(claim) == dns_name(key)}
+    return [claim for claim in claims if _name(claim) in names]
+
+
+def anonymous(context: Context, project: Project | None, going: Sequence[Service]) -> list[Doc]:
+    """Return the anonymous volumes of these services.
+
+    Only the file tells a volume named `db-data` from an anonymous one of `db` at /data."""
+    mounts = list(_mounts(going))
+    mounted = {mount.claim for mount in mounts}
+    unnamed = set()
+    if project:
+        unnamed = {mount.claim for mount in mounts if mount.is_anonymous}
+    claims = [claim for claim in _volumes(context, project) if _name(claim) in mounted]
+    claims = [claim for claim in claims if _name(claim) not in _declared(project)]
+    return [claim for claim in claims if _image_service(claim) or _name(claim) in unnamed]
+
+
+def unused(claims: Sequence[Doc], staying: Sequence[Service]) -> list[Doc]:
+    """Return the claims that none of these services mounts, and warn of the others."""
+    in_use = {mount.claim for mount in _mounts(staying)}
+    for name in sorted(in_use.intersection(map(_name, claims))):
+        warn(f"the volume {name} is still in use, so it stays")
+    return [claim for claim in claims if _name(claim) not in in_use]
+
+
+def trash(context: Context, claims: Sequence[Doc]) -> None:
+    """Delete the claims with the replicas that the file gave them, and print the way back."""
+    if not claims:
+        return
+    client = context.client
+    namespace = context.namespace
+    names = list(map(_name, claims))
+    replicas = [doc for doc in _own(context, "VolumeReplica") if doc["spec"]["claimName"] in names]
+    delete_all(client, [*claims, *replicas], dry_run=context.dry_run)
+    for name in names:
+        if not context.dry_run:
+            _wait_gone(context, name)
+        progress.report(context, name, "Removed", kind="Volume")
+    bound = [_name(claim) for claim in claims if claim["spec"].get("volumeName")]
+    if bound and not context.dry_run:
+        lines = ["The data stays in the trash for a day. To get it back before the next `up`:"]
+        lines += [f"  edgek volume undelete {name} -n {namespace}" for name in bound]
+        lines += ["After an `up`:"]
+        lines += [f"  edgek volume recover {name} -n {namespace} --from trash" for name in bound]
+        click.echo("\n".join(lines), err=True)
+
+
+def _wait_gone(context: Context, name: str) -> None:
+    """Wait until a deleted claim is gone, so that `up` can make a new one. Raises Failure."""
+    namespace = context.namespace
+    deadline = Deadline(DELETION_S)
+    if not until(context.client, kinds.find(CLAIM), namespace, name, lambda doc: not doc, deadline):
+        failure = timed_out(f"the volume {name} to be removed")
+        failure.hint = f"find out why: edgek why pvc/{name} -n {namespace}"
+        raise failure
+
+
+def _volumes(context: Context, project: Project | None) -> list[Doc]:
+    """Fetch the project's claims, except those of bind mounts and external volumes."""
+    declared = _declared(project)
+
+    def is_volume(claim: Doc) -> bool:
+        if FOLDER in claim["metadata"].get("annotations", {}):
+            return False
+        if _name(claim) in declared:
+            return not declared[_name(claim)].get("external")
+        return _name(claim).partition("-")[0] not in ("bind", "folder")
+
+    return list(filter(is_volume, _own(context, CLAIM)))
+
+
+def _own(context: Context, kind: str) -> list[Doc]:
+    """Fetch the objects of one kind that the project's file has made."""
+    path = f"{kinds.find(kind).path(context.namespace)}?labelSelector={PROJECT}"
+    return [{"kind": kind, **doc} for doc in context.client.get(path)["items"]]
+
+
+def _declared(project: Project | None) -> dict[str, Doc]:
+    """Return the file's named volumes, by the names of their claims."""
+    section = project.doc.get("volumes", {}) if project else {}
+    return {dns_name(volume.get("name") or key): volume for key, volume in section.items()}
+
+
+def _mounts(services: Iterable[Service]) -> Iterator[_Mount]:
+    """Yield the mounts of claims in the pods of these services."""
+    for service in services:
+        spec = service.workload["spec"]["template"]["spec"]
+        sources = {v["name"]: v.get("persistentVolumeClaim") for v in spec.get("volumes", ())}
+        for mount in (m for c in spec["containers"] for m in c.get("volumeMounts", ())):
+            if source := sources[mount["name"]]:
+                claim = source["claimName"]
+                yield _Mount(claim, claim == dns_name(service.name + mount["mountPath"]))
+
+
+def _image_service(claim: Doc) -> str:
+    """Return the service for whose image's VOLUME the claim was made, or ""."""
+    return str(claim["metadata"].get("annotations", {}).get(IMAGE_VOLUME, "").partition(":")[0])
+
+
+def _name(claim: Doc) -> str:
+    return str(claim["metadata"]["name"])

@@ -1,0 +1,90 @@
+"""Waits until stopped or deleted pods have ended, and until edgek has finished with their data."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from edgek.cli.client import kinds, pods
+from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline, timed_out, until
+from edgek.cli.failure import Failure
+from edgek.cli.output.live import Live
+from edgek.document import Doc
+from edgek.projects.membership import service_of
+from edgek.projects.stopping import has_ended
+
+RECHECK_S = 0.5
+
+
+def wait_for_pods(
+    client: Client, namespace: str, fetch: Callable[[], list[Doc]], deadline: Deadline
+) -> None:
+    """Wait until all pods that `fetch` returns have ended.
+
+    Raises Failure at the deadline, or once only pods on unreachable hosts are left."""
+    while left := [pod for pod in fetch() if not has_ended(pod)]:
+        name = left[0]["metadata"]["name"]
+        if until(client, kinds.find("pods"), namespace, name, has_ended, Deadline(RECHECK_S)):
+            continue
+        title = service_of(left[0]) or f"pod/{name}"
+        away = unreachable_hosts(client, namespace)
+        if all(pod["spec"].get("nodeName") in away for pod in left):
+            node = left[0]["spec"]["nodeName"]
+            hint = f"it stops when {node} is back; if that is gone, run `edgek node remove {node}`"
+            raise Failure(f"{title} may still be running: node {node} is unreachable", hint)
+        if not deadline.left_s:
+            failure = timed_out(f"pod/{name} to end")
+            failure.hint = f"find out why: edgek why pod/{name} -n {namespace}"
+            raise failure
+
+
+def wait_for_deleted(client: Client, namespace: str, doomed: list[Doc], deadline: Deadline) -> None:
+    """Wait until these pods have ended, and any later pods that their owners have made."""
+    uids = set().union(*map(_with_owners, doomed))
+
+    def fetch() -> list[Doc]:
+        return [pod for pod in pods.labelled(client, namespace, "") if _with_owners(pod) & uids]
+
+    wait_for_pods(client, namespace, fetch, deadline)
+
+
+def wait_for_data(client: Client, namespace: str, deadline: Deadline) -> None:
+    """Wait until no restore or rollback writes the project's data.
+
+    Raises Failure at the deadline, or if that needs a person."""
+    live = Live()
+    try:
+        while True:
+            activity = _activity(client, namespace)
+            awaited = activity.get("awaited")
+            if not awaited:
+                return
+            if activity["remedy"] or not deadline.left_s:
+                message = f"the data of {namespace} is still being replaced: {awaited}"
+                raise Failure(message, activity["remedy"] or "repeat the command to wait longer")
+            live.show([f"{namespace}: {awaited}"])
+            time.sleep(RECHECK_S)
+    finally:
+        live.clear()
+
+
+def unreachable_hosts(client: Client, namespace: str) -> list[str]:
+    """Return the unreachable hosts that have pods of the project."""
+    return list(_activity(client, namespace).get("unreachable", ()))
+
+
+def _with_owners(pod: Doc) -> set[str]:
+    """Return the uids of a pod and of its owners."""
+    meta = pod["metadata"]
+    return {meta["uid"], *(owner["uid"] for owner in meta.get("ownerReferences", ()))}
+
+
+def _activity(client: Client, namespace: str) -> Doc:
+    """Return what the agent does with a project, or {} if it is too old or may not tell."""
+    try:
+        return client.get(f"/apis/edgek.dev/v1/projects/{namespace}/activity")
+    except Failure as failure:
+        if failure.reason not in ("NotFound", "Forbidden"):
+            raise
+        return {}
