@@ -6,6 +6,9 @@ from edgek.api.pruning import PROJECT
 from edgek.document import Document
 
 SERVICE = "edgek.dev/compose-service"  # as in `api/podspec/options.py`
+ONE_OFF = "edgek.dev/compose-run"
+# These kinds are deleted after the pods, so that a service still finds its peers while it stops.
+USED_BY_PODS = ("Service", "Middleware", "ConfigMap", "NetworkPolicy", "WorkloadPolicy")
 
 
 def compose_project(doc: Document) -> str:
@@ -19,4 +22,4 @@ def compose_project(doc: Document) -> str:
 def service_of(doc: Document) -> str:
     """Return the Compose service that alone has this object, or "". A pod of `run` has one too."""
     labels = doc["metadata"].get("labels") or {}
-    return str(labels.get("edgek.dev/compose-run") or labels.get(SERVICE, ""))
+    return str(labels.get(ONE_OFF) or labels.get(SERVICE, ""))

@@ -21,7 +21,7 @@ from edgek.cli.manifests import projects, trust
 from edgek.cli.objects import ending
 from edgek.cli.objects.delete import delete_all
 from edgek.compose.names import dns_name
-from edgek.projects.membership import service_of
+from edgek.projects.membership import USED_BY_PODS, service_of
 from edgek.projects.stopping import depends_on_any
 
 if TYPE_CHECKING:
@@ -183,9 +183,9 @@ def _remove(
     if not context.dry_run:
         trust.remember()  # The workloads will no longer tell what the project had.
         deadline = lifecycle.allow_time(context, doomed, timeout)
-        delete_all(client, [doc for doc in objects if doc["kind"] not in projects.USED_BY_PODS])
+        delete_all(client, [doc for doc in objects if doc["kind"] not in USED_BY_PODS])
         ending.wait_for_deleted(client, namespace, doomed, deadline)
-        delete_all(client, [doc for doc in objects if doc["kind"] in projects.USED_BY_PODS])
+        delete_all(client, [doc for doc in objects if doc["kind"] in USED_BY_PODS])
         ending.wait_for_data(client, namespace, Deadline(0))
     for service in lifecycle.dependents_first(going):
         progress.report(context, service.name, "Removed")

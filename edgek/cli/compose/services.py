@@ -108,7 +108,7 @@ def chosen(context: Context, names: Sequence[str]) -> list[Service]:
     services = listed(context)
     created = {service.container for service in services}
     for name in names:
-        if dns_name(name) not in created and name not in _defined(context):
+        if dns_name(name) not in created and name not in defined(context):
             raise Failure(f"no such service: {name}")
     wanted = {dns_name(name) for name in names} or created
     return [service for service in services if service.container in wanted]
@@ -144,12 +144,12 @@ def complete(ctx: click.Context, _param: click.Parameter, incomplete: str) -> li
     """Complete a service's name from the file, or else from what runs."""
     context = Context(ctx.parent.params if ctx.parent else {})
     with suppress(Failure, OSError):
-        names = _defined(context) or [service.name for service in listed(context)]
+        names = defined(context) or [service.name for service in listed(context)]
         return [name for name in names if name.startswith(incomplete)]
     return []
 
 
-def _defined(context: Context) -> list[str]:
+def defined(context: Context) -> list[str]:
     """Return the services of all profiles in the project's files, or none if those are broken."""
     from edgek.compose import loading
     from edgek.errors import Invalid

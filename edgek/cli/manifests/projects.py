@@ -5,8 +5,10 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Sequence
 
+import click
+
 from edgek.admission.reserved import RECORDS_NAMESPACE
-from edgek.cli.client import kinds
+from edgek.cli.client import kinds, pods
 from edgek.cli.client.http import Client
 from edgek.cli.client.targets import Target
 from edgek.cli.failure import Failure, printable
@@ -17,9 +19,9 @@ from edgek.compose import changes
 from edgek.compose.draft import PROJECT, SERVICE
 from edgek.document import Doc
 from edgek.projects import stopping
+from edgek.projects.membership import ONE_OFF, USED_BY_PODS
 
 # In the order of deletion: nothing is left reachable without its login or its policy.
-USED_BY_PODS = ("Service", "Middleware", "ConfigMap", "NetworkPolicy", "WorkloadPolicy")
 REMOVABLE = ("Ingress", "HTTPRoute", "Deployment", "Job", *USED_BY_PODS)
 
 
@@ -35,7 +37,11 @@ def present(client: Client, project: str) -> Iterator[Doc]:
 def to_delete(client: Client, loaded: Sequence[Loaded]) -> list[Target]:
     """All of a project, also the services that its files no longer have."""
     found = []
-    for project in sorted({it.project for it in loaded} - {""}):
+    names = sorted({it.project for it in loaded} - {""})
+    click.get_current_context().meta["edgek.deleted_projects"] = names
+    for project in names:
+        for one_off in pods.labelled(client, project, ONE_OFF):
+            found.append(Target(kinds.find("Pod"), one_off["metadata"]["name"], project))
         keys = map(key_of, present(client, project))
         found += [Target(kinds.find(kind), name, project) for kind, _, name in keys]
         hint = f"to delete them: edgek delete namespace {project}"

@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
 import click
 
 from edgek.cli import options
-from edgek.cli.client import complete, kinds
+from edgek.cli.client import complete, kinds, pods
 from edgek.cli.client.http import Client, warn
-from edgek.cli.client.selection import chosen
+from edgek.cli.client.selection import Chosen, chosen
 from edgek.cli.client.targets import Target
+from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.failure import Failure
+from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.document import Doc
-from edgek.projects.membership import compose_project
+from edgek.projects.membership import SERVICE, USED_BY_PODS, compose_project
 
 _CASCADE = {"background": "Background", "foreground": "Foreground", "orphan": "Orphan"}
 _PROTECTED = ("persistentvolumeclaims", "persistentvolumes")  # They stay while they are in use.
@@ -98,8 +100,9 @@ def delete(
         body["gracePeriodSeconds"] = grace_period
     if dry_run:
         body["dryRun"] = ["All"]
+    ends_pods = wait and not dry_run and cascade != "orphan"
     going, missing = [], []
-    for target, where in wanted:
+    for target, where in _in_turn(client, wanted, timeout_s) if files and ends_pods else wanted:
         if files and target.kind.name == "Deployment":
             with suppress(Failure):  # The user may lack the right to read it.
                 _warn_of_pull(client, target, where)
@@ -118,6 +121,22 @@ def delete(
         _wait_gone(client, going, timeout_s)
     if missing and not ignore_not_found:
         raise Failure("\n".join(missing), reason="NotFound")
+
+
+def _in_turn(client: Client, wanted: list[Chosen], timeout_s: float) -> Iterator[Chosen]:
+    """Yield each object when it is time to delete it. Raises Failure.
+
+    What a Compose project's pods use comes after they have ended and its files are closed."""
+    names = click.get_current_context().meta.get("edgek.deleted_projects", ())
+    doomed = {name: pods.labelled(client, name, SERVICE) for name in names}
+    last = [(it, where) for it, where in wanted if where in names and it.kind.name in USED_BY_PODS]
+    yield from (each for each in wanted if each not in last)
+    deadline = Deadline(timeout_s)
+    for name in names:
+        ending.wait_for_deleted(client, name, doomed[name], deadline)
+    yield from last
+    for name in names:
+        ending.wait_for_data(client, name, deadline)
 
 
 def delete_all(client: Client, docs: Sequence[Doc], *, dry_run: bool = False) -> None:
@@ -155,8 +174,6 @@ def _delete(client: Client, target: Target, namespace: str, body: dict[str, Any]
 
 
 def _wait_gone(client: Client, going: list[tuple[Target, str, str]], timeout_s: float) -> None:
-    from edgek.cli.client.watching import Deadline, timed_out, until
-
     deadline = Deadline(timeout_s)
     for target, namespace, uid in going:
 
