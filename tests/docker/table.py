@@ -32,7 +32,7 @@ _FILES = {
 }
 
 
-def _layer() -> bytes:
+def busybox_layer() -> bytes:
     busybox, buffer = shutil.which("busybox") or "/bin/busybox", io.BytesIO()
     applets = subprocess.run([busybox, "--list"], capture_output=True, text=True).stdout.split()
     files = {name: text.encode() for name, text in _FILES.items()}
@@ -60,7 +60,7 @@ def _image(name: str) -> str:
 
 def write(folder: Path, seen_as: str) -> None:
     """Write the images, the projects and `out` into a folder that the host knows as `seen_as`."""
-    layer, out = _layer(), folder / "out"
+    layer, out = busybox_layer(), folder / "out"
     out.mkdir(parents=True)
     folder.chmod(0o755)
     out.chmod(0o777)
