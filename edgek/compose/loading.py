@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from edgek.api.files.places import FileSpot
 from edgek.api.machinery.fields import did_you_mean
 from edgek.classes import evolve, frozen
-from edgek.compose import builds, volumes_from
+from edgek.compose import builds, paths, volumes_from
 from edgek.compose.inputs import Inputs
 from edgek.compose.merging import SECTIONS, Merger, Scope
 from edgek.compose.names import Purpose
@@ -86,6 +86,8 @@ def load(
         completed_builds = loader.complete_builds(defined)
         loader.complete(root, {*profiles}, {*without})
     dockerfiles = filter(None, map(builds.dockerfile, completed_builds.values()))
+    if purpose is not Purpose.RUN:
+        paths.make_absolute(root, loader.folder)
     _check_text(root, report)
     report.check()
     once = {evolve(w, path=""): w for w in report.warnings}  # An alias repeats its lines.

@@ -25,6 +25,13 @@ def rebased(path: str, folder: str, project_folder: str) -> str:
     return whole if is_outside and posixpath.isabs(folder) else relative
 
 
+def make_absolute(root: Value, project_folder: str) -> None:
+    """Make each path of a merged document absolute, unless it begins with `~` or a variable."""
+    for path in in_document(root):
+        if not path.data.startswith(("~", "$")):
+            path.data = posixpath.abspath(posixpath.join(project_folder, path.data))
+
+
 def in_document(root: Value) -> Iterator[Value]:
     """Yield the paths in the services, secrets, configs and volumes of a document."""
     for service in root.entries("services").values():
@@ -34,7 +41,7 @@ def in_document(root: Value) -> Iterator[Value]:
             yield from _text_at(resource, "file")
     for volume in root.entries("volumes").values():
         flags = volume.entries("driver_opts").get("o")
-        if flags is not None and "bind" in flags.data:
+        if flags is not None and "bind" in str(flags.data):
             yield from _text_at(volume.data["driver_opts"], "device")
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from edgek.api.files.places import Place
 from edgek.classes import field, frozen
@@ -21,6 +21,13 @@ class Tree(Protocol):
 
     def executable(self, path: str) -> bool:
         """Return whether the file's owner may execute it."""
+
+
+class Clash(NamedTuple):
+    """Two services with one `container_name`."""
+
+    services: tuple[str, str]
+    error: FieldError
 
 
 @frozen
@@ -55,6 +62,19 @@ class Project:
         """Return an error about a key of `doc`, with the key's file, line and column."""
         spot = self.place.find(path)
         return FieldError(path, message, hint, getattr(spot, "file", self.file), *spot)
+
+    def container_name_clashes(self) -> list[Clash]:
+        """Return each service whose `container_name` an earlier service has, with that one."""
+        owners: dict[str, str] = {}
+        clashes = []
+        for name, service in self.doc.get("services", {}).items():
+            container_name = service.get("container_name", "")
+            first = owners.setdefault(container_name, name)
+            if container_name and first != name:
+                message = f"the service {first} has this container name too"
+                error = self.error(f"services.{name}.container_name", message, "rename one")
+                clashes.append(Clash((first, name), error))
+        return clashes
 
     def path(self, relative: str) -> str:
         """Return the path of a file that is named relative to the project's folder."""

@@ -51,7 +51,7 @@ def translate(
     extension.prepare(draft)
     for key, _ in root["services"].items():
         _unit(draft, key)
-    _check_container_names(draft)
+    _check_container_names(draft, project)
     existing_data.keep(draft)
     folders.choose(draft)
     for unit in draft.units.values():
@@ -118,17 +118,14 @@ def _unit(draft: Draft, key: str) -> Unit:
     return unit
 
 
-def _check_container_names(draft: Draft) -> None:
+def _check_container_names(draft: Draft, project: Project) -> None:
     """Refuse two services with one `container_name`. Only warn if both may be running already."""
     existing = draft.site.host.services
-    owners: dict[str, Unit] = {}
-    for unit in draft.units.values():
-        at = unit.node["container_name"]
-        first = owners.setdefault(at.value, unit)
-        if at and first is not unit:
-            may_run = existing is None or {first.name, unit.name} <= existing
-            report = draft.warn if may_run else draft.refuse
-            report(at, f"the service {first.key} has this container name too", "rename one")
+    for clash in project.container_name_clashes():
+        if existing is None or existing.issuperset(map(dns_name, clash.services)):
+            draft.warnings.append(clash.error)
+        else:
+            draft.errors.append(clash.error)
 
 
 def _workload(draft: Draft, service: Node, name: str, *, is_job: bool) -> Doc:

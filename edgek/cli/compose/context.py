@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
-
-import click
 
 from edgek.cli.client.http import Client
 from edgek.cli.compose import locating
@@ -16,6 +14,7 @@ from edgek.compose.names import dns_name, project_name
 
 if TYPE_CHECKING:
     from edgek.cli.manifests.files import Loaded
+    from edgek.cli.manifests.one_project import Choice
     from edgek.compose.project import Project
 
 
@@ -111,39 +110,32 @@ class Context:
 
     # --- reading the files ---
 
-    def sources(self) -> list[str]:
-        """Pass the global flags to the reading, and return what `edgek apply -f` would be given."""
-        self._require_files()
-        meta = click.get_current_context().meta
-        meta["edgek.project_name"] = self.given_name
-        meta["edgek.profile"] = self.profiles
-        meta["edgek.env_file"] = self.env_files
-        return list(self.given_files) or [self._base]
-
-    def stated(self) -> list[Loaded]:
-        """Return the objects that the project's files translate to. Raises Failure."""
-        from edgek.cli.manifests import files
-
-        return files.stated(self.sources(), self.namespace)
-
-    def load(self) -> Project:
-        """Return the parsed project. Raises Failure."""
-        from edgek.cli.manifests import files
-        from edgek.errors import Invalid
-        from edgek.sources import objects
-        from edgek.sources.tree import Tree
+    def choice(self, services: Sequence[str] = ()) -> Choice:
+        """Return what to read. The profiles of `services` are enabled too. Raises Failure."""
+        from edgek.cli.manifests.one_project import Choice
 
         self._require_files()
-        options = objects.Options(
-            name=self.given_name or "",
-            variables=os.environ,
+        return Choice(
+            folder=self.directory if self.given_files else self._base,
+            files=self.given_files,
+            name="" if self.given_name is None else self.name,
             profiles=self.profiles,
             env_files=self.env_files,
+            project_directory=self.given_directory,
+            services=services,
         )
-        try:
-            return objects.load(self.files, Tree(), options, "" if self.given_files else self._base)
-        except Invalid as invalid:
-            raise files.wrong([str(error) for error in invalid.errors]) from None
+
+    def load(self, services: Sequence[str] = ()) -> Project:
+        """Return the parsed project. Raises Failure."""
+        from edgek.cli.manifests import one_project
+
+        return one_project.load(self.choice(services))
+
+    def stated(self, services: Sequence[str] = ()) -> list[Loaded]:
+        """Return the objects that the project's files translate to. Raises Failure."""
+        from edgek.cli.manifests import one_project
+
+        return one_project.stated(self.choice(services), self.load(services), dry_run=self.dry_run)
 
 
 def _env_files_by_variable() -> list[str]:

@@ -14,6 +14,7 @@ from edgek.cli.failure import Failure
 from edgek.cli.manifests import compose, files, trust
 from edgek.cli.manifests.files import Loaded
 from edgek.compose import keys, selection
+from edgek.compose.names import Purpose
 from edgek.compose.project import Project
 from edgek.errors import FieldError, Invalid
 from edgek.sources import objects
@@ -40,10 +41,30 @@ def load(choice: Choice) -> Project:
         if reading.consent.has_open_questions():  # The objects may show that nothing is new.
             reading.translate(project, [], dry_run=True)
         warnings += project.warnings
+    _check_named(choice, project)
+    return project
+
+
+def load_to_show(choice: Choice, *, interpolates: bool) -> Project:
+    """Return the project with all its keys, for `compose.model`. This needs no agent."""
+    reading = _reading(choice, "render", Purpose.SHOW if interpolates else Purpose.SHOW_WRITTEN)
+    with _reporting() as warnings:
+        project = reading.load()
+        reading.consent.check_variables(project.variables)
+        reading.consent.settle()
+        warnings += project.warnings
+    _check_named(choice, project)
+    clashes = project.container_name_clashes()
+    if clashes and interpolates:  # Otherwise it has the services of all profiles.
+        raise Failure(str(clashes[0].error))
+    return project
+
+
+def _check_named(choice: Choice, project: Project) -> None:
+    """Raise Failure if the command names a service that the files do not have."""
     for service in choice.services:
         if service not in project.defined:
             raise Failure(f"no such service: {service}")
-    return project
 
 
 def stated(choice: Choice, project: Project, *, dry_run: bool = False) -> list[Loaded]:
@@ -69,10 +90,11 @@ def forget_host() -> None:
     trust.reread_grants()
 
 
-def _reading(choice: Choice, verb: str) -> compose.Reading:
+def _reading(choice: Choice, verb: str, purpose: Purpose = Purpose.RUN) -> compose.Reading:
     """Prepare to read the chosen files by the rules of one of edgek's own verbs."""
     trust.read_as(verb)
     options = objects.Options(
+        purpose=purpose,
         name=choice.name,
         profiles=choice.profiles,
         services=choice.services,
