@@ -24,9 +24,9 @@ NEAREST_MAX = 3
 ELSEWHERE = {
     "api-versions": "api-resources",
     "cluster-info": "status",
-    "up": "apply",
-    "down": "delete",
-    "ps": "get pods",
+    "up": "compose up or apply",
+    "down": "compose down or delete",
+    "ps": "compose ps or get pods",
     "restart": "rollout restart",
     "stats": "top",
 }
@@ -63,8 +63,8 @@ class Verbs(click.Group):
             if not flag.startswith("-"):
                 head.append(rest.pop(0))
                 command = command.get_command(ctx, head[-1])
-                if head[-1] == "compose" and not moved:  # Its flags are not kubectl's.
-                    return super().parse_args(ctx, head + rest)
+                if command is not None and command.name == "compose":  # It has Docker's flags.
+                    return super().parse_args(ctx, head + moved + rest)
             elif flag in (*_OF_THE_VERB, *destination.FLAGS) and len(rest) >= size:
                 (moved if flag in _OF_THE_VERB else head).extend(rest[:size])
                 del rest[:size]

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from edgek.classes import field, frozen
 
+COMMAND_BYTES_MAX = 1024  # of a listed process
 OWN_GROUP = "libpod-"  # in the path of a cgroup that Podman made for one container
 CGROUP_MOUNTS = ("sys/fs/cgroup", "sys/fs/cgroup/unified")  # pure v2, hybrid
 
@@ -69,6 +70,26 @@ def read_container(pid: int, root: Path = Path("/")) -> Sample | None:
     if held is None:
         return Sample(cpu_s, sum(_own_bytes(p, root) for p in pids), False, len(pids))
     return Sample(cpu_s, held, processes=len(pids))
+
+
+def list_processes(pid: int, root: Path = Path("/")) -> list[dict[str, object]]:
+    """Describe each process of the container whose first process this is, with the host's IDs."""
+    group = own_cgroup(pid, root)
+    processes: list[dict[str, object]] = []
+    for member in sorted(_processes(group) if group else _descendants(pid, root)):
+        folder = root / "proc" / str(member)
+        status = dict(_lines(folder / "status"))
+        command = read_text(folder / "cmdline")[:COMMAND_BYTES_MAX].replace("\0", " ").strip()
+        if status:  # Otherwise it has just ended.
+            process = {
+                "pid": member,
+                "parent": int(status["PPid"]),
+                "uid": int(status["Uid"].split()[1]),
+                "cpuSeconds": _cpu_s(member, root),
+                "command": command or f"[{status['Name']}]",
+            }
+            processes.append(process)
+    return processes
 
 
 def _read_tree(pid: int, root: Path) -> Sample | None:

@@ -53,22 +53,63 @@ class Context:
         is_stream = os.path.exists(first) and not os.path.isfile(first)
         return os.path.abspath(self.given_directory or os.path.dirname("" if is_stream else first))
 
+    @property
+    def is_found_above(self) -> bool:
+        """Whether the search for the files had to leave the folder that it started in."""
+        start = os.path.abspath(self.given_directory)
+        return not self.given_files and os.path.abspath(self._base) != start
+
+    @cached_property
+    def texts(self) -> list[str]:
+        """The text of each Compose file, or "" for a stream or a missing file. Raises OSError."""
+        return [locating.text_of(file) for file in self.files]
+
     @cached_property
     def name(self) -> str:
         """The project's name as Compose has it. Raises Failure."""
         if self.given_name == "":  # An unset shell variable must not choose another project.
             raise Failure("the name after -p is empty", locating.NAME_IT)
         name = self.given_name or self.setting("COMPOSE_PROJECT_NAME")
-        if not name:
-            self._require_files()
-            texts = [locating.text_of(file) for file in self.files]
-            name = locating.written_name(texts, self._env_files_in_use)
-        return project_name(name or os.path.basename(self.directory))
+        name = name or (self._name_by_files() if self.files else self._name_by_folder())
+        if not project_name(name) or self.given_name not in (None, project_name(name)):
+            hint = "give -p a name of lower-case letters and digits, with - or _ after the first"
+            raise Failure(f'invalid project name "{name}"', hint)
+        return project_name(name)
 
     @cached_property
     def namespace(self) -> str:
-        """The project's namespace. Raises Failure."""
-        return dns_name(self.name)
+        """The project's namespace. Raises Failure if the files only share the project's name."""
+        namespace = dns_name(self.name)
+        if not (self.given_name or os.environ.get("COMPOSE_PROJECT_NAME")):
+            from edgek.cli.compose import origin
+
+            origin.check(self)
+        return namespace
+
+    def _name_by_files(self) -> str:
+        """Return the `name` in the Compose files, or else the name of the project's folder."""
+        for file in self.files:
+            if file != "-" and not os.path.exists(file):  # A typing error must choose no project.
+                raise Failure(f"open {file}: no such file or directory", locating.NAME_IT)
+        if not all(map(os.path.isfile, self.files)) or any(map(locating.may_hide_name, self.texts)):
+            return self.load().name
+        name = self.substituted(locating.written_name(self.texts))
+        return name or os.path.basename(self.directory)
+
+    def _name_by_folder(self) -> str:
+        """Return the name of the one project that was applied from a folder without files."""
+        from edgek.cli.compose import origin
+
+        names = origin.applied_from(self.client, self.directory)
+        if len(names) != 1:
+            self._require_files()
+        record = origin.recorded(self.client, names[0])
+        self.directory = record.folder
+        return record.name
+
+    def substituted(self, name: str) -> str:
+        """Return a name from the files with its variables replaced. Raises Failure."""
+        return locating.substituted(name, self._env_files_in_use)
 
     def setting(self, variable: str) -> str:
         """Return a COMPOSE_ variable of the environment or the env files, or ""."""
@@ -105,7 +146,7 @@ class Context:
 
     def _require_files(self) -> None:
         if not self.files:
-            hint = "go to the project's folder, or name its file with -f"
+            hint = "go to the project's folder, name its file with -f, or a running project with -p"
             raise Failure("no configuration file provided: not found", hint)
 
     # --- reading the files ---

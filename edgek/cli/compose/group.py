@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import importlib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import NamedTuple
 
 import click
@@ -12,6 +14,7 @@ from edgek.cli.client import destination
 from edgek.cli.compose import flags
 from edgek.cli.compose.context import Context
 from edgek.cli.failure import Failure
+from edgek.cli.root import with_plain_flags
 
 
 class Verb(NamedTuple):
@@ -45,10 +48,46 @@ VERBS = {
     "stats": Verb("usage:stats", "Show the CPU and memory use of services", takes_dry_run=True),
     "version": Verb("listing:version", "Show the version", takes_dry_run=True),
 }
+# What to use in place of Compose's other verbs
+_ELSEWHERE = {
+    "attach": "use `edgek attach -n PROJECT deploy/SERVICE`, or `edgek compose logs -f`",
+    "bridge": "`edgek convert -f compose.yaml` writes manifests",
+    "commit": "put the change in a Dockerfile, and run `edgek compose up -d --build`",
+    "convert": "use `edgek compose config`",
+    "events": "use `edgek events -n PROJECT --watch`",
+    "export": "copy files out with `edgek compose cp SERVICE:PATH .`",
+    "pause": "use `edgek compose stop`, or for a consistent copy `edgek project snapshot`",
+    "publish": "keep the project in git, and see `edgek help git`",
+    "push": "`edgek compose build` serves every host; for a registry, push with Podman or Docker",
+    "scale": "use `edgek compose up -d --scale SERVICE=N`",
+    "unpause": "use `edgek compose start`",
+    "volumes": "use `edgek data -n PROJECT`",
+    "watch": "run `edgek compose up -d --build` after each change, or mount the folder",
+}
 
 
 class ComposeVerbs(click.Group):
     """Imports each verb on demand."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if args in ([], ["help"]) and not ctx.resilient_parsing:
+            args = ["--help"]
+        with _usage_errors_as_in_docker():
+            return super().parse_args(ctx, ["version"] if args in (["-v"], ["--version"]) else args)
+
+    def invoke(self, ctx: click.Context) -> object:
+        with _usage_errors_as_in_docker():
+            return super().invoke(ctx)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[0] in _ELSEWHERE and not ctx.resilient_parsing:
+            raise Failure(f"`compose {args[0]}` is not supported", _ELSEWHERE[args[0]])
+        name, command, rest = super().resolve_command(ctx, args)
+        if command and name not in ("exec", "run"):  # A program's arguments must stay as they are.
+            rest = with_plain_flags(command, rest)
+        return name, command, rest
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(VERBS)
@@ -68,6 +107,16 @@ class ComposeVerbs(click.Group):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Verbs"):
             formatter.write_dl([(name, verb.summary) for name, verb in VERBS.items()])
+
+
+@contextmanager
+def _usage_errors_as_in_docker() -> Iterator[None]:
+    """Make wrong usage exit with 1 instead of 2."""
+    try:
+        yield
+    except click.UsageError as error:
+        hint = f"see `{error.ctx.command_path} --help`" if error.ctx else ""
+        raise Failure(error.format_message(), hint) from None
 
 
 def _note_dry_run(ctx: click.Context, _param: click.Parameter, given: bool) -> None:
@@ -115,6 +164,7 @@ edgek compose -p blog ps            from any folder, and on any host
 @flags.harmless("--compatibility")
 @flags.harmless("--all-resources")
 @flags.harmless("--verbose")
+@flags.refused("-n", "--namespace", takes_value=True, hint="name the project with -p")
 @click.pass_context
 def compose(ctx: click.Context, /, **_flags: object) -> None:
     """Run a Compose project with the commands of `docker compose`.

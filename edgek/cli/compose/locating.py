@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections import ChainMap
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from edgek.cli.failure import Failure
@@ -13,20 +13,27 @@ from edgek.compose.names import VARIABLE_PREFIX, files_in
 
 NAME_IT = "name the project with -p; `edgek compose ls -a` lists them"
 _FILE_BYTES_MAX = 4 << 20
-_NAME = re.compile(r"^name *: *[\"']?([^\"'#\n]+)", re.M)
+_VALUE = r"[\"']? *: +[\"']?([\w$][^\"'#\r\n]*)"
+_NAME = re.compile(rf"^[\"']?name{_VALUE}", re.M)
+_CONTAINER_NAME = re.compile(rf"\bcontainer_name{_VALUE}")
+_NESTED_KEY = re.compile(r"^( +)[\"']?([\w.-]+)[\"']? *:", re.M)
+# A `name` with an anchor or on several lines, a merge key, or a document that is JSON or indented
+_UNUSUAL = re.compile(
+    r"^[\"']?name[\"']? *:(?! +[\"']?[\w$])|^<<|\A(?: *(?:#.*|---\r?|\r)?\n)*(?:\{| +[^\s#])", re.M
+)
 
 
 def text_of(file: str) -> str:
     """Return the text of a regular file, or "" if there is none. Raises OSError."""
     if not os.path.isfile(file):
         return ""
-    with open(file, encoding="utf-8-sig", errors="replace") as opened:
+    with open(file, encoding="utf-8-sig", errors="replace", newline="") as opened:
         return opened.read(_FILE_BYTES_MAX)
 
 
 def usual_files(folder: str) -> list[str]:
     """Return the paths of a folder's Compose file and override file, as far as they exist."""
-    names = os.listdir(folder) if os.access(folder, os.R_OK) else []
+    names = os.listdir(folder) if os.access(f"{folder}/", os.R_OK) else []
     return [os.path.normpath(os.path.join(folder, name)) for name in files_in(names)]
 
 
@@ -57,10 +64,30 @@ def settings(env_files: Sequence[str]) -> Mapping[str, str]:
     return os.environ
 
 
-def written_name(texts: Sequence[str], env_files: Sequence[str]) -> str:
-    """Return the last `name` in the texts of Compose files, or "". Raises Failure."""
+def written_name(texts: Iterable[str]) -> str:
+    """Return the last `name` in the texts of Compose files, or ""."""
     names = [name for text in texts for name in _NAME.findall(text)]
-    name = names[-1] if names else ""
+    return names[-1].strip() if names else ""
+
+
+def may_hide_name(text: str) -> bool:
+    """Return whether a Compose file may have a `name` that only a parser finds."""
+    return "name" in text and _UNUSUAL.search(text) is not None
+
+
+def container_names(texts: Iterable[str]) -> list[str]:
+    """Return the values of `container_name` in the texts of Compose files."""
+    return [name.strip() for text in texts for name in _CONTAINER_NAME.findall(text)]
+
+
+def nested_keys(texts: Iterable[str]) -> list[str]:
+    """Return the keys below the top level, outermost first. The services are among them."""
+    keys = [match for text in texts for match in _NESTED_KEY.finditer(text)]
+    return [match[2] for match in sorted(keys, key=lambda match: len(match[1]))]
+
+
+def substituted(name: str, env_files: Sequence[str]) -> str:
+    """Return a name with its variables replaced. Raises Failure."""
     if "$" not in name:
         return name
     from edgek.api.files.places import FileSpot

@@ -12,15 +12,18 @@ from typing import NamedTuple
 
 import click
 
+from edgek.cli.compose import locating
 from edgek.cli.compose.context import Context
 from edgek.cli.failure import Failure
 from edgek.cli.options import F
 from edgek.compose.names import dns_name
 from edgek.document import Doc
+from edgek.projects import stopping
 
 PROJECT = "edgek.dev/compose-project"
 SERVICE = "edgek.dev/compose-service"
 ONE_OFF = "edgek.dev/compose-run"  # a label of the pods of `run`, with the service's container
+ONE_OFF_NAME = "edgek.dev/compose-run-name"  # their annotation with Docker's name
 ALIASES = "edgek.dev/aliases"  # as in `api/kinds/service.py`
 
 
@@ -38,12 +41,12 @@ class Container(NamedTuple):
 
     @property
     def spec(self) -> Doc:
-        return _entry(self.pod["spec"]["containers"], self.container)
+        return entry(self.pod["spec"]["containers"], self.container)
 
     @property
     def status(self) -> Doc:
         """The container's entry in the pod's status, or {}."""
-        return _entry(self.pod.get("status", {}).get("containerStatuses", ()), self.container)
+        return entry(self.pod.get("status", {}).get("containerStatuses", ()), self.container)
 
     @property
     def state(self) -> str:
@@ -69,10 +72,34 @@ class Service(NamedTuple):
     container: str  # its name in the pods, which is also its name in objects and labels
     workload: Doc  # a Deployment or Job, with its `kind`
     containers: Sequence[Container]  # in the order of --index; those being deleted are last
+    first_name: str = ""  # Docker's name for its first container
 
     @property
     def pods(self) -> list[Doc]:
         return [container.pod for container in self.containers]
+
+    @property
+    def is_stopped(self) -> bool:
+        return stopping.is_stopped(self.workload)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether nothing of the service runs or is about to."""
+        return all(container.state == "exited" for container in self.shown)
+
+    @property
+    def shown(self) -> Sequence[Container]:
+        """The containers to list. A service without a pod has one, made from its template."""
+        if self.containers:
+            return self.containers
+        is_over = self.is_stopped or stopping.has_ended(self.workload)
+        status = {"name": self.container, "state": {"terminated" if is_over else "waiting": {}}}
+        pod = {
+            "metadata": self.workload["metadata"],
+            "spec": self.workload["spec"]["template"]["spec"],
+            "status": {"containerStatuses": [status]},
+        }
+        return [Container(self.first_name, self.name, self.container, pod)]
 
     def running(self, index: int | None = None) -> Container:
         """Return the running container of that number (from 1), or the first. Raises Failure."""
@@ -83,6 +110,16 @@ class Service(NamedTuple):
         raise Failure(f'service "{self.name}" is not running{which}')
 
 
+class _Naming(NamedTuple):
+    """What the file calls a service and its container."""
+
+    service: str
+    container_name: str = ""
+
+    def of_replica(self, project: str, number: int) -> str:
+        return self.container_name or f"{project}-{self.service}-{number}"
+
+
 def listed(context: Context) -> list[Service]:
     """Fetch the services that the project has now, ordered by name."""
     pods = sorted(_items(context, "api/v1", "pods", SERVICE), key=_index_order)
@@ -91,13 +128,15 @@ def listed(context: Context) -> list[Service]:
     for workload in _workloads(context):
         own_pods = [pod for pod in pods if _belongs_to(pod, workload)]
         for spec in workload["spec"]["template"]["spec"]["containers"]:
-            name = names.get(spec["name"], spec["name"])
+            naming = names.get(spec["name"], _Naming(spec["name"]))
+            name = naming.service
+            first = naming.of_replica(context.name, 1)
             containers = [
-                Container(f"{context.name}-{name}-{number}", name, spec["name"], pod)
+                Container(naming.of_replica(context.name, number), name, spec["name"], pod)
                 for number, pod in enumerate(own_pods, 1)
-                if _entry(pod["spec"]["containers"], spec["name"])
+                if entry(pod["spec"]["containers"], spec["name"])
             ]
-            services[name] = Service(name, spec["name"], workload, containers)
+            services[name] = Service(name, spec["name"], workload, containers, first)
     return [services[name] for name in sorted(services)]
 
 
@@ -130,7 +169,8 @@ def one_offs(context: Context) -> list[Container]:
     for pod in pods:
         label = pod["metadata"]["labels"][ONE_OFF]
         in_pod = pod["spec"]["containers"][0]["name"]
-        containers.append(Container(pod["metadata"]["name"], names.get(label, label), in_pod, pod))
+        name = pod["metadata"].get("annotations", {}).get(ONE_OFF_NAME, pod["metadata"]["name"])
+        containers.append(Container(name, names.get(label, _Naming(label)).service, in_pod, pod))
     return containers
 
 
@@ -179,14 +219,25 @@ def _workloads(context: Context) -> list[Doc]:
     return sorted(workloads, key=lambda doc: "deletionTimestamp" not in doc["metadata"])
 
 
-def _names_in_file(context: Context) -> dict[str, str]:
-    """Map the names of services in objects to those in the file, which are among their aliases."""
+def _names_in_file(context: Context) -> dict[str, _Naming]:
+    """Map the names of services in objects to those in the file.
+
+    A service's DNS aliases have its name and its `container_name`, in lower case. The file, if it
+    is at hand, tells which is which."""
+    keys: list[str] = []
+    fixed: list[str] = []
+    with suppress(Failure, OSError):
+        keys = locating.nested_keys(context.texts)
+        for written in locating.container_names(context.texts):
+            with_project = written.replace("${COMPOSE_PROJECT_NAME}", context.name)
+            fixed.append(context.substituted(with_project))
     names = {}
     for doc in _items(context, "api/v1", "services", SERVICE):
-        meta = doc["metadata"]
-        for alias in meta.get("annotations", {}).get(ALIASES, "").split(","):
-            if alias and dns_name(alias) == meta["name"]:
-                names[meta["name"]] = alias
+        own = doc["metadata"]["name"]
+        aliases = [*doc["metadata"].get("annotations", {}).get(ALIASES, own).split(","), own]
+        spellings = [key for key in keys if key.lower() in aliases] + aliases
+        service = next((name for name in spellings if dns_name(name) == own), own)
+        names[own] = _Naming(service, next((it for it in fixed if it.lower() in aliases), ""))
     return names
 
 
@@ -207,6 +258,6 @@ def _index_order(pod: Doc) -> tuple[bool, bool, str, str]:
     return "deletionTimestamp" in meta, has_failed, meta.get("creationTimestamp", ""), meta["name"]
 
 
-def _entry(entries: Sequence[Doc], name: str) -> Doc:
+def entry(entries: Sequence[Doc], name: str) -> Doc:
     """Return the entry of that name, or {}."""
-    return next((entry for entry in entries if entry["name"] == name), {})
+    return next((item for item in entries if item["name"] == name), {})

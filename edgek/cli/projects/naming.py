@@ -16,7 +16,7 @@ from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
 from edgek.cli.projects import agent
 from edgek.cli.projects.own_files import read_text
-from edgek.compose.names import files_in
+from edgek.compose.names import dns_name, files_in, project_name
 from edgek.document import Doc
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -110,9 +110,7 @@ def _name_in_files(folder: Path) -> str:
 
 
 def _namespace_for(compose_name: str) -> str:
-    from edgek.compose.draft import dns_name
-
-    return dns_name(re.sub("[^a-z0-9_-]", "", compose_name.lower()).lstrip("_-"))
+    return dns_name(project_name(compose_name))
 
 
 def complete_projects(_ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
