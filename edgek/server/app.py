@@ -223,6 +223,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.dashboard import watches
 
             return partial(watches.serve, dispatch)
+        case "processes":
+            from edgek.server.native.processes import serve
         case "log":
             from edgek.server.streams.pods import log as serve
         case "exec":

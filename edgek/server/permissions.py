@@ -163,6 +163,7 @@ RULES: dict[str, Rule] = {
     "log": _object,
     "eviction": _object,
     "exec": _enter_pod,
+    "processes": _enter_pod,  # Command lines may hold passwords.
     "attach": _enter_pod,
     "portforward": _enter_pod,
     "signal": _as_exec,

@@ -13,6 +13,7 @@
     /apis/edgek.dev/v1/rebalance                        one step of `edgek rebalance`
     /apis/edgek.dev/v1/updates[/check|/take]            the newer images of workloads
     /apis/edgek.dev/v1/projects/...                     projects and their restore points
+    /apis/edgek.dev/v1/processes/NS/POD/CONTAINER       the processes of a container
     /apis/edgek.dev/v1/data                             the places where workloads keep data
     /apis/edgek.dev/v1/images                           this node's images
     /apis/edgek.dev/v1/volumes/...                      the files, status and trash of volumes
@@ -163,6 +164,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
         case ("projects", *_):
             _allow(method, ("GET", "POST", "DELETE"))
             return Route("project", rest=rest)
+        case ("processes", namespace, pod, container):  # It needs the permission for exec.
+            _allow(method, ("GET",))
+            return Route(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(container,))
         case ("images",) if path == IMAGES:
             _allow(method, ("GET", "HEAD", "POST", "DELETE"))
         case ("rebalance",) | ("notify" | "drain", *_) | ("updates", "check" | "take"):

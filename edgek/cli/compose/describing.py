@@ -11,7 +11,7 @@ from edgek.util.humanize import counted
 
 SHORT_ID = 12
 _COMMAND_CHARS = 20
-_HEALTHCHECK = "edgek.dev/healthcheck"  # as in `api/podspec/options.py`
+_HEALTHY = "edgek.dev/Healthy"  # as in `api/kinds/pod.py`
 _NETWORK = "network.edgek.dev/"  # as in `compose/networks.py`
 _UNITS_S = {"month": 30 * 86400, "week": 7 * 86400, "day": 86400, "hour": 3600, "minute": 60}
 
@@ -32,7 +32,7 @@ def row(container: Container, project: str, now: float, *, whole: bool = False) 
         "Command": json.dumps(command, ensure_ascii=False),
         "CreatedAt": f"{created:%Y-%m-%d %H:%M:%S %z %Z}",
         "ExitCode": 0 if is_running else container.last_exit.get("exitCode", 0),
-        "Health": _health(container, now),
+        "Health": _health(container),
         "ID": identity(container) if whole else identity(container)[:SHORT_ID],
         "Image": image_name(container),
         "Labels": ",".join(f"com.docker.compose.{key}={value}" for key, value in labels.items()),
@@ -100,7 +100,7 @@ def _status(container: Container, now: float) -> str:
     state = container.status.get("state", {})
     if container.state == "running":
         up = f"Up {_age(state['running'].get('startedAt'), now)}"
-        health = _health(container, now).replace("starting", "health: starting")
+        health = _health(container).replace("starting", "health: starting")
         return f"{up} ({health})" if health else up
     if container.state == "created":
         reason = state.get("waiting", {}).get("reason", "ContainerCreating")
@@ -111,25 +111,19 @@ def _status(container: Container, now: float) -> str:
     return f"{container.state.title()} ({end['exitCode']}) {_age(end.get('finishedAt'), now)} ago"
 
 
-def _health(container: Container, now: float) -> str:
+def _health(container: Container) -> str:
     """Return healthy, unhealthy or starting, or "" if the container is not known to be checked."""
     if container.state != "running":
         return ""
-    probe = container.spec.get("readinessProbe", {})
     if container.status.get("ready"):
-        return "healthy" if probe else ""
-    patience_s = probe.get("periodSeconds", 30) * probe.get("failureThreshold", 3)
-    age_s = _seconds_since(container.status["state"]["running"].get("startedAt"), now)
-    return "starting" if age_s < patience_s else "unhealthy"
-
-
-def _seconds_since(stamp: str | None, now: float) -> float:
-    return now - datetime.fromisoformat(stamp).timestamp() if stamp else 0.0
+        return "healthy" if "readinessProbe" in container.spec else ""
+    conditions = {it["type"]: it["status"] for it in container.pod["status"].get("conditions", ())}
+    return "unhealthy" if conditions.get(_HEALTHY) == "False" else "starting"
 
 
 def _age(stamp: str | None, now: float) -> str:
     """Return the time since a timestamp in words, such as "5 minutes"."""
-    seconds = _seconds_since(stamp, now)
+    seconds = now - datetime.fromisoformat(stamp).timestamp() if stamp else 0.0
     for unit, length_s in _UNITS_S.items():
         if seconds >= 2 * length_s:
             return counted(int(seconds // length_s), unit)

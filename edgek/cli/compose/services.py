@@ -85,14 +85,17 @@ class Service(NamedTuple):
     @property
     def has_ended(self) -> bool:
         """Whether nothing of the service runs or is about to."""
-        return all(container.state == "exited" for container in self.shown)
+        if not self.containers:
+            return self.is_stopped or stopping.has_ended(self.workload)
+        return all(container.state == "exited" for container in self.containers)
 
     @property
     def shown(self) -> Sequence[Container]:
         """The containers to list. A service without a pod has one, made from its template."""
         if self.containers:
             return self.containers
-        is_over = self.is_stopped or stopping.has_ended(self.workload)
+        is_as_created = self.is_stopped and self.workload["metadata"].get("generation") == 1
+        is_over = self.has_ended and not is_as_created
         status = {"name": self.container, "state": {"terminated" if is_over else "waiting": {}}}
         pod = {
             "metadata": self.workload["metadata"],
