@@ -49,7 +49,7 @@ def plan_stop(chosen: Sequence[Document]) -> Iterator[Step]:
     for workload in in_stop_order(chosen):
         if not (is_stopped(workload) or has_ended(workload)):
             replicas = workload["spec"].get("replicas", 1)
-            yield Step(workload, _scaling_patch(workload, 0, note=str(replicas)))
+            yield Step(workload, scaling_patch(workload, 0, note=str(replicas)))
 
 
 def plan_start(
@@ -64,7 +64,7 @@ def plan_start(
     for workload in _with_dependencies(chosen, peers_of, set()):
         replicas = replicas_before_stop(workload)
         if is_stopped(workload) and (replicas or _uid(workload) in named):
-            yield Step(workload, _scaling_patch(workload, replicas or 1, note=None))
+            yield Step(workload, scaling_patch(workload, replicas or 1, note=None))
         elif is_stopped(workload):
             yield Step(workload)
         elif workload["kind"] == "Deployment":
@@ -125,7 +125,7 @@ def _has_container(workload: Document, names: Collection[str]) -> bool:
     return any(c["name"] in names for c in workload["spec"]["template"]["spec"]["containers"])
 
 
-def _scaling_patch(workload: Document, replicas: int, note: str | None) -> Doc:
+def scaling_patch(workload: Document, replicas: int, note: str | None) -> Doc:
     """Return the patch that scales a workload, or suspends or resumes a Job, and sets the note."""
     spec = {"suspend": replicas == 0} if workload["kind"] == "Job" else {"replicas": replicas}
     return {"metadata": {"annotations": {STOPPED: note}}, "spec": spec}

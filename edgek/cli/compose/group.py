@@ -24,8 +24,8 @@ class Verb(NamedTuple):
 
 
 VERBS = {
-    "up": Verb("up:up", "Create or update services, and start them"),
-    "create": Verb("up:create", "Create services without starting them"),
+    "up": Verb("up:up", "Create or update services, and start them", takes_dry_run=True),
+    "create": Verb("up:create", "Create services without starting them", takes_dry_run=True),
     "down": Verb("down:down", "Stop and remove services, keeping their data", takes_dry_run=True),
     "rm": Verb("down:rm", "Remove stopped services", takes_dry_run=True),
     "start": Verb("lifecycle:start", "Start services", takes_dry_run=True),

@@ -82,7 +82,7 @@ def leftovers(
     created = [it["after"] for it in previews if not it["before"]]
     if danger := changes.second_writer(old, created):
         raise Failure(*danger)
-    _warn_of_other_sources(client, project, previews)
+    warn_of_other_sources(client, project, previews)
     if not prune and (absent := set(map(_service, old)) - services - {""}):
         names = ", ".join(sorted(absent))
         sys.stderr.write(f"Warning: {project} also has {names}, which --prune would delete\n")
@@ -90,7 +90,7 @@ def leftovers(
     return [Leftover(doc, frozenset()) for doc in old]
 
 
-def _warn_of_other_sources(client: Client, project: str, previews: Sequence[Doc]) -> None:
+def warn_of_other_sources(client: Client, project: str, previews: Sequence[Doc]) -> None:
     """Warn if a manifests folder delivers the project, because an apply does not end that."""
     if not any(it["before"] for it in previews if it["namespace"] == project):
         return

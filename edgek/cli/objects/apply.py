@@ -70,15 +70,14 @@ def apply(
 
         for line in pruning.prune(client, response["leftovers"], dry_run=dry_run):
             (sys.stderr.write if printer else output.write)(f"{line}{note}\n")
-    made = (it for it in outcomes if it["outcome"] == "created" and not dry_run)
-    if claims := [it for it in made if it["kind"] == "PersistentVolumeClaim"]:
+    if not dry_run:
         from edgek.cli.objects import renames
 
-        sys.stderr.writelines(f"{line}\n" for line in renames.lines(client, claims))
+        sys.stderr.writelines(f"{line}\n" for line in renames.after(client, outcomes))
     sys.stderr.writelines(f"{line}\n" for line in lack_lines(response["lacks"]))
     if wait and not dry_run:
         from edgek.cli.inspect.settling import wait_settled
 
         keys = {(done["kind"], done["namespace"], done["name"]) for done in outcomes}
-        warnings = wait_settled(client, timeout_s, keys, fail_on_rollback=True)
+        warnings = wait_settled(client, timeout_s, keys, fail_if_in_vain=True)
         sys.stderr.writelines(f"{line}\n" for line in ("Settled", *warnings))

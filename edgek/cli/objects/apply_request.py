@@ -1,4 +1,4 @@
-"""The request that `apply`, `diff` and `plan` share.
+"""The request that `apply`, `diff`, `plan` and `compose up` share.
 
 The agent validates the objects. Only if it rejects them does the CLI validate them too, to report
 every error with its position as `edgek validate` does.
@@ -9,8 +9,9 @@ from __future__ import annotations
 import io
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import redirect_stderr
+from functools import partial
 from typing import Any
 
 from edgek.cli.client.http import Client, failure_of
@@ -32,7 +33,8 @@ def ask(
         from edgek.cli.manifests import projects
 
         loaded = projects.without_namespaces(client, loaded)
-    docs, leftovers, lacks = [it.doc for it in loaded], [], []
+    request = Request(client, loaded, partial(manifests.load, files, namespace))
+    leftovers, lacks = [], []
     is_known = any(it.application or it.project for it in loaded)
     if prune and not is_known:
         hint = "name a file or folder, so that the next apply can be matched with this one"
@@ -40,15 +42,14 @@ def ask(
     if is_known:
         from edgek.cli.objects import pruning
 
-        with redirect_stderr(io.StringIO()):  # The second request brings the same warnings.
-            first = _send(client, files, namespace, loaded, docs, dryRun=True, plan=bool(names))
+        first = request.preview()
         previews, lacks = first["items"], first.get("lacks", [])
-        docs, labels = pruning.labelled(loaded, previews)
+        request.docs, labels = pruning.labelled(loaded, previews)
         leftovers = pruning.leftovers(client, labels, previews) if prune and labels else []
     if names:
         from edgek.cli.objects import stopping
 
-        stopping.start_with(docs, previews, names)
+        stopping.start_with(request.docs, previews, names)
     for project in names:
         projects.check_hosts(project, previews)
         known = {it.key for it in leftovers}
@@ -59,54 +60,69 @@ def ask(
         from edgek.cli.client import point_question
 
         point_question.before_apply(client, first["nextPoints"], dry_run=bool(how.get("dryRun")))
-    response = _send(client, files, namespace, loaded, docs, **how)
+    response = request.send(**how)
     if not how.get("dryRun"):
         trust.remember()
-    lacks = _with_grants(response.get("lacks", lacks), loaded)
+    lacks = request.with_grants(response.get("lacks", lacks))
     return {**response, "lacks": lacks, "leftovers": leftovers}
 
 
-def _with_grants(lacks: list[Any], loaded: Sequence[manifests.Loaded]) -> list[Any]:
-    if not any(it.project for it in loaded):
-        return lacks
-    from edgek.cli.manifests import compose, survey
+class Request:
+    """The objects of one apply. A caller may change `docs` and `flags` before it sends them."""
 
-    return survey.with_grants(lacks, compose.ungranted())
+    def __init__(
+        self, client: Client, loaded: Sequence[manifests.Loaded], validate: Callable[[], object]
+    ) -> None:
+        """`validate` raises Failure with the place of each error that the CLI itself can find."""
+        self.docs = [it.doc for it in loaded]
+        self.flags: dict[str, bool] = {}
+        self._client = client
+        self._loaded = loaded
+        self._validate = validate
+        self._has_project = any(it.project for it in loaded)
 
+    def preview(self) -> dict[str, Any]:
+        """Return the response to a dry run, with the plan if there is a Compose project."""
+        with redirect_stderr(io.StringIO()):  # The next request brings the same warnings.
+            return self.send(dryRun=True, plan=self._has_project)
 
-def _send(
-    client: Client,
-    files: Sequence[str],
-    namespace: str,
-    loaded: Sequence[manifests.Loaded],
-    docs: list[Any],
-    **how: bool,
-) -> dict[str, Any]:
-    source = ", ".join(dict.fromkeys(it.file for it in loaded))
-    body: dict[str, Any] = {"items": docs, **how, "source": source[:1000]}
-    if not how.get("dryRun") and any(it.project for it in loaded):
-        from edgek.cli.manifests import compose
+    def with_grants(self, lacks: list[Any]) -> list[Any]:
+        """Return what the agent says that the site lacks, and the projects' missing grants."""
+        if not self._has_project:
+            return lacks
+        from edgek.cli.manifests import compose, survey
 
-        body["projectFiles"] = list(compose.records().values())  # An older agent ignores the key.
-    data = json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
-    headers = {"content-type": "application/json", "accept": "application/json"}
-    answer = client.send("POST", PATH, data, headers)
-    status = answer.json() if answer.status == 422 else {}
-    if lacks := status.get("lacks"):
-        sys.stdout.writelines(f"{line}\n" for line in lack_lines(_with_grants(lacks, loaded)))
-    if answer.status in (400, 422):
-        manifests.load(files, namespace)
-    if answer.status == 422:
-        causes = (status.get("details") or {}).get("causes") or ()
-        if causes:
-            raise manifests.wrong(
-                [
-                    manifests.placed(
-                        loaded, c.get("field", ""), c["message"], c.get("otherField", "")
-                    )
-                    for c in causes
-                ]
-            )
-    if answer.status >= 400:
-        raise failure_of(answer)
-    return answer.json()
+        return survey.with_grants(lacks, compose.ungranted())
+
+    def send(self, **how: bool) -> dict[str, Any]:
+        """Return the agent's response. Raises Failure, with places if there are any."""
+        source = ", ".join(dict.fromkeys(it.file for it in self._loaded))
+        body: dict[str, Any] = {"items": self.docs, **self.flags, **how, "source": source[:1000]}
+        if not how.get("dryRun") and self._has_project:
+            from edgek.cli.manifests import compose
+
+            body["projectFiles"] = list(
+                compose.records().values()
+            )  # An older agent ignores the key.
+        data = json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
+        headers = {"content-type": "application/json", "accept": "application/json"}
+        answer = self._client.send("POST", PATH, data, headers)
+        status = answer.json() if answer.status == 422 else {}
+        if lacks := status.get("lacks"):
+            sys.stdout.writelines(f"{line}\n" for line in lack_lines(self.with_grants(lacks)))
+        if answer.status in (400, 422):
+            self._validate()
+        if answer.status == 422:
+            causes = (status.get("details") or {}).get("causes") or ()
+            if causes:
+                raise manifests.wrong(
+                    [
+                        manifests.placed(
+                            self._loaded, c.get("field", ""), c["message"], c.get("otherField", "")
+                        )
+                        for c in causes
+                    ]
+                )
+        if answer.status >= 400:
+            raise failure_of(answer)
+        return answer.json()

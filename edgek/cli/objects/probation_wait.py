@@ -47,7 +47,7 @@ class ProbationWait:
         self._remedies = set[str]()  # those that were printed
         self._last_lines: dict[str, str] = {}  # by "POD/CONTAINER", with their timestamps
 
-    def pause(self, targets: Sequence[Target]) -> None:
+    def pause(self, targets: Sequence[Target], for_s: float = POLL_S) -> None:
         """Print what the new pods of these workloads have logged, and wait a moment for a key."""
         tried: dict[Target, Doc] = {}
         for target in targets:
@@ -59,9 +59,9 @@ class ProbationWait:
                     self._show_logs(target, doc)
                     self._show_trouble(target)
         if not (tried and _has_keyboard()):
-            time.sleep(POLL_S)
+            time.sleep(for_s)
             return
-        key = _read_key(POLL_S)
+        key = _read_key(for_s)
         for target, doc in tried.items():
             self._decide(key, target, doc)
             update = update_of(doc)

@@ -11,6 +11,13 @@ from edgek.cli.output.causes import cause_lines
 from edgek.document import Doc
 
 
+def after(client: Client, outcomes: Sequence[Doc]) -> list[str]:
+    """Return the warnings about the claims that an apply with these outcomes has created."""
+    created = (it for it in outcomes if it["outcome"] == "created")
+    claims = [it for it in created if it["kind"] == "PersistentVolumeClaim"]
+    return lines(client, claims) if claims else []
+
+
 def lines(client: Client, claims: Sequence[Doc]) -> list[str]:
     """Return the warnings of `explain/renames.py` that name these claims."""
     try:

@@ -57,6 +57,9 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
         whole = _visible(context, whole)
     listed = whole.objects if every else whole.objects[:UNSETTLED_MAX]
     entries = [_entry(key, verdict, now) for key, verdict in listed]
+    for entry, (key, verdict) in zip(entries, listed, strict=True):
+        if verdict.state == UNSETTLED and _has_failed_for_good(context, key):
+            entry["failedForGood"] = True
     node = context.config.node_name
     return {
         "node": node,
@@ -68,6 +71,13 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
         **_data(context),
         **_host_status(context),
     }
+
+
+def _has_failed_for_good(context: Context, key: ObjectKey) -> bool:
+    from edgek.behaviours import starts  # An idle agent does not need its memory.
+
+    snapshot = context.cache.snapshot
+    return starts.has_failed_for_good(snapshot.find(key), snapshot, context.now())
 
 
 def visible_places(context: Context) -> list[Place]:

@@ -7,36 +7,50 @@ POST   /NAME/snapshot[?dryRun=]               asks for a point, and answers with
 POST   /NAME/restore?point=[&discard=&dryRun=]  the same for a restore, with what it rewinds
 DELETE /NAME/restore[?dryRun=]                withdraws the open restore
 GET    /NAME/requests/ID                      how far a request is
+GET    /NAME/starts                           a stream of how far each service has started
 """
 
 from __future__ import annotations
 
 import secrets
+import time
 from collections.abc import Sequence
+from functools import partial
+
+import orjson
+import trio
 
 from edgek.access import project_rights
 from edgek.api import groups, levels
+from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Namespace
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import LEVEL, ProjectHistory, RestorePoint
 from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
 from edgek.behaviours import project_reports as reports
+from edgek.behaviours import starts
 from edgek.document import Doc
 from edgek.errors import Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.projects.project import Project
 from edgek.server.context import Context, dry_run
-from edgek.server.http.messages import Reply, Request
+from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
 from edgek.server.native.insight import DATA_KINDS, caught_up
 from edgek.server.routes import Route
 from edgek.storage.operations.context import is_administrator
 from edgek.store.api import Write
 from edgek.updates import history, point_requests, project_attempts, restore_plan, versions
+from edgek.util.timeslice import pause_after
 
 # A client sees a project if it may list these kinds there.
 _SHOWN_KINDS = (RestorePoint.KIND, "Deployment", "Service", *DATA_KINDS)
+_STARTED_KINDS = (Deployment, Job, Pod)
+STARTS_PAUSE_S = 0.05  # The stream of starts collects changes for at least this long.
+STARTS_QUIET_S = 0.5  # It has a line this often, because time alone can end a wait.
 
 
-async def serve(context: Context, route: Route, request: Request) -> Reply:
+async def serve(context: Context, route: Route, request: Request) -> Answer:
     await caught_up(context)
     match request.method, *route.rest:
         case ("GET",):
@@ -53,9 +67,27 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
             answer = await _cancel(context, _project(context, name), request)
         case ("GET", name, "requests", request_id):
             answer = _request_state(context, _project(context, name), request_id)
+        case ("GET", name, "starts"):
+            for cls in _STARTED_KINDS:
+                context.require("watch", ObjectKey(cls.KIND, name, ""))
+            return Stream(partial(_send_starts, context, name))
         case _:
             raise UnknownRoute()
     return Reply.json(answer)
+
+
+async def _send_starts(context: Context, project: str, send: Send) -> None:
+    """Send the reports on a project's services as one line, and again after each change."""
+    await context.cache.wait_revision(context.store.revision())
+    with context.cache.changes(_STARTED_KINDS) as changes:
+        while True:
+            began_s = time.thread_time()
+            current = starts.reports(project, context.cache.snapshot, context.now())
+            pause_s = pause_after(began_s, STARTS_PAUSE_S, STARTS_QUIET_S)
+            await send(orjson.dumps({"items": [report.to_doc() for report in current]}) + b"\n")
+            await trio.sleep(pause_s)
+            with trio.move_on_after(STARTS_QUIET_S):
+                await changes.wait()
 
 
 def _list(context: Context) -> Doc:

@@ -199,8 +199,8 @@ async def test_rewound_claims_are_one_cause():
             await commit(it, *losses.report(claim, loss))
         status = (await it.ask("", "GET", f"{NATIVE}/status")).json()
         applied = {("PersistentVolumeClaim", "shop", "a")}
-        assert settling._rolled_back(status, applied), "`apply --wait` would wait in vain"
-        assert not settling._rolled_back(status, {*applied, ("Deployment", "shop", "web")})
+        assert settling._awaited_in_vain(status, applied), "`apply --wait` would wait in vain"
+        assert not settling._awaited_in_vain(status, {*applied, ("Deployment", "shop", "web")})
         causes = status["causes"]
         (cause,) = (cause for cause in causes if cause["kind"] == "PersistentVolumeClaim")
         assert "`edgek project dismiss shop`" in cause["remedy"]

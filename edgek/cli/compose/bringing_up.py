@@ -1,0 +1,288 @@
+"""Applies some or all services of a project, by the rules of Compose's `up`."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Collection, Mapping, Sequence
+from datetime import UTC, datetime
+from functools import partial
+from typing import NamedTuple
+
+from edgek.cli.client import kinds, point_question
+from edgek.cli.client.http import warn
+from edgek.cli.compose import build, progress, selection, services, waiting
+from edgek.cli.compose.context import Context
+from edgek.cli.compose.selection import containers_of, key_of, service_of
+from edgek.cli.failure import Failure
+from edgek.cli.manifests import one_project, projects, trust
+from edgek.cli.manifests.files import Loaded
+from edgek.cli.objects import apply_request, pruning, renames
+from edgek.cli.objects.rollout import RESTARTED
+from edgek.cli.output.prerequisites import lack_lines
+from edgek.compose import changes
+from edgek.compose.names import dns_name
+from edgek.compose.project import Project
+from edgek.document import Doc
+from edgek.projects import stopping
+from edgek.projects.start_report import Report, Stage
+
+
+class Plan(NamedTuple):
+    """The flags of `up` and `create` that decide what is applied."""
+
+    no_deps: bool = False
+    no_start: bool = False
+    no_recreate: bool = False
+    force_recreate: bool = False
+    always_recreate_deps: bool = False
+    remove_orphans: bool = False
+    scale: Mapping[str, int] = {}
+    timeout: int | None = None
+    pull: str | None = None
+    build: bool | None = None
+    quiet_pull: bool = False
+    quiet_build: bool = False
+    agreed: bool = False
+
+
+class Bringing:
+    """One apply of the named services. Its methods raise Failure."""
+
+    def __init__(
+        self, context: Context, names: Sequence[str], plan: Plan, data_for: Sequence[str] = ()
+    ) -> None:
+        """Read the project, and choose its services. Without any name, all are chosen.
+
+        The services in `data_for` get what they mount and read, but no workload."""
+        self._context = context
+        self._plan = plan
+        self._data_for = data_for
+        self._choice = context.choice([*names, *data_for])
+        self.project: Project = one_project.load(self._choice)
+        active = self.project.doc["services"]
+        self.named = list(names if names or data_for else active)
+        self.names = self.named if plan.no_deps else selection.with_dependencies(active, self.named)
+        self._before: dict[str, Report] = {}  # by container
+        for name in plan.scale:
+            if name not in active:
+                raise Failure(f"no such service: {name}")
+
+    def apply(self) -> list[str]:
+        """Apply the services, and return those that were running and stay as they are."""
+        context = self._context
+        self._prepare_host()
+        stated = one_project.stated(self._choice, self.project, dry_run=context.dry_run)
+        reports = waiting.current(context)
+        self._before = {name: report for report in reports for name in report.containers}
+        present = list(projects.present(context.client, context.namespace))
+        loaded = self._choose(stated)
+        request = apply_request.Request(
+            context.client, loaded, partial(one_project.validate, stated)
+        )
+        request.flags["takeImages"] = not self._data_for
+        stored = {key_of(doc): doc for doc in present}
+        for doc in filter(containers_of, request.docs):
+            self._adjust(doc, stored.get(key_of(doc)))
+        preview = request.preview()
+        previews = preview["items"]
+        projects.check_hosts(context.namespace, previews)
+        projects.warn_of_other_sources(context.client, context.namespace, previews)
+        leftovers = self._leftovers(present, stated, previews)
+        points = preview.get("nextPoints", ())
+        point_question.before_apply(context.client, points, dry_run=context.dry_run)
+        changed = {name for it in previews if _recreates(it) for name in containers_of(it["after"])}
+        ended_jobs = self._ended_jobs(request.docs, stored)
+        if not context.dry_run:
+            self._make_way(leftovers, changed)
+            self._prune(ended_jobs, previews)
+        outcomes = request.send(dryRun=context.dry_run)["items"]
+        self._prune(leftovers, previews)
+        if not context.dry_run:
+            trust.remember()
+            self._start_unchanged(changed, present)
+            sys.stderr.writelines(f"{it}\n" for it in renames.after(context.client, outcomes))
+        lacks = request.with_grants(preview.get("lacks", []))
+        sys.stderr.writelines(f"{line}\n" for line in lack_lines(lacks))
+        return self._report(changed)
+
+    def _prepare_host(self) -> None:
+        """Pull or build the images, and offer the grants that the services need."""
+        plan = self._plan
+        names = [*self.names, *self._data_for]
+        if not self._context.dry_run:
+            build.provide_images(
+                self._context,
+                names,
+                pull=plan.pull,
+                build=plan.build,
+                quiet_pull=plan.quiet_pull,
+                quiet_build=plan.quiet_build,
+            )
+
+    def _choose(self, stated: Sequence[Loaded]) -> list[Loaded]:
+        """Return the objects to apply."""
+        chosen = _in_objects(self.names)
+        if self._plan.no_recreate:
+            chosen -= self._before.keys()
+        keys = selection.needed_by([it.doc for it in stated], chosen, _in_objects(self._data_for))
+        needed = [it for it in stated if key_of(it.doc) in keys]
+        return projects.without_namespaces(self._context.client, needed)
+
+    def _adjust(self, workload: Doc, stored: Doc | None) -> None:
+        """Write the flags' number of replicas, restart and stop into a workload."""
+        spec = workload["spec"]
+        is_job = workload["kind"] == "Job"
+        replicas = self._scale_of(workload, spec.get("replicas", 1))
+        if not is_job:
+            spec["replicas"] = replicas
+        if stored and not is_job and containers_of(workload) & self._forced():
+            annotations = spec["template"]["metadata"].setdefault("annotations", {})
+            annotations[RESTARTED] = datetime.now(UTC).isoformat()
+        stays_stopped = self._plan.no_start and (stored is None or stopping.is_stopped(stored))
+        if stays_stopped or not replicas:
+            spec |= {"suspend": True} if is_job else {"replicas": 0}
+        if stays_stopped:
+            workload["metadata"].setdefault("annotations", {})[stopping.STOPPED] = str(replicas)
+
+    def _scale_of(self, workload: Doc, default: int) -> int:
+        """Return the number of replicas that --scale gives a workload, or else the default."""
+        for name, replicas in self._plan.scale.items():
+            if dns_name(name) not in containers_of(workload):
+                continue
+            if dns_name(name) != service_of(workload):
+                hint = "scale the service in its `network_mode`"
+                raise Failure(f"{name} cannot be scaled alone", hint)
+            if workload["kind"] == "Job" and replicas > 1:
+                raise Failure(f"{name} runs to completion", "give it `scale` in the file")
+            return replicas
+        return default
+
+    def _forced(self) -> set[str]:
+        """Return the containers to recreate even if nothing of them has changed."""
+        forced = set(self.named) if self._plan.force_recreate else set()
+        if self._plan.always_recreate_deps:
+            forced |= set(self.names) - set(self.named)
+        return _in_objects(forced)
+
+    def _is_orphan(self, doc: Doc) -> bool:
+        """Return whether an object belongs to a service that no profile of the file has."""
+        return service_of(doc) not in {"", *_in_objects(self.project.defined)}
+
+    def _leftovers(
+        self, present: Sequence[Doc], stated: Sequence[Loaded], previews: Sequence[Doc]
+    ) -> list[Doc]:
+        """Return the objects to delete: what the applied services no longer have, and orphans if
+        that is asked for. Shared objects go only if no service is left that may use them."""
+        context = self._context
+        in_file = {key_of(it.doc) for it in stated}
+        old = [doc for doc in present if key_of(doc) not in in_file]
+        old = [doc for doc in old if "deletionTimestamp" not in doc["metadata"]]
+        orphans = list(filter(self._is_orphan, old))
+        settled = {name for it in previews for name in containers_of(it["after"])}
+        if self._plan.remove_orphans or context.is_on("COMPOSE_REMOVE_ORPHANS"):
+            settled |= set(map(service_of, orphans))
+        elif orphans:
+            self._check_orphans(orphans, previews)
+        if self._before.keys() <= settled:
+            settled.add("")
+        return [doc for doc in old if service_of(doc) in settled]
+
+    def _check_orphans(self, orphans: Sequence[Doc], previews: Sequence[Doc]) -> None:
+        """Warn of the orphans that stay, and refuse to start a renamed service beside one."""
+        created = [it["after"] for it in previews if not it["before"]]
+        if danger := changes.second_writer(orphans, created):
+            raise Failure(danger.message, "if you have renamed it, add --remove-orphans")
+        if not self._context.is_on("COMPOSE_IGNORE_ORPHANS"):
+            names = ", ".join(sorted(set(map(service_of, orphans))))
+            warn(f"found orphan services, which --remove-orphans would remove: {names}")
+
+    def _ended_jobs(self, docs: Sequence[Doc], stored: Mapping[selection.Key, Doc]) -> list[Doc]:
+        """Return the Jobs to run again. Those of an open or undone update belong to that update."""
+        has_update = any(report.phase or report.undone for report in self._before.values())
+        if has_update or self._plan.no_start:
+            return []
+        jobs = (stored.get(key_of(doc)) for doc in docs if doc["kind"] == "Job")
+        return [job for job in jobs if job and stopping.has_ended(job)]
+
+    def _make_way(self, leftovers: Sequence[Doc], changed: Collection[str]) -> None:
+        """Stop the orphans that are removed, since a new service may get their data or ports.
+
+        The pods that will be replaced get the grace period of --timeout."""
+        timeout = self._plan.timeout
+        orphans = {service_of(doc) for doc in leftovers if self._is_orphan(doc)}
+        if not orphans and timeout is None:
+            return
+        from edgek.cli.compose import lifecycle
+
+        listed = services.listed(self._context)
+        if removed := [it for it in listed if service_of(it.workload) in orphans]:
+            lifecycle.stop_services(self._context, removed, timeout)
+        replaced = [pod for it in listed if it.container in changed for pod in it.pods]
+        lifecycle.allow_time(self._context, replaced, timeout)
+
+    def _prune(self, docs: Sequence[Doc], previews: Sequence[Doc]) -> None:
+        """Delete the objects, but for those that something still needs."""
+        context = self._context
+        leftovers = [pruning.Leftover(doc, frozenset()) for doc in docs]
+        for leftover in pruning.judged(context.client, leftovers, previews):
+            (line,) = pruning.prune(context.client, [leftover], dry_run=context.dry_run)
+            if leftover.kept or leftover.shared:
+                warn(line)
+            elif containers_of(leftover.doc) and self._is_orphan(leftover.doc):
+                progress.report(context, service_of(leftover.doc), "Removed")
+
+    def _start_unchanged(self, changed: Collection[str], present: Sequence[Doc]) -> None:
+        """Replace the pods that have exited or could not start, and start or scale the services
+        that --no-recreate has kept out of the apply."""
+        if self._plan.no_start:
+            return
+        context = self._context
+        unchanged = _in_objects(self.names).intersection(self._before).difference(changed)
+        reports = (self._before[name] for name in unchanged)
+        for pod in {pod for it in reports if it.kind != "Job" for pod in it.idle_pods}:
+            waiting.change_pod(context, pod, "DELETE")
+        for workload in present if self._plan.no_recreate else ():
+            if containers_of(workload) & unchanged:
+                self._resume(workload)
+
+    def _resume(self, workload: Doc) -> None:
+        """Give a workload the replicas of --scale, or those that it had before a stop."""
+        last = workload["spec"].get("replicas") or stopping.replicas_before_stop(workload)
+        replicas = self._scale_of(workload, last)
+        if replicas != workload["spec"].get("replicas", 0):
+            patch = stopping.scaling_patch(workload, replicas, note=None)
+            path = kinds.find(workload["kind"]).path(self._context.namespace, key_of(workload)[1])
+            self._context.client.request(
+                "PATCH", path, json.dumps(patch).encode(), kind=waiting.MERGE
+            )
+
+    def _report(self, changed: Collection[str]) -> list[str]:
+        """Print what has become of each service, and return those that just keep running."""
+        running = []
+        for name in self.names:
+            before = self._before.get(dns_name(name))
+            if before is None:
+                progress.report(self._context, name, "Created")
+            elif dns_name(name) in changed:
+                progress.report(self._context, name, "Recreate")
+            elif before.start.stage in (Stage.STARTED, Stage.HEALTHY):
+                progress.report(self._context, name, "Running")
+                running.append(name)
+        return running
+
+
+def _in_objects(names: Collection[str]) -> set[str]:
+    """Return the names that these services have in objects."""
+    return set(map(dns_name, names))
+
+
+def _recreates(preview: Doc) -> bool:
+    """Return whether the previewed object is a workload that gets other containers."""
+    before = preview["before"]
+    after = preview["after"]
+    if not containers_of(after) or preview["outcome"] == "unchanged":
+        return False
+    if before is None or before["spec"]["template"] != after["spec"]["template"]:
+        return True
+    return bool(before["spec"] == after["spec"])  # It takes an image that was pulled or built.

@@ -1,0 +1,70 @@
+"""Chooses the part of a project that `up SERVICE` applies. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from edgek.cli.compose.services import SERVICE
+from edgek.document import Doc
+
+WORKLOADS = ("Deployment", "Job")
+CLAIM = "PersistentVolumeClaim"
+_SOURCES = {  # by a volume's type, the kind that it mounts and the field with the name
+    "persistentVolumeClaim": (CLAIM, "claimName"),
+    "secret": ("Secret", "secretName"),
+    "configMap": ("ConfigMap", "name"),
+}
+Key = tuple[str, str]  # kind and name
+
+
+def with_dependencies(services: Doc, names: Iterable[str]) -> list[str]:
+    """Return the names, and those of all services that they depend on."""
+    chosen = list(dict.fromkeys(names))
+    for name in chosen:
+        needed = services[name].get("depends_on") or ()
+        chosen.extend(other for other in needed if other in services and other not in chosen)
+    return chosen
+
+
+def key_of(doc: Doc) -> Key:
+    return doc["kind"], doc["metadata"]["name"]
+
+
+def service_of(doc: Doc) -> str:
+    """Return the service that alone has this object, as it is named in objects, or ""."""
+    return str((doc["metadata"].get("labels") or {}).get(SERVICE, ""))
+
+
+def containers_of(doc: Doc) -> set[str]:
+    """Return the names of a workload's containers. Other objects have none."""
+    if doc["kind"] not in WORKLOADS:
+        return set()
+    return {container["name"] for container in doc["spec"]["template"]["spec"]["containers"]}
+
+
+def needed_by(docs: Sequence[Doc], chosen: Collection[str], data_for: Collection[str]) -> set[Key]:
+    """Return the keys of the objects for the `chosen` containers and the others in their pods, of
+    what the containers in `data_for` mount or read, and of what the whole project shares."""
+    workloads = [doc for doc in docs if doc["kind"] in WORKLOADS]
+    applied = [doc for doc in workloads if containers_of(doc) & {*chosen}]
+    services = {name for doc in applied for name in containers_of(doc)}
+    users = [doc for doc in workloads if containers_of(doc) & {*chosen, *data_for}]
+    only_of_others = set(_mounted(workloads)) - set(_mounted(users))
+
+    def is_needed(doc: Doc) -> bool:
+        if service := service_of(doc):
+            return service in services or (service in data_for and doc["kind"] == "Secret")
+        if doc["kind"] == "VolumeReplica":
+            return (CLAIM, doc["spec"]["claimName"]) not in only_of_others
+        return key_of(doc) not in only_of_others
+
+    return {key_of(doc) for doc in docs if is_needed(doc)}
+
+
+def _mounted(workloads: Iterable[Doc]) -> Iterator[Key]:
+    """Yield the claims, Secrets and ConfigMaps in the workloads' volumes."""
+    for workload in workloads:
+        for volume in workload["spec"]["template"]["spec"].get("volumes", ()):
+            for source in volume.keys() & _SOURCES.keys():
+                kind, field = _SOURCES[source]
+                yield kind, volume[source][field]

@@ -1,0 +1,200 @@
+"""`edgek compose up` and `create`: their flags. `bringing_up.py` applies the services."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Sequence
+from itertools import product
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from edgek.cli import options
+from edgek.cli.compose import flags, logs, services
+from edgek.cli.compose.context import Context
+from edgek.cli.compose.waiting import StartWait
+from edgek.cli.failure import Failure
+from edgek.cli.options import F
+
+if TYPE_CHECKING:
+    from edgek.cli.compose.bringing_up import Bringing, Plan
+
+_ABORTS = ("abort_on_container_exit", "abort_on_container_failure")
+_INCOMPATIBLE = (
+    ("build", "no_build"),
+    ("force_recreate", "no_recreate"),
+    ("always_recreate_deps", "no_recreate"),
+    ("attach", "attach_dependencies"),
+    _ABORTS,
+    *product(("detach", "wait"), (*_ABORTS, "exit_code_from", "attach", "attach_dependencies")),
+)
+
+
+def bring_up(
+    context: Context,
+    names: Sequence[str],
+    *,
+    data_for: Sequence[str] = (),
+    plan: Plan | None = None,
+) -> None:
+    """Start the named services with their dependencies, and create what the services in `data_for`
+    mount and read. Wait for the conditions in the `depends_on` of the latter. Raises Failure."""
+    from edgek.cli.compose.bringing_up import Bringing, Plan
+
+    bringing = Bringing(context, names, plan or Plan(), data_for)
+    running = bringing.apply()
+    healthy = [
+        dependency
+        for name in data_for
+        for dependency, how in bringing.project.doc["services"][name].get("depends_on", {}).items()
+        if how["condition"] != "service_started"
+    ]
+    StartWait(context, bringing.names, healthy=healthy, running=running).run()
+
+
+def _read_scale(_ctx: click.Context, _param: click.Parameter, given: list[str]) -> dict[str, int]:
+    """Return the number of replicas for each service in --scale."""
+    scale = {}
+    for text in given:
+        match = re.fullmatch("(.+)=([0-9]{1,6})", text)
+        if match is None:
+            raise Failure(f"invalid --scale option {text!r}", "write SERVICE=NUMBER")
+        scale[match[1]] = int(match[2])
+    return scale
+
+
+def _create_options(command: F) -> F:
+    """Add the arguments and flags that `up` and `create` share."""
+    for option in (
+        options.trust_option,
+        click.option("-y", "--yes", is_flag=True),
+        click.option("--quiet-pull", is_flag=True, help="Pull without printing the progress."),
+        click.option(
+            "--pull",
+            type=click.Choice(["always", "missing", "never", "build", "policy"]),
+            metavar="WHEN",
+            help="Pull images: always, missing or never.",
+        ),
+        click.option("--no-build", is_flag=True, help="Do not build, even a missing image."),
+        click.option("--build", is_flag=True, help="Build the images first."),
+        click.option(
+            "--scale",
+            multiple=True,
+            metavar="SERVICE=N",
+            callback=_read_scale,
+            help="Run this many containers of a service.",
+        ),
+        click.option("--remove-orphans", is_flag=True, help="Remove services that left the file."),
+        click.option("--no-recreate", is_flag=True, help="Leave existing services unchanged."),
+        click.option("--force-recreate", is_flag=True, help="Replace unchanged containers too."),
+        services.arguments,
+    ):
+        command = option(command)
+    return command
+
+
+@click.command(
+    epilog=options.examples("""
+edgek compose up -d
+edgek compose up -d --build app
+edgek compose up --wait --wait-timeout 120
+edgek compose up --exit-code-from tests
+""")
+)
+@click.option("-d", "--detach", is_flag=True, help="Return once the services have started.")
+@click.option("--wait", is_flag=True, help="Return once the services are healthy.")
+@click.option("--wait-timeout", type=click.IntRange(0), metavar="SECONDS", help="Limit --wait.")
+@click.option("--no-deps", is_flag=True, help="Leave the dependencies alone.")
+@click.option("--no-start", is_flag=True, help="Create the services, but start none.")
+@_create_options
+@click.option("--always-recreate-deps", is_flag=True, help="Replace the dependencies' containers.")
+@click.option("--quiet-build", is_flag=True, help="Build without printing the output.")
+@click.option(
+    "-t", "--timeout", type=click.IntRange(0), metavar="SECONDS", help="The time to stop."
+)
+@click.option("--abort-on-container-exit", is_flag=True, help="Stop all when one exits.")
+@click.option("--abort-on-container-failure", is_flag=True, help="Stop all when one fails.")
+@click.option(
+    "--exit-code-from",
+    metavar="SERVICE",
+    shell_complete=services.complete,
+    help="Stop all when one exits, and return this one's code.",
+)
+@click.option("--attach", multiple=True, metavar="SERVICE", help="Print only this one's output.")
+@click.option("--no-attach", multiple=True, metavar="SERVICE", help="Hide this one's output.")
+@click.option("--attach-dependencies", is_flag=True, help="Print the dependencies' output too.")
+@click.option("--no-color", is_flag=True, help="Print no colours.")
+@click.option("--no-log-prefix", is_flag=True, help="Print no names before the lines.")
+@click.option("--timestamps", is_flag=True, help="Print the time of each line.")
+@flags.harmless("--menu")
+@flags.refused("-w", "--watch", hint="after a change, run `edgek compose up -d --build`")
+@flags.refused(
+    "-V", "--renew-anon-volumes", hint="first run `edgek compose rm --stop --volumes SERVICE`"
+)
+@click.pass_obj
+def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
+    """Create or update services and their dependencies, and start them.
+
+    A new image is an update: a restore point is taken first, and the command waits until the new
+    version is ready. If it is undone, the exit code is 1. Without -d, the command prints the
+    services' output, and Ctrl-C stops them.
+    """
+    bringing = _read(context, names, given)
+    shown = _attached_services(bringing, given)
+    began = time.time()
+    running = bringing.apply()
+    if given["no_start"] or context.dry_run:
+        return
+    healthy = bringing.names if given["wait"] else ()
+    wait = StartWait(context, bringing.names, healthy=healthy, running=running)
+    if given["wait"]:
+        wait.run(given["wait_timeout"] or 0)
+    elif given["detach"] or not shown:
+        wait.run()
+    else:
+        from edgek.cli.compose.attached import Attachment, Ending
+
+        ending = Ending(*(given[flag] for flag in Ending._fields))
+        style = logs.Style(
+            prefix=not given["no_log_prefix"],
+            colour=not given["no_color"],
+            timestamps=given["timestamps"],
+        )
+        attachment = Attachment(context, bringing.names, wait, ending)
+        raise click.exceptions.Exit(attachment.run(shown, style, began))
+
+
+@click.command(epilog=options.examples("edgek compose create && edgek compose start db"))
+@_create_options
+@click.pass_obj
+def create(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
+    """Create or update services and their dependencies, but start none that does not run."""
+    _read(context, names, given | {"no_start": True}).apply()
+
+
+def _read(context: Context, names: Sequence[str], given: dict[str, Any]) -> Bringing:
+    """Check the flags, and read the project. Raises Failure."""
+    from edgek.cli.compose.bringing_up import Bringing, Plan
+
+    for one, other in _INCOMPATIBLE:
+        if given.get(one) and given.get(other):
+            raise Failure(f"--{one} cannot be combined with --{other}".replace("_", "-"))
+    plan = Plan(**{flag: given[flag] for flag in Plan._fields if flag in given})
+    plan = plan._replace(agreed=given["yes"], build=None)
+    if given["no_build"]:
+        plan = plan._replace(build=False)
+    elif given["build"] or plan.pull == "build":
+        plan = plan._replace(build=True)
+    if plan.pull in ("policy", "build"):
+        plan = plan._replace(pull=None)
+    return Bringing(context, names, plan)
+
+
+def _attached_services(bringing: Bringing, given: dict[str, Any]) -> list[str]:
+    """Return the services whose output is printed. Raises Failure if a flag names another."""
+    for name in filter(None, (*given["attach"], given["exit_code_from"])):
+        if name not in bringing.names:
+            raise Failure(f"no such service: {name}", "name one that this command starts")
+    default = bringing.names if given["attach_dependencies"] else bringing.named
+    return [name for name in given["attach"] or default if name not in given["no_attach"]]

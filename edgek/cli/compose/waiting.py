@@ -1,0 +1,301 @@
+"""Waits until services have started, and `edgek compose wait`, which waits until they end."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from collections.abc import Collection, Generator, Sequence
+from concurrent.futures import Future, as_completed
+from contextlib import closing, suppress
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+import click
+
+from edgek.cli.client import kinds, watching
+from edgek.cli.client.http import Client, warn
+from edgek.cli.client.targets import Target
+from edgek.cli.compose import logs, progress, services
+from edgek.cli.compose.context import Context
+from edgek.cli.failure import Failure, printable
+from edgek.compose.names import dns_name
+from edgek.document import Doc
+from edgek.projects.start_report import Report, Stage, Start
+from edgek.projects.stopping import DEPENDS_ON
+
+if TYPE_CHECKING:
+    from edgek.cli.objects.probation_wait import ProbationWait
+
+MERGE = "application/merge-patch+json"
+CONFIRM_S = 2.0  # A failure that the agent retries counts once it has lasted this long.
+STEADY_S = 0.5  # Without a health check, even a program that exits at once is healthy at first.
+SLOW_S = 10.0  # After this time at one stage, the wait says what a service is waiting for.
+KILLED = 137  # the exit code of a container that was removed before it had reported its own
+
+
+def until_started(
+    context: Context, names: Sequence[str], *, healthy: bool = False, timeout_s: float = 0
+) -> None:
+    """Wait until the services have started, or are `healthy`. Raises Failure if one never will."""
+    StartWait(context, names, healthy=names if healthy else ()).run(timeout_s)
+
+
+def current(context: Context) -> list[Report]:
+    """Fetch the agent's present report on each workload of the project."""
+    with closing(_watch(context)) as stream:
+        return next(stream)
+
+
+def _watch(context: Context) -> Generator[list[Report], None, None]:
+    """Yield the agent's reports after each change, and about twice a second without one."""
+    path = f"/apis/edgek.dev/v1/projects/{context.namespace}/starts"
+    try:
+        with closing(Client()) as client:
+            while True:
+                for line in client.stream(path).lines():
+                    yield [Report.from_doc(item) for item in json.loads(line)["items"]]
+    except Failure as failure:
+        if not failure.is_unknown_route():
+            raise
+        hint = "upgrade edgek on that host, or use `edgek apply -f FOLDER --wait`"
+        raise Failure("the agent is too old for this command", hint) from None
+
+
+def change_pod(context: Context, pod: str, method: str, patch: Doc | None = None) -> None:
+    """Patch or delete a pod, unless it is gone."""
+    path = kinds.find("pods").path(context.namespace, pod)
+    body = json.dumps(patch).encode() if patch else None
+    try:
+        context.client.request(method, path, body, kind=MERGE)
+    except Failure as failure:
+        if failure.reason != "NotFound":
+            raise
+
+
+class StartWait:
+    """Follows the start of services, and any update that it begins."""
+
+    def __init__(
+        self,
+        context: Context,
+        names: Sequence[str],
+        *,
+        healthy: Collection[str] = (),
+        running: Collection[str] = (),
+    ) -> None:
+        """Those in `healthy` must also become healthy, or complete if they are Jobs. Those in
+        `running` have started earlier."""
+        self._context = context
+        self._names = {dns_name(name): name for name in names}
+        self._healthy = healthy
+        self._printed = {f"{name} Started" for name in running}
+        self._reports: dict[str, Report] = {}  # by the service's name in the file
+        self._since: dict[str, float] = {}  # when each service reached its stage
+        self._has_updated = False
+        self._deadline = watching.Deadline(0)
+
+    def run(self, timeout_s: float = 0) -> None:
+        """Wait to the end. Raises Failure, also after `timeout_s` unless that is 0."""
+        self._deadline = watching.Deadline(timeout_s)
+        next_look = watching.Deadline(1)
+        with closing(_watch(self._context)) as stream:
+            while not self.step(next(stream)):
+                if not self._deadline.left_s:
+                    raise self._timed_out()
+                if not next_look.left_s:
+                    self._show_probation()
+                    next_look = watching.Deadline(1)
+        self.conclude()
+
+    def step(self, reports: Sequence[Report]) -> bool:
+        """Print the progress, and return whether the wait is over. Raises Failure."""
+        self._note(reports)
+        for name, report in self._reports.items():
+            self._print_progress(name, report)
+        # A service that waits in vain says more than its dependency alone.
+        for name in sorted(self._reports, key=lambda it: not self._reports[it].start.dependency):
+            start = self._reports[name].start
+            if start.dependency and start.dependency not in self._names:
+                self._skip_dependency(start)
+            elif self._has_failed(name):
+                raise self._failure(name)
+        return all(map(self._is_done, self._reports))
+
+    def conclude(self) -> None:
+        """Say how an update has ended. Raises Failure if what was asked for is undone."""
+        for name, report in self._reports.items():
+            if report.undone and (report.differs_from_file or self._has_updated):
+                message = f"service {name} runs its earlier version: {report.undone}"
+                raise Failure(message, report.undone_remedy)
+            if report.undone:
+                warn(printable(f"{name}: {report.undone}\n  {report.undone_remedy}"))
+        ways_back = {report.way_back for report in self._reports.values()} - {""}
+        if self._has_updated and ways_back:
+            click.echo(f"The new version runs. To go back: {min(ways_back)}", err=True)
+
+    def _note(self, reports: Sequence[Report]) -> None:
+        """Keep the reports on the awaited services, and the time of each change of stage."""
+        earlier = self._reports
+        self._reports = {
+            self._names[container]: report
+            for report in reports
+            for container in report.containers
+            if container in self._names
+        }
+        for name, report in self._reports.items():
+            if name not in earlier or earlier[name].start.stage != report.start.stage:
+                self._since[name] = time.monotonic()
+            if report.start.stage == Stage.UPDATING:
+                self._has_updated = True
+        for name in earlier.keys() - self._reports.keys():
+            if earlier[name].kind != "Job":  # An update replaces Jobs.
+                raise Failure(f"service {name} was removed meanwhile")
+
+    def _lasted_s(self, name: str) -> float:
+        """Return for how long a service has been at its stage."""
+        return time.monotonic() - self._since[name]
+
+    def _is_done(self, name: str) -> bool:
+        report = self._reports[name]
+        stage = report.start.stage
+        if name not in self._healthy or stage == Stage.STOPPED:
+            return stage not in (Stage.FAILED, Stage.UPDATING, Stage.STARTING)
+        if report.kind == "Job":
+            return stage == Stage.EXITED
+        return stage == Stage.HEALTHY and self._lasted_s(name) >= STEADY_S
+
+    def _has_failed(self, name: str) -> bool:
+        start = self._reports[name].start
+        if start.stage == Stage.FAILED:
+            return start.is_final or self._lasted_s(name) >= CONFIRM_S
+        is_updating = any(it.start.stage == Stage.UPDATING for it in self._reports.values())
+        has_ended = start.stage in (Stage.UNHEALTHY, Stage.EXITED)
+        return has_ended and not is_updating and not self._is_done(name)
+
+    def _print_progress(self, name: str, report: Report) -> None:
+        stage = report.start.stage
+        if stage == Stage.UPDATING and report.point:
+            self._print_once(report.point, "Taken", kind="Restore point")
+        if report.phase == "Reverting":
+            self._print_once(self._context.name, "Undoing the update", kind="Project")
+        if stage in (Stage.STARTED, Stage.HEALTHY, Stage.UNHEALTHY, Stage.EXITED):
+            self._print_once(name, "Started")
+            if name in self._healthy and self._is_done(name):
+                self._print_once(name, stage)
+        elif report.start.reason and self._lasted_s(name) >= SLOW_S:
+            self._print_once(name, f"Waiting: {printable(report.start.reason)}")
+
+    def _print_once(self, name: str, state: str, kind: str = "Service") -> None:
+        if f"{name} {state}" not in self._printed:
+            self._printed.add(f"{name} {state}")
+            progress.report(self._context, name, state, kind)
+
+    def _show_probation(self) -> None:
+        """Show the log of the new versions, and let a person accept, extend or undo them."""
+        tried = [
+            Target(kinds.find(report.kind), report.name)
+            for report in self._reports.values()
+            if report.way_back and report.phase == "Probation"
+            if report.start.stage == Stage.UPDATING
+        ]
+        if tried and not self._context.is_quiet:
+            self._probation.pause(tried, for_s=0.1)
+
+    @cached_property
+    def _probation(self) -> ProbationWait:
+        from edgek.cli.objects.probation_wait import ProbationWait
+        from edgek.cli.objects.rollout import undo_open
+
+        context = self._context
+        return ProbationWait(context.client, context.namespace, self._deadline, undo_open)
+
+    def _skip_dependency(self, start: Start) -> None:
+        """Let one pod start without a dependency that the command does not start."""
+        annotations = self._pod(start.blocked_pod).get("metadata", {}).get("annotations", {})
+        entries = annotations.get(DEPENDS_ON, "").split(",")
+        kept = ",".join(entry for entry in entries if f":{start.dependency}=" not in entry)
+        patch = {"metadata": {"annotations": {DEPENDS_ON: kept or None}}}
+        change_pod(self._context, start.blocked_pod, "PATCH", patch)
+
+    def _pod(self, name: str) -> Doc:
+        """Fetch a pod, or return {} if it is gone."""
+        path = kinds.find("pods").path(self._context.namespace)
+        pods = self._context.client.get(f"{path}?fieldSelector=metadata.name%3D{name}")["items"]
+        return Doc(pods[0]) if pods else {}
+
+    def _failure(self, name: str) -> Failure:
+        """Return the error for a service, with the cause and the end of the log."""
+        start = self._reports[name].start
+        culprit = self._names.get(start.dependency or start.container, name)
+        lines = [f"service {culprit} failed: {start.reason}"]
+        if start.dependency:
+            lines = [f"dependency failed to start: {name} needs {culprit}: {start.reason}"]
+        with suppress(Failure):
+            if pod := start.pod and self._pod(start.pod):
+                container = services.Container(culprit, culprit, start.container, pod)
+                lines += (f"  {culprit} | {it}" for it in logs.last_lines(self._context, container))
+        return Failure("\n".join(lines), start.remedy)
+
+    def _timed_out(self) -> Failure:
+        late = ", ".join(name for name in self._reports if not self._is_done(name))
+        message = f"not healthy after {self._deadline.whole_s:g}s: {late}"
+        return Failure(message, "the start goes on; see `edgek compose logs`", reason="Timeout")
+
+
+def watch_exit(container: services.Container) -> Future[int]:
+    """Watch a container in a thread, and return its future exit code."""
+    end = Future[int]()
+    client = Client()
+
+    def watch() -> None:
+        try:
+            end.set_result(_exit_code(client, container))
+        except Exception as error:
+            end.set_exception(error)
+
+    threading.Thread(target=watch, daemon=True).start()
+    return end
+
+
+def _exit_code(client: Client, container: services.Container) -> int:
+    """Wait until a container's present run has ended, and return its exit code."""
+    code = KILLED
+
+    def has_ended(pod: Doc | None) -> bool:
+        nonlocal code
+        if pod is None or pod["metadata"]["uid"] != container.pod["metadata"]["uid"]:
+            return True
+        now = container._replace(pod=pod)
+        if now.state != "exited" and now.last_exit == container.last_exit:
+            return False
+        code = now.last_exit.get("exitCode", KILLED)
+        return True
+
+    namespace = container.pod["metadata"]["namespace"]
+    pods = kinds.find("pods")
+    watching.until(client, pods, namespace, container.pod_name, has_ended, watching.Deadline(0))
+    return code
+
+
+@click.command()
+@click.argument(
+    "names", metavar="SERVICE...", nargs=-1, required=True, shell_complete=services.complete
+)
+@click.option("--down-project", is_flag=True, help="Then take the whole project down.")
+@click.pass_obj
+def wait(context: Context, names: tuple[str, ...], down_project: bool) -> None:
+    """Wait until the containers of services have ended, and exit with the last one's code."""
+    containers = [it for service in services.chosen(context, names) for it in service.containers]
+    if not containers:
+        raise Failure(f'no containers for project "{context.name}"')
+    ends = {watch_exit(container): container for container in containers}
+    code = 0
+    for end in as_completed(ends):
+        code = end.result()
+        click.echo(f'container "{ends[end].name}" exited with status code {code}')
+    if down_project:
+        from edgek.cli.compose.down import down
+
+        click.get_current_context().invoke(down, remove_orphans=True)
+    raise click.exceptions.Exit(code)
