@@ -311,8 +311,8 @@ class Config:
         100 << 20, "Pods are evicted when fewer than this many bytes of memory are available."
     )
     shutdown_grace_s: float = setting(
-        30.0,
-        "When the host shuts down, pods get this long to stop, whatever their own grace period.",
+        600.0,
+        "When the host shuts down, pods get their own grace periods, but at most this long in all.",
     )
     pods_max: int = setting(110, "The maximum number of pods on this node.")
 

@@ -66,7 +66,8 @@ class Pods:
 
         Containers stop as they would for a deletion, including preStop hooks, and system-critical
         pods stop last. Quarantined pods are left alone. Returns when nothing runs or after
-        `budget_s`."""
+        `budget_s`, of which waiting for dependents takes at most half."""
+        signal_by = trio.current_time() + budget_s / 2
         priority = priorities(self._deps.snapshot)
         with trio.move_on_after(budget_s):
             for last in (False, True):
@@ -74,10 +75,10 @@ class Pods:
                     w for w in self.workers.values() if (priority(w.state.pod) >= CRITICAL) is last
                 ]
                 known = [w for w in workers if not w.state.quarantined]
-                for worker in known:
-                    worker.close(message)
-                for worker in known:
-                    await worker.wait_ended()
+                needed_s = [worker.close(message, signal_by) for worker in known]
+                with trio.move_on_after(max(needed_s, default=0.0)):  # A kill can hang on a disk.
+                    for worker in known:
+                        await worker.wait_ended()
 
     def signal(self, uid: str, container: str, number: int) -> None:
         """Send a person's signal to the container, if it is running."""

@@ -150,8 +150,8 @@ def has_ended(pod: Pod, c: ObservedContainer) -> bool:
 
 
 def awaits_its_turn(pod: Pod, c: ObservedContainer | None) -> bool:
-    """Return whether dependencies may delay the container: at its first start, and at each one if
-    it may not be restarted after failing without them."""
+    """Return whether dependencies delay the container without a limit: at its first start, and at
+    each one if it may not be restarted after failing without them."""
     if c is None or not (c.attempt or c.started_at):
         return True
     rule = restart_rule(pod.metadata.annotations, c.name)
@@ -329,6 +329,8 @@ def _start(draft: PlanBuilder, newest: ObservedContainer, observed: ObservedPod)
         draft.waiting[newest.name] = WaitingReason(AWAITS, inputs.unmet[newest.name])
     elif inputs.awaits_client:
         draft.waiting[newest.name] = WaitingReason(AWAITS_CLIENT, "it starts when it is attached")
+    elif newest.name in inputs.resumes_after:
+        draft.waiting[newest.name] = WaitingReason(AWAITS, inputs.resumes_after[newest.name])
     else:
         draft.do(action)
 

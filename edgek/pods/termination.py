@@ -1,6 +1,7 @@
 """Plans the steps that stop one container. `plan` decides which containers stop, and why.
 
-The preStop hook starts at once. The stop signal follows when the hook has finished and it is the
+A container first waits for its dependents (`turns.py`), which uses none of its grace period.
+The preStop hook then starts. The stop signal follows when the hook has finished and it is the
 container's turn, or when the grace period ends. SIGKILL follows when the grace period has ended,
 but no sooner than LAST_CHANCE_S after the stop signal.
 
@@ -22,6 +23,7 @@ from edgek.runtime.model import Hook, ObservedContainer, RunPreStop, Signal, Sto
 UNWANTED = "Killing"  # the reason where nothing is wrong with the container
 GRACE_S_DEFAULT = 30
 LAST_CHANCE_S = 2.0  # minimum time between the stop signal and SIGKILL
+STOP_MARGIN_S = 5.0  # beyond the grace period, until a container is known to have ended
 
 
 def grace_s(pod: Pod) -> float:
@@ -46,17 +48,21 @@ def end(
     now, stopping = draft.inputs.now, draft.inputs.stopping.get(c.id)
     if stopping is not None and stopping.killed:
         return
+    turn_at = draft.inputs.stop_due.get(c.id, now)
+    if stopping is None and grace > 0 and now < turn_at:
+        draft.wakes.append(turn_at)
+        return
     if stopping is None and grace > 0 and _has_hook(draft, c):
         draft.do(RunPreStop(c.name, c.id, reason, grace))
         return
     if stopping is None or stopping.pre_stop is not None:
-        over = _began(draft, stopping) + grace
+        over = _began(draft, c, stopping) + grace
         hooked = stopping is not None and stopping.pre_stop is Hook.DUE
         due, kill = (over if hooked else min(not_before, over), False) if grace > 0 else (now, True)
     else:
         last_chance = LAST_CHANCE_S if grace > 0 else 0.0
         signalled_at = stopping.since + stopping.late_s
-        due, kill = max(_began(draft, stopping) + grace, signalled_at + last_chance), True
+        due, kill = max(_began(draft, c, stopping) + grace, signalled_at + last_chance), True
     if now >= due:
         draft.do(Signal(c.name, c.id, reason, kill=kill))
     else:
@@ -68,7 +74,7 @@ def _has_hook(draft: PlanBuilder, c: ObservedContainer) -> bool:
     return spec is not None and spec.lifecycle is not None and spec.lifecycle.pre_stop is not None
 
 
-def _began(draft: PlanBuilder, stopping: Stopping | None) -> float:
+def _began(draft: PlanBuilder, c: ObservedContainer, stopping: Stopping | None) -> float:
     """Return when the grace period began, or inf if it has not."""
-    deleting = draft.inputs.deleting_since
-    return min(inf if deleting is None else deleting, inf if stopping is None else stopping.since)
+    asked = draft.inputs.stop_due.get(c.id, draft.inputs.deleting_since)
+    return min(inf if asked is None else asked, inf if stopping is None else stopping.since)

@@ -76,7 +76,8 @@ from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.state import Context, PodState
 from edgek.pods.status import StatusInputs, health_condition, limits_condition, status
 from edgek.pods.status_writer import StatusWriter
-from edgek.pods.termination import grace_s
+from edgek.pods.termination import STOP_MARGIN_S, grace_s
+from edgek.pods.turns import StartTurns, StopTurns
 from edgek.runtime.interface import Listed
 from edgek.runtime.model import (
     Action,
@@ -137,6 +138,8 @@ class PodWorker:
         self._fetch_scope = trio.CancelScope()
         self._peers: dict[tuple[str, str], frozenset[str]] = {}  # as `peers.Known`
         self._moved: dict[str, str] = {}  # running container -> which dependency has moved
+        self._start_turns = StartTurns(state)
+        self._stop_turns = StopTurns(state, self._is_held_here)
         self._was_active = False
         self._was_wanted = False  # this agent saw the pod before its deletion began
         self._deleting_since: float | None = None
@@ -230,10 +233,15 @@ class PodWorker:
             self._deps.devices.hold(state.uid, container, paths)
         self.wake()
 
-    def close(self, message: str) -> None:
-        """Stop the containers within their grace period. This agent will not restart them."""
+    def close(self, message: str, signal_by: float) -> float:
+        """Stop the containers, and return how long that may take. This agent will not restart them.
+
+        They wait for their dependents until the monotonic time `signal_by` at the latest."""
         self._closing = message
+        self._stop_turns.latest = signal_by
         self.wake()
+        waits_s = self._stop_turns.longest_waits_s(self._deps.snapshot)
+        return max(waits_s.values(), default=0.0) + grace_s(self.state.pod) + STOP_MARGIN_S
 
     async def wait_ended(self) -> None:
         """Wait until none of the pod's containers runs."""
@@ -284,6 +292,10 @@ class PodWorker:
         now = trio.current_time()
         confirm_at = self._confirm_ends(now)
         inputs = self._with_lan(self._plan_inputs(now))
+        resume_at = self._take_turns(inputs)
+        inputs = evolve(
+            inputs, resumes_after=self._start_turns.awaited, stop_due=self._stop_turns.due
+        )
         planned = plan(state.pod, state.observed, inputs, self._deps.backoff)
         wake_at = float("inf") if planned.wake_at is None else planned.wake_at
         only_stops = state.needs_listing or self._awaits_store()
@@ -296,7 +308,28 @@ class PodWorker:
         if self.devices.blocked:
             wake_at = min(wake_at, now + RECHECK_S)
         self._publish(planned)
-        return wake_at
+        return min(wake_at, resume_at)
+
+    def _take_turns(self, inputs: PlanInputs) -> float:
+        """Find which containers wait for others to resume or stop. Return when to look again."""
+        snapshot = self._deps.snapshot
+        if inputs.held or self._deleting_since is not None:
+            self._stop_turns.update(snapshot, inputs.now, may_wait=not self._must_stop_now())
+        else:
+            self._stop_turns.reset()
+        return self._start_turns.update(snapshot, inputs.now, is_held=bool(inputs.held))
+
+    def _must_stop_now(self) -> bool:
+        """Return whether another node may be about to run the pod, so that its stop cannot wait."""
+        if self.state.gone or self._obstacle.is_urgent:
+            return True
+        return stop_in_s(self.state.pod, self._deps.snapshot, time.time()) == 0
+
+    def _is_held_here(self, peer: Pod) -> bool:
+        """Return whether this node stops another pod for a shutdown, or for work on its data."""
+        if peer.spec.node_name != self._deps.config.node_name:
+            return False
+        return bool(self._closing or self._deps.claims.obstacle(peer, ()).stop)
 
     def _awaits_store(self) -> bool:
         """Return whether nothing may be prepared or started, because the store is catching up."""
@@ -480,7 +513,9 @@ class PodWorker:
 
     @property
     def watches_others(self) -> bool:
-        return self.awaits_others or self._follows_peers()
+        """Whether a change of another pod in the namespace can matter to this pod."""
+        awaits_turn = bool(self._start_turns.awaited) or self._stop_turns.is_waiting
+        return awaits_turn or self.awaits_others or self._follows_peers()
 
     def _follows_peers(self) -> bool:
         pod = self.state.pod

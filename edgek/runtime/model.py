@@ -180,6 +180,9 @@ class PlanInputs:
     no_port: str = ""  # why nothing may start yet: one of its host ports is in use
     awaits_client: bool = False  # A one-off pod starts when a client attaches.
     unmet: Mapping[str, str] = field(factory=dict)  # what a container's first start waits for
+    resumes_after: Mapping[str, str] = field(factory=dict)  # what a later start waits for
+    # By container id, the monotonic moment at which its wait for its dependents ends or has ended.
+    stop_due: Mapping[str, float] = field(factory=dict)
     hold_at: float | None = None  # monotonic moment from which it will be held
     gone: bool = False  # remove everything without a grace period
     deleting_since: float | None = None  # monotonic moment the deletion was first seen

@@ -23,6 +23,7 @@ class Obstacle:
     facts: Mapping[str, str] = field(factory=dict)  # of `message`
     switching: bool = False  # that is because of a switch to another volume, which is no fault
     stop: str = ""  # why even running containers must stop
+    is_urgent: bool = False  # `stop` is for a promotion or a failed disk, and waits for no peer
     unheard: str = ""  # why nothing starts before this node has heard from others
 
 
@@ -45,8 +46,20 @@ def find(pod: Pod, rivals: Iterable[Pod], snapshot: Snapshot, node: str) -> Obst
     stop = why_stopped(pod, snapshot, node)
     why = _why_arriving(pod, snapshot, node) or stop
     if why:
-        return Obstacle(message=why, switching=True, stop=stop)
+        is_urgent = bool(stop) and not _is_planned_stop(pod, snapshot, node)
+        return Obstacle(message=why, switching=True, stop=stop, is_urgent=is_urgent)
     return Obstacle(message=_why_blocked(pod, rivals, snapshot, node))
+
+
+def _is_planned_stop(pod: Pod, snapshot: Snapshot, node: str) -> bool:
+    """Return whether the pod's data is still on this node, and none of it is being recovered."""
+    for claim in filter(None, claims.claims_of(pod, snapshot).values()):
+        volume = claims.volume_of(claim, snapshot)
+        if volume is None or volume.node() not in ("", node):
+            return False
+        if holds.of(volume).cause is holds.Cause.RECOVERY:
+            return False
+    return True
 
 
 def _why_blocked(pod: Pod, rivals: Iterable[Pod], snapshot: Snapshot, node: str) -> str:

@@ -1,12 +1,13 @@
-"""Decides which containers of a pod must wait for others before their first start. Pure."""
+"""Decides which containers of a pod must wait for others before they start. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from edgek.api.groups import PASSED, PROBATION, REVERTING, ROLLED_BACK
 from edgek.api.kinds.job import Job
-from edgek.api.meta import ObjectKey, ObjectMeta
+from edgek.api.kinds.pod import HEALTHY
+from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
@@ -26,6 +27,44 @@ def unmet(pod: Pod, snapshot: Snapshot) -> dict[str, str]:
     }
 
 
+def still_starting(pod: Pod, names: Collection[str], snapshot: Snapshot) -> dict[str, str]:
+    """Return what the named containers wait for if they have run before, as after a reboot.
+
+    Docker would start them at once, so only a dependency that is on its way counts."""
+    return {
+        name: f"it waits for the container {other} to {_GOALS[goal]}"
+        for name, other, goal in reversed(entries(pod.metadata.annotations, DEPENDS_ON))
+        if name in names
+        and goal != "completed"
+        and not _is_met(pod, other, goal, snapshot)
+        and any(_is_starting(peer, other, snapshot) for peer in _peers(pod, other, snapshot))
+    }
+
+
+def _is_starting(pod: Pod, name: str, snapshot: Snapshot) -> bool:
+    """Return whether a container is on a reachable node, and has neither ended nor failed."""
+    if not pod.spec.node_name or pod.spec.node_name in snapshot.presence.away:
+        return False
+    status = next((c for c in pod.status.container_statuses if c.name == name), None)
+    if status is None:
+        return True
+    if status.state.running:
+        return get_condition(pod.status.conditions, HEALTHY) is None  # It is set while unhealthy.
+    return not _has_started(status)
+
+
+def _peers(pod: Pod, name: str, snapshot: Snapshot) -> list[Pod]:
+    """Return the pods whose container of this name can meet a dependency of `pod`."""
+    is_own = any(c.name == name for c in pod.spec.containers)
+    return [
+        peer
+        for peer in ((pod,) if is_own else snapshot.list(Pod, pod.key.namespace))
+        if not podstate.is_deleting(peer)
+        and peer.status.phase != podstate.FAILED
+        and any(c.name == name for c in peer.spec.containers)
+    ]
+
+
 def behind_removed(pod: Pod, rivals: Iterable[Pod], snapshot: Snapshot) -> dict[str, str]:
     """Return which containers wait for a removed Compose service, such as their own under its
     former name, to let go of their data. `rivals` may still run on this node."""
@@ -34,14 +73,16 @@ def behind_removed(pod: Pod, rivals: Iterable[Pod], snapshot: Snapshot) -> dict[
         f"because both write to {min(shared)}"
         for rival in sorted(rivals, key=lambda it: it.key.name)
         if (service := rival.metadata.labels.get(COMPOSE_SERVICE))
-        and _lost_its_workload(rival.metadata, snapshot)
+        and lost_its_workload(rival.metadata, snapshot)
         for name, data in _written(pod).items()
         if (shared := data & set().union(*_written(rival).values()))
     }
 
 
-def _lost_its_workload(meta: ObjectMeta, snapshot: Snapshot) -> bool:
-    """An owner that has merely not reached this node does not count, so no wait is mutual."""
+def lost_its_workload(meta: ObjectMeta, snapshot: Snapshot) -> bool:
+    """Return whether a pod's workload is deleted.
+
+    An owner that has merely not reached this node does not count, so no wait is mutual."""
     for _ in range(2):  # A ReplicaSet and its Deployment
         if (ref := meta.controller_ref()) is None:
             break
@@ -82,11 +123,9 @@ def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
         is_undone = bool(group and phase == PASSED and not group.leader)  # It may be deleted.
         ends = [_has_ended(job, or_failed=phase == PASSED and is_rerun(job)) for job in jobs]
         return (is_undone or bool(ends)) and all(ends)
-    is_own = any(c.name == other for c in pod.spec.containers)
     return any(
         c.ready if goal == "healthy" else _has_started(c)
-        for peer in ((pod,) if is_own else snapshot.list(Pod, pod.key.namespace))
-        if not podstate.is_deleting(peer) and peer.status.phase != podstate.FAILED
+        for peer in _peers(pod, other, snapshot)
         for c in peer.status.container_statuses
         if c.name == other
     )

@@ -46,7 +46,7 @@ class BootGate:
         for name in pod.claim_names():
             key = ObjectKey(PersistentVolumeClaim.KIND, pod.key.namespace, name)
             if reason := self.stopped.get(key):
-                return evolve(obstacle, message=reason, stop=reason)
+                return evolve(obstacle, message=reason, stop=reason, is_urgent=True)
             if key in self.waiting:
                 holders = ", ".join(sorted(self._holders(key)))
                 unheard = (
