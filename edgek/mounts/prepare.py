@@ -3,7 +3,7 @@
     state_dir/pods/UID/volumes                  a link to state_dir/pod-volumes/UID
                        volumes/empty-dir/NAME   mode 0777, as in Kubernetes
                        volumes/config-map/NAME  a projection (see projections.py)
-                       etc/{hosts,resolv.conf}
+                       etc/{hosts,resolv.conf,timezone}
     run_dir/pods/UID/secret/NAME                a projection on tmpfs: secrets never reach a disk
                      projected/NAME             on tmpfs, because it may contain secrets
                      downward-api/NAME          on tmpfs, so that label changes cause no disk writes
@@ -33,7 +33,7 @@ from edgek.api.volume import EmptyDirVolumeSource, HostPathVolumeSource, Volume
 from edgek.classes import evolve, field, frozen
 from edgek.config import Config
 from edgek.errors import ConfigError
-from edgek.mounts import etc_files
+from edgek.mounts import etc_files, system_files
 from edgek.mounts.contents import Sources, contents
 from edgek.mounts.model import Mount, PathRefused, SubPath
 from edgek.mounts.projections import ProjectedFile, write_projection
@@ -107,11 +107,17 @@ def prepare(
                     raise PathRefused(claimed)
                 sources[volume.name] = claimed
                 continue
-            if volume.host_path is not None:
-                path, read_only = _host_path(volume.host_path, config, reach, root, workload), False
-            else:
+            if volume.host_path is None:
                 path, read_only = _volume(pod, volume, objects, config, root)
-            sources[volume.name] = Source(path, read_only, volume.host_path is not None)
+                sources[volume.name] = Source(path, read_only, host_path=False)
+            elif zone := system_files.stand_in(volume.host_path):
+                path = pod_dir(config, pod.metadata.uid or "") / "etc" / "timezone"
+                _make_private_dirs(path.parent)
+                _write_whole(path, zone)
+                sources[volume.name] = Source(path, read_only=False, host_path=False)
+            elif not system_files.is_left_out(volume.host_path):
+                path = _host_path(volume.host_path, config, reach, root, workload)
+                sources[volume.name] = Source(path, read_only=False, host_path=True)
         except ConfigError as error:
             if not missing:
                 facts = error.facts
