@@ -1,0 +1,143 @@
+"""Gets the host ready for a project before it is applied: its grants, and its removed folders."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from edgek.cli.client import kinds
+from edgek.cli.failure import Failure, printable
+
+if TYPE_CHECKING:
+    from edgek.cli.compose.context import Context
+    from edgek.compose.host import Held
+
+GRANT_S = 30.0  # for the agent to publish a grant
+POLL_S = 0.1
+
+yes_option = click.option(
+    "-y", "--yes", is_flag=True, help="Give the grants that the project needs, without asking."
+)
+
+
+def offer(context: Context, services: Sequence[str] = (), *, agreed: bool) -> None:
+    """Show the grants that the project lacks on this host, and give them through sudo.
+
+    Read the project again afterwards. `services` enable their profiles. Raises Failure if a grant
+    fails, or if a new project is left without its grants."""
+    from edgek.cli.manifests import compose, lacking_grants, one_project
+
+    node = compose.local_node()
+    if not node:
+        return
+    choice = context.choice(services)
+    loaded = one_project.stated(choice, one_project.load(choice), dry_run=context.dry_run)
+    docs = [it.doc for it in loaded]
+    claims = {doc["metadata"]["name"] for doc in docs if doc["kind"] == "PersistentVolumeClaim"}
+    held = compose.surveyed()[context.namespace].folders.values()
+    grants = lacking_grants.find(context.client, docs, context.namespace, node)
+    if grants:
+        _say(f"The project {context.name} needs these grants on this host:")
+        for command in grants:
+            _say(f"  {command}")
+    if context.dry_run:
+        return
+    if grants and (agreed or _confirm()):
+        _give(context, grants, node)
+        one_project.forget_host()
+    elif grants and _is_new(context):
+        hint = "run these commands or add --yes; `edgek apply -f FOLDER` goes on without them"
+        raise Failure("nothing was changed, because the grants were not given", hint)
+    elif grants:
+        _say("Going on without them. To give them, add --yes.")
+    _make_removed_folders(context, [claim for claim in held if claim.name in claims], node)
+
+
+def _say(line: str) -> None:
+    """Print one line, also if a path in it has a line break."""
+    click.echo(printable(line.replace("\n", r"\n")), err=True)
+
+
+def _confirm() -> bool:
+    """Ask whether to give the grants, if there is a terminal."""
+    return sys.stdin.isatty() and click.confirm("Give them now?", default=True, err=True)
+
+
+def _is_new(context: Context) -> bool:
+    """Return whether the project has never been applied."""
+    from edgek.projects.membership import compose_project
+
+    try:
+        namespace = context.client.get(kinds.find("Namespace").path("", context.namespace))
+    except Failure as failure:
+        return failure.reason == "NotFound"
+    return not compose_project(namespace)
+
+
+def _give(context: Context, commands: Iterable[str], node: str) -> None:
+    """Run the commands, and wait until the node has published its grants. Raises Failure."""
+    for command in commands:
+        words = shlex.split(command)
+        if os.geteuid() == 0:
+            words[:2] = [sys.executable, "-I", "-m", "edgek.cli.main"]
+        try:
+            subprocess.run(words, stdout=sys.stderr, check=True)
+        except FileNotFoundError:
+            raise Failure("sudo is missing", f"as root, run `{shlex.join(words[1:])}`") from None
+        except subprocess.CalledProcessError:
+            hint = f"when `{command}` has worked, try again; `edgek apply -f FOLDER` needs no grant"
+            raise Failure("the project was not applied, because a grant failed", hint) from None
+    context.client.close()  # The agent may have dropped the connection while a person was asked.
+    deadline = time.monotonic() + GRANT_S
+    while not _are_published(context, node):
+        if time.monotonic() > deadline:
+            raise Failure("the agent has not taken up the grants", "see `sudo edgek doctor`")
+        time.sleep(POLL_S)
+
+
+def _are_published(context: Context, node: str) -> bool:
+    """Return whether the node's status has every grant that root has recorded."""
+    from edgek.api.grant import KEEPS, Grant
+    from edgek.install.grants import ledger
+
+    status = context.client.get(kinds.find("Node").path("", node))["status"]
+    published = [Grant(**grant) for grant in status.get("grants", ())]
+    keeps_owners = {str(grant): KEEPS in grant.options for grant in published}
+    recorded = (entry.grant for entry in ledger.recorded() if not entry.pending)
+    return all(keeps_owners.get(str(grant)) == (KEEPS in grant.options) for grant in recorded)
+
+
+def _make_removed_folders(context: Context, claims: Iterable[Held], node: str) -> None:
+    """Create the project's data folders that a person has removed, as Docker does.
+
+    The agent never does so by itself, and says what to do if this fails."""
+    from edgek.api.kinds.persistentvolume import ONLY
+
+    for claim in claims:
+        path = Path(claim.path)
+        is_here = claim.node == node and path.is_relative_to(os.path.realpath(context.directory))
+        is_removed = is_here and ONLY not in claim.marks and not os.path.lexists(path)
+        if is_removed and not _is_in_use(context, claim.name):
+            with suppress(OSError):
+                path.mkdir(mode=0o755, parents=True)
+                _say(f"Warning: {path} was missing, so it starts empty")
+
+
+def _is_in_use(context: Context, claim: str) -> bool:
+    """Return whether a running container may still have a claim's folder open."""
+    for pod in context.client.get(kinds.find("Pod").path(context.namespace))["items"]:
+        sources = (v.get("persistentVolumeClaim", {}) for v in pod["spec"].get("volumes", ()))
+        statuses = pod.get("status", {}).get("containerStatuses", ())
+        is_running = any("running" in status.get("state", ()) for status in statuses)
+        if is_running and any(source.get("claimName") == claim for source in sources):
+            return True
+    return False

@@ -1,0 +1,63 @@
+"""Lists the grants that a Compose project lacks on the host where the command runs."""
+
+from __future__ import annotations
+
+import io
+import json
+import shlex
+from collections.abc import Sequence
+from contextlib import redirect_stderr
+
+from edgek.api import share
+from edgek.cli.client.http import Client
+from edgek.cli.manifests import compose, survey
+from edgek.compose import needs
+from edgek.document import Doc
+
+_APPLY = "/apis/edgek.dev/v1/apply"
+_SETTINGS = {"host-network": "hostNetwork", "host-pid": "hostPID", "privileged": "privileged: true"}
+
+
+def find(client: Client, docs: Sequence[Doc], project: str, node: str) -> list[str]:
+    """Return the commands that give the grants. `docs` are from this command's latest reading."""
+    if not compose.surveyed()[project].gives_grants:
+        return []
+    local = [doc for doc in docs if needs.pod_of(doc).get("nodeName", node) == node]
+    paths = {mount.path for mount in needs.mounts(local, {})}
+    grants = _asked_grants([needs.pod_of(doc) for doc in local])
+    planned = _planned_lacks(client, docs) if paths or grants else []
+    lacks = [lack for lack in planned if _is_asked_for(lack["command"], paths, grants)]
+    lacks = survey.with_grants(lacks, {project: compose.ungranted()[project]})
+    return list(dict.fromkeys(lack["command"] for lack in lacks))
+
+
+def _asked_grants(pods: Sequence[Doc]) -> set[str]:
+    """Return the grants without a path that the pod specs need, as arguments of `edgek host`."""
+    settings = {need.subject for need in needs.settings(pods)}
+    grants = {grant for grant, setting in _SETTINGS.items() if setting in settings}
+    exports = (v["nfs"] for pod in pods for v in pod.get("volumes", ()) if "nfs" in v)
+    return grants | {f"share {share.nfs_source(nfs['server'], nfs['path'])}" for nfs in exports}
+
+
+def _planned_lacks(client: Client, docs: Sequence[Doc]) -> list[Doc]:
+    """Return what the agent finds missing. Errors and warnings are left to the apply."""
+    body = json.dumps({"items": docs, "dryRun": True, "plan": True}).encode()
+    with redirect_stderr(io.StringIO()):
+        answer = client.send("POST", _APPLY, body, {"content-type": "application/json"})
+    return list(answer.json().get("lacks", ()))
+
+
+def _is_asked_for(command: str, paths: set[str], grants: set[str]) -> bool:
+    """Return whether a command grants something that the project's files ask for.
+
+    Root does not run a command merely because the agent names it."""
+    match shlex.split(command):
+        case ["sudo", "edgek", "host", "folder", path, "--keep-owners"]:
+            return path in paths
+        case ["sudo", "edgek", "host", "device", path]:
+            return path in paths
+        case ["sudo", "edgek", "host", "host-network", "--lowest-port", _]:
+            return "host-network" in grants
+        case ["sudo", "edgek", "host", *arguments]:
+            return " ".join(arguments) in grants
+    return False
