@@ -28,6 +28,7 @@ from edgek.controllers.storage.protection import consumers
 from edgek.controllers.storage.replicas import is_lost
 from edgek.controllers.storage.space import storage_on
 from edgek.explain import renames
+from edgek.explain.findings import top_workload
 from edgek.explain.settled import (
     SETTLED,
     SETTLING,
@@ -88,7 +89,8 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     if problem := _why_unreachable(volume, snapshot):
         from edgek.mounts import folders  # An idle agent does not need its memory.
 
-        grant = folders.remedy(volume) if _is_denied(volume, snapshot) else ""
+        users = (top_workload(pod, snapshot) for pod in claims.users_of(claim, snapshot))
+        grant = folders.remedy(volume, users) if _is_denied(volume, snapshot) else ""
         if grant:
             return Settled(UNSETTLED, problem, remedy=grant)
         advice = f"; {known_copies.advice(claim, snapshot)}" if volume.node() else ""

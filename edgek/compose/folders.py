@@ -2,6 +2,9 @@
 
 A claim that the project already has is always used again, wherever the project is applied from,
 because its data may have moved since. New ones are made only on the host that has the files.
+
+A new mount is a claim even before its grant. Otherwise the apply after the grant would restart its
+service, and a database that is interrupted while it sets itself up never recovers.
 """
 
 from __future__ import annotations
@@ -36,7 +39,8 @@ def choose(draft: Draft) -> None:
     held = draft.site.host.folders
     left = {b.source for b in binds if b.is_data is False}
     wanted = {b.source: b for b in binds if b.source not in left and _may_be_claim(draft, b)}
-    new = {source: bind for source, bind in wanted.items() if _is_ready(draft, bind)}
+    is_fresh = not any(_runs_on_host_path(draft, b) for b in binds if b.source in wanted)
+    new = {source: b for source, b in wanted.items() if _is_ready(draft, b, is_fresh=is_fresh)}
     tops = sorted((held.keys() | new.keys()) - left, key=lambda top: (top != ".", len(top), top))
     made: dict[str, Held] = {}
     for bind in binds:
@@ -56,7 +60,10 @@ def choose(draft: Draft) -> None:
     for bind in binds:
         _refuse_stale(draft, bind, binds, made)
     files = [b for b in binds if _is_closed_file(draft, b)]
-    _note_grants(draft, [b for b in (*wanted.values(), *files) if not _is_held(draft, b)])
+    _note_grants(draft, [b for b in (*wanted.values(), *files) if not _is_elsewhere(draft, b)])
+    draft.ungranted.has_host_paths = any(
+        not any(_is_below(bind, top) for top in made) for bind in wanted.values()
+    )
     if draft.site.node:
         _annotate_lacking_grants(draft, binds)
 
@@ -128,6 +135,28 @@ def _is_held(draft: Draft, bind: _Bind) -> bool:
     return any(_is_below(bind, top) for top in draft.site.host.folders)
 
 
+def _is_elsewhere(draft: Draft, bind: _Bind) -> bool:
+    """Return whether an existing claim covers a mount, with other files than those at hand."""
+    return any(
+        claim.node != draft.site.node or not storage.holds(claim.path, bind.path)
+        for top, claim in draft.site.host.folders.items()
+        if _is_below(bind, top)
+    )
+
+
+def _runs_on_host_path(draft: Draft, bind: _Bind) -> bool:
+    """Return whether the service has a mount as a host path now, although it could be granted."""
+    mounted = draft.site.host.mount_at(bind.unit.name, bind.at["target"].value)
+    return bool(mounted and mounted.host_path) and _can_be_granted(draft, bind)
+
+
+def _can_be_granted(draft: Draft, bind: _Bind) -> bool:
+    """Return whether the host can grant a mount's folder, or the one that holds its file."""
+    host = draft.site.host
+    path = Path(bind.path)
+    return host.gives_grants and is_personal(path.parent if host.kind(bind.path) == FILE else path)
+
+
 def _may_be_claim(draft: Draft, bind: _Bind) -> bool:
     """Return whether a mount is data on a known node. Warn of data whose node is unknown."""
     site = draft.site
@@ -149,10 +178,13 @@ def _is_closed_file(draft: Draft, bind: _Bind) -> bool:
     return bool(draft.site.host_dir) and host.kind(bind.path) == FILE and host.is_private(bind.path)
 
 
-def _is_ready(draft: Draft, bind: _Bind) -> bool:
-    """Return whether a claim can be made now: the folder is granted, or declared as data."""
+def _is_ready(draft: Draft, bind: _Bind, *, is_fresh: bool) -> bool:
+    """Return whether a claim can be made now: the folder is granted, or declared as data.
+
+    If the project `is_fresh`, which means that it runs on no host path, the grant may follow."""
     host = draft.site.host
-    return bind.is_data or (host.has_folder_claims and host.keeps_owners(bind.path))
+    may_follow = is_fresh and host.as_docker and _can_be_granted(draft, bind)
+    return bind.is_data or (host.has_folder_claims and (may_follow or host.keeps_owners(bind.path)))
 
 
 def _new(draft: Draft, bind: _Bind, made: dict[str, Held]) -> Held:

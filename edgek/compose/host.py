@@ -62,6 +62,7 @@ class Ungranted:
 
     lacking: list[str] = Factory(list)  # the folders that need a grant
     closed: list[str] = Factory(list)  # the files that no grant would open
+    has_host_paths: bool = False  # Some become claims only at an apply after their grant.
 
     def add_folder(self, path: str) -> None:
         """Record a folder, unless it cannot be granted or is inside a recorded folder."""
@@ -86,6 +87,7 @@ class Host:
     # Services may use feature level 4. If not, the objects are exactly those of 2026.12.2.
     as_docker: bool = True
     has_folder_claims: bool = False  # Every member of the cluster understands them.
+    gives_grants: bool = False  # `edgek host folder` works on the host that has the files.
     granted: tuple[str, ...] = ()  # the node's folders that keep their owners
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE
     claims: Collection[str] = ()  # the names of all in the project's namespace

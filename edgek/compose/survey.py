@@ -33,7 +33,7 @@ def host(docs: Lister, project: str, node: str = "") -> Host:
         for container in workload["spec"]["template"]["spec"]["containers"]
     ]
     return Host(
-        has_folder_claims=bool(granted) and _peers_know_folder_claims(docs, node),
+        has_folder_claims=bool(node) and _peers_know_folder_claims(docs, node),
         granted=granted,
         folders=_folder_claims(docs, claims),
         claims={claim["metadata"]["name"] for claim in claims},

@@ -196,13 +196,16 @@ def is_personal(path: Path) -> bool:
     return bool(rest) or top not in ("tmp", "opt")
 
 
-def remedy(volume: PersistentVolume) -> str:
-    """Return the grant that opens a static volume to which its node is denied access, or ""."""
+def remedy(volume: PersistentVolume, workloads: Iterable[Object | None] = ()) -> str:
+    """Return the grant that opens a static volume to which its node is denied access, or "".
+
+    If one of its `workloads` is of a Compose project, that project's one grant is named."""
     source = volume.spec.host_path or volume.spec.local
     if source is None or volume.is_provisioned():
         return ""
     is_file = volume.spec.host_path and (volume.spec.host_path.type or "").startswith("File")
     path = to_grant(volume, Path(source.path).parent if is_file else Path(source.path))
+    path = next(filter(None, (of_project(path, workload) for workload in workloads)), path)
     grant = command(path, keep_owners=True)
     return f"on node {volume.node()}, run `{grant}`" if is_personal(path) else ""
 

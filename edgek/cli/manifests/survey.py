@@ -35,10 +35,18 @@ def host(client: Client, node: str, project: str, *, pulls: bool) -> Host:
 
     return evolve(
         survey.host(readable_docs, project, node),
+        gives_grants=bool(node) and _gives_grants(),
         volumes_of=cache(lambda image, may: _volumes(client, image, pull=may and pulls)),
         # An editor cannot list the Members. An older agent does not answer this.
         as_docker=client.get("/apis/edgek.dev/v1/status").get("featureLevel", 0) >= 4,
     )
+
+
+def _gives_grants() -> bool:
+    """Return whether edgek is installed on this host with systemd, which folder grants need."""
+    from edgek.install import record, system  # They load only on Linux.
+
+    return system.has_systemd() and record.FILE.parent.is_dir()
 
 
 def _volumes(client: Client, image: str, *, pull: bool) -> list[str] | None:
@@ -64,7 +72,7 @@ def with_grants(lacks: list[Doc], ungranted: Mapping[str, Ungranted]) -> list[Do
             entry = {
                 "what": f"a grant for the folder {top}, so that its data can be used and protected",
                 "command": folders.command(top, keep_owners=True),
-                "note": folders.APPLY_AGAIN,
+                "note": folders.APPLY_AGAIN if found.has_host_paths else "",
                 "objects": [["Namespace", "", project]],
                 "blocks": False,
             }

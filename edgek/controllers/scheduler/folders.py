@@ -46,7 +46,7 @@ def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:
             path = top or to_grant(bound, path if is_personal(path) else part)
             if is_personal(path) and (not mount.read_only or path.is_relative_to("/home")):
                 what, met = f"a grant for the folder {path}", partial(_has, part, uid)
-                then = APPLY_AGAIN if top else ""
+                then = APPLY_AGAIN if top and bound is None else ""
                 yield Need(what, suggestion(path, uid, pod), met, required=False, then=then)
 
 

@@ -6,13 +6,14 @@ from __future__ import annotations
 import shlex
 import stat
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from shlex import quote
 from typing import Any
 
 from edgek import released_texts
 from edgek.api import share
 from edgek.classes import field, frozen
-from edgek.mounts.folders import SNAPSHOTS
+from edgek.mounts.folders import SNAPSHOTS, is_personal
 from edgek.mounts.prepare import HOST_PATH_TYPES
 from edgek.storage.layout.mounts import (
     HostMount,
@@ -127,6 +128,12 @@ def is_removed(facts: Inspection, mount_point: str | None) -> bool:
     if mount_point is None or facts.mode is not None or disk(facts):
         return False
     return is_mounted(facts.tables.host, mount_point)
+
+
+def needs_grant_to_create(facts: Inspection) -> bool:
+    """Return whether a path is missing on a sound local disk, where a grant lets edgek make it."""
+    is_sound = not (disk(facts) or facts.read_only or facts.mount.is_remote)
+    return facts.mode is None and not facts.writable and is_sound and is_personal(Path(facts.path))
 
 
 def static_path(

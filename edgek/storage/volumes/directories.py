@@ -17,13 +17,13 @@ from edgek.api.advice import command
 from edgek.api.grant import host_command
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
-from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS, PersistentVolumeClaim
 from edgek.api.kinds.storageclass import BUILT_IN, StorageClass
 from edgek.api.pod import Pod
 from edgek.cache import claims
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage.folders import why_unfinished
-from edgek.errors import Conflict, FolderMissing, Unavailable
+from edgek.errors import Conflict, FolderMissing, PathDenied, Unavailable
 from edgek.mounts.folders import DOCKER_MODE, FOLDER, Folders
 from edgek.mounts.model import Mount, PathRefused
 from edgek.storage.context import DIRECTORY, VOLUMES_FILE, Context
@@ -211,6 +211,9 @@ class Directories:
         problem = checks.static_path(inspection, type_, point, self.user, path)
         if checks.is_removed(inspection, point):
             raise FolderMissing(problem)
+        is_new_folder = point is None and spec.storage_class_name == FOLDER_CLASS
+        if is_new_folder and checks.needs_grant_to_create(inspection):
+            raise PathDenied(f"{path} does not exist, and edgek may not create it")
         _raise_if_problem(problem)
         if spec.nfs is not None and not inspection.mount.type.startswith("nfs"):
             raise Unavailable(f"{path} is not on NFS: something else is mounted there")
