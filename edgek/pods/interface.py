@@ -75,10 +75,10 @@ class Pods:
                     w for w in self.workers.values() if (priority(w.state.pod) >= CRITICAL) is last
                 ]
                 known = [w for w in workers if not w.state.quarantined]
-                needed_s = [worker.close(message, signal_by) for worker in known]
-                with trio.move_on_after(max(needed_s, default=0.0)):  # A kill can hang on a disk.
-                    for worker in known:
-                        await worker.wait_ended()
+                for worker in known:
+                    worker.close(message, signal_by)
+                for worker in known:
+                    await worker.wait_closed()
 
     def signal(self, uid: str, container: str, number: int) -> None:
         """Send a person's signal to the container, if it is running."""

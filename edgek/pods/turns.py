@@ -57,7 +57,7 @@ class StopTurns:
         self.due: dict[str, float] = {}
         self.is_waiting = False
 
-    def longest_waits_s(self, snapshot: Snapshot) -> dict[str, float]:
+    def _longest_waits_s(self, snapshot: Snapshot) -> dict[str, float]:
         """Return how long each container that has to wait may have to, by name."""
         pod = self._state.pod
         peers = snapshot.list(Pod, pod.key.namespace)
@@ -70,7 +70,7 @@ class StopTurns:
     def update(self, snapshot: Snapshot, now: float, *, may_wait: bool) -> None:
         """Set `due` and `is_waiting` for a pod that has to stop."""
         state = self._state
-        waits_s = self.longest_waits_s(snapshot) if may_wait else {}
+        waits_s = self._longest_waits_s(snapshot) if may_wait else {}
         for container in state.observed.containers:
             if container.id not in state.running_ids() or container.id in state.stopping:
                 continue

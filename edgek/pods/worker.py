@@ -233,19 +233,28 @@ class PodWorker:
             self._deps.devices.hold(state.uid, container, paths)
         self.wake()
 
-    def close(self, message: str, signal_by: float) -> float:
-        """Stop the containers, and return how long that may take. This agent will not restart them.
+    def close(self, message: str, signal_by: float) -> None:
+        """Stop the containers within their grace period. This agent will not restart them.
 
         They wait for their dependents until the monotonic time `signal_by` at the latest."""
         self._closing = message
         self._stop_turns.latest = signal_by
         self.wake()
-        waits_s = self._stop_turns.longest_waits_s(self._deps.snapshot)
-        return max(waits_s.values(), default=0.0) + grace_s(self.state.pod) + STOP_MARGIN_S
 
     async def wait_ended(self) -> None:
         """Wait until none of the pod's containers runs."""
         await self.wait_until(lambda: not self.state.running_ids())
+
+    async def wait_closed(self) -> None:
+        """Wait until none of the pod's containers runs, except any that outlasts its kill."""
+
+        def are_all_killed() -> bool:
+            killed = {id for id, stopping in self.state.stopping.items() if stopping.killed}
+            return self.state.running_ids() <= killed
+
+        await self.wait_until(are_all_killed)
+        with trio.move_on_after(STOP_MARGIN_S):
+            await self.wait_ended()
 
     async def wait_until(self, is_met: Callable[[], bool]) -> None:
         """Wait until a condition on the pod's state is met, or the pod is gone."""

@@ -39,9 +39,7 @@ def offer(context: Context, services: Sequence[str] = (), *, agreed: bool) -> No
     node = compose.local_node()
     if not node:
         return
-    choice = context.choice(services)
-    loaded = one_project.stated(choice, one_project.load(choice), dry_run=context.dry_run)
-    docs = [it.doc for it in loaded]
+    docs = [it.doc for it in context.stated(services)]
     claims = {doc["metadata"]["name"] for doc in docs if doc["kind"] == "PersistentVolumeClaim"}
     held = compose.surveyed()[context.namespace].folders.values()
     grants = lacking_grants.find(context.client, docs, context.namespace, node)

@@ -27,6 +27,7 @@ async def start(rig: Rig, needs: dict[str, str]) -> None:
             doc["metadata"]["annotations"] = {DEPENDS_ON: f"{name}:{needed}=started"}
         rig.create(doc)
         await rig.until_phase(name, "Running")
+    await trio.sleep(1)  # The cache follows the store.
 
 
 def hold(monkeypatch, rig: Rig, obstacle: Obstacle, names=CHAIN) -> None:
