@@ -147,6 +147,17 @@ def _dry_run(pod: Pod, snapshot: Snapshot) -> PodSet:
 
 
 def _settled(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
+    """Return the pod's verdict. A one-off is always Settled, since only its client is concerned.
+    It has a remedy if it cannot start without a person."""
+    verdict = _with_grants(pod, snapshot, now)
+    if not podstate.is_one_off(pod):
+        return verdict
+    is_stuck = verdict.state == UNSETTLED and not podstate.is_terminal(pod)
+    remedy = verdict.remedy or "see `edgek status`"
+    return Settled(SETTLED, verdict.reason, verdict.since_s, remedy=remedy if is_stuck else "")
+
+
+def _with_grants(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     """Return the verdict, with the command for what the pod's host has not granted."""
     verdict, lack = _verdict(pod, snapshot, now), lacking(pod, snapshot)
     conditions = pod.status.conditions
@@ -183,9 +194,6 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         ended_s = max(0.0, now - podstate.ended_at(pod))
         outcome = "completed" if pod.status.phase == podstate.SUCCEEDED else "failed"
         return Settled(SETTLED, f"{outcome}; its Job has the result", ended_s)
-    if podstate.is_one_off(pod):
-        age_s = seconds_since(pod.metadata.creation_timestamp, now)
-        return Settled(SETTLED, "it runs once, and its client has the result", age_s)
     if not pod.spec.node_name:
         return _unbound(pod, snapshot, now)
     if out_of_reach := _out_of_reach(pod, snapshot, now):
@@ -297,6 +305,8 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     if since_s <= PATIENCE_S:
         return Settled(SETTLING, reason, since_s)
     causes = remedies.unmountable(pod, snapshot)
+    if podstate.is_one_off(pod) and not causes:  # Its client waits for a pull of any length.
+        return Settled(SETTLING, reason, since_s)
     remedy = remedies.of_unready(pod, snapshot)
     return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=causes)
 

@@ -76,6 +76,8 @@ def _service(pod: Pod) -> object:
 
 def change(pod: Pod, snapshot: Snapshot) -> str:
     """Return how to change the pod's spec."""
+    if podstate.is_one_off(pod):
+        return "edit the Compose file or the flags, and repeat the command"
     top = top_workload(pod, snapshot)
     ref = top.metadata.controller_ref() if top is not None else None
     if ref is not None and ref.kind == "CronJob":  # The Job keeps the template that it has.

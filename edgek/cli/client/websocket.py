@@ -55,7 +55,8 @@ class WebSocket:
         except ConnectionResetError:
             data = b""
         if not data:
-            raise Failure("the agent closed the connection", "see its log: journalctl -u edgek")
+            hint = "see its log: journalctl -u edgek"
+            raise Failure("the agent closed the connection", hint, reason="Disconnected")
         return self.feed(data)
 
     def feed(self, data: bytes) -> list[bytes]:

@@ -264,7 +264,7 @@ def pump(socket: WebSocket, *, stdin: bool, resized: int, printer: Printer | Non
         if socket.raw in readable:
             code = printer.take(socket.receive())
             if code is None and socket.closed:
-                raise Failure("the agent ended the session without a result")
+                raise Failure("the agent ended the session without a result", reason="Disconnected")
     return code
 
 
