@@ -28,6 +28,7 @@ from edgek.api.kinds.workloadpolicy import APPLY, RESTORE, WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
 from edgek.api.podspec import references, sysctls
+from edgek.api.podspec.hooks import HOOKS
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.podspec.validation_security import (
     BASELINE_CAPABILITIES,
@@ -85,6 +86,8 @@ def of_object(obj: Object, rights: Rights) -> Powers:
             yield from _under(f"{at}.spec", _of_new_claim(claim.spec, snapshot))
             yield from _of_claims(at, namespace, _begins(stem), rights)
         yield from _of_history(obj, rights)
+    elif isinstance(obj, Pod):
+        yield from _of_hooks(obj, rights)
     elif isinstance(obj, AnyAutoscaler):
         target = snapshot.find(obj.target_key())
         for path, reason in of_object(target, rights) if target is not None else ():
@@ -252,6 +255,15 @@ def _of_pod(spec: PodSpec, namespace: str, rights: Rights) -> Powers:
     has_token = spec.automount_service_account_token is not False or spec.projected_tokens
     if has_token and (reason := of_account(namespace, spec.account_name, rights)):
         yield "serviceAccountName", reason
+
+
+def _of_hooks(pod: Pod, rights: Rights) -> Powers:
+    """Yield the annotation with a pod's hook commands, unless the client may exec into the pod.
+
+    Unlike `lifecycle`, it can be changed while the pod runs. The agent enforces `runAsNonRoot`."""
+    execute = Access.to("create", pod.key, "exec")
+    if HOOKS in pod.metadata.annotations and not rights.allows(execute):
+        yield f"metadata.annotations[{HOOKS}]", f"it runs commands, and you may not {execute}"
 
 
 def _of_container(container: Container) -> Powers:

@@ -19,7 +19,7 @@ from edgek.api.cluster import Member
 from edgek.api.decisions import ACCEPT, EXTEND
 from edgek.api.kinds.ingress_annotations import RESTRICTING
 from edgek.api.kinds.service import ALIASES, NETWORKS, SOURCE_RANGES
-from edgek.api.podspec import hostports, options, sysctls
+from edgek.api.podspec import hooks, hostports, options, sysctls
 from edgek.api.registry import KINDS
 
 LEVEL = 5  # of this agent
@@ -95,6 +95,7 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
         options.RESTART: 4,
         options.DOCKER_DEFAULTS: 4,
         options.HOSTNAME: 4,
+        hooks.HOOKS: 5,
         options.ONE_OFF: 5,
     },
     "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3),

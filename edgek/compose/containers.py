@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import math
 import re
 from signal import Signals
 from typing import NamedTuple
 
-from edgek.api.podspec import options
+from edgek.api.podspec import hooks, options
 from edgek.api.podspec.validation_security import capability
 from edgek.compose.draft import Draft, Node, Unit
 from edgek.compose.variables import SECRET_NAME
@@ -54,6 +55,7 @@ def describe(draft: Draft, unit: Unit) -> None:
     for step in (
         _set_stopping,
         _set_environment,
+        _set_hooks,
         _set_probes,
         _set_user,
         _set_security_context,
@@ -109,11 +111,49 @@ def _set_environment(draft: Draft, unit: Unit) -> None:
     """Set the container's variables. Those that may be secret go into the service's Secret."""
     of_files = set(unit.node["env_file"].value or ())
     for key, at in unit.node["environment"].items():
-        by_name = key in of_files or SECRET_NAME.search(key)
-        if at and (by_name or _SECRET_VALUE.search(at.value) or draft.passwords_in(at)):
+        if at and (key in of_files or _may_be_secret(draft, key, at)):
             _add_secret_variable(draft, unit, key, at, at.value)
         else:
             draft.append(unit.container, "env", at, {"name": key, "value": literal(at.value)})
+
+
+def _may_be_secret(draft: Draft, key: str, at: Node) -> bool:
+    """Return whether a variable's name or value suggests a password."""
+    return bool(SECRET_NAME.search(key) or _SECRET_VALUE.search(at.value) or draft.passwords_in(at))
+
+
+def _set_hooks(draft: Draft, unit: Unit) -> None:
+    """Translate `post_start` and `pre_stop`. More than one plain command takes an annotation."""
+    for key, hook in (("post_start", hooks.POST_START), ("pre_stop", hooks.PRE_STOP)):
+        at = unit.node[key]
+        if not at:
+            continue
+        steps = [_hook_step(draft, unit, f"{key}_{n}", step) for n, step in enumerate(at.each())]
+        handler = {"exec": {"command": steps[0]["command"]}}
+        draft.put(unit.container.setdefault("lifecycle", {}), hook, at, handler)
+        if steps != [{"command": at.value[0]["command"]}]:
+            metadata = unit.workload["spec"]["template"]["metadata"]
+            annotations = metadata.setdefault("annotations", {})
+            of_pod = json.loads(annotations.get(hooks.HOOKS, "{}"))
+            of_pod[f"{unit.name}/{hook}"] = steps
+            draft.put(annotations, hooks.HOOKS, at, json.dumps(of_pod))
+
+
+def _hook_step(draft: Draft, unit: Unit, name: str, at: Node) -> Doc:
+    """Return one command of a hook for the annotation. Its passwords go into the Secret."""
+    if not at["command"]:
+        draft.refuse(at, "expected a command")
+    step: Doc = {"command": _arguments(draft, unit, name, at["command"])}
+    draft.put(step, "user", at["user"])
+    draft.put(step, "workingDir", at["working_dir"])
+    for index, (key, given) in enumerate(at["environment"].items()):
+        if given and _may_be_secret(draft, key, given):
+            variable = f"EDGEK_{name.upper()}_ENV_{index}"
+            _add_secret_variable(draft, unit, variable, given, given.value)
+            step.setdefault("env", []).append(f"{key}=$({variable})")
+        elif given.value is not None:
+            step.setdefault("env", []).append(literal(f"{key}={given.value}"))
+    return step
 
 
 def check_of(service: Node) -> list[str]:

@@ -135,6 +135,14 @@ _DEPLOY = _keys(
         ),
     }
 )
+_ENVIRONMENT = Pairs(lambda value: None if value is None else text(value))
+_HOOK = {
+    "command": Always(forms.words),
+    "user": text,
+    "working_dir": forms.absolute,
+    "environment": _ENVIRONMENT,
+    "privileged": Unused("a hook has the capabilities of its service, so use `cap_add`"),
+}
 _SERVICE = _keys(
     {
         "image container_name hostname user working_dir restart pull_policy stop_signal": text,
@@ -149,7 +157,7 @@ _SERVICE = _keys(
         "stop_grace_period": seconds,
         "gpus x-edgek": as_written,
         "deploy": _DEPLOY,
-        "environment": Pairs(lambda value: None if value is None else text(value)),
+        "environment": _ENVIRONMENT,
         "env_file": Short(lambda one: [one], [Short(lambda path: {"path": path}, _ENV_FILE)]),
         "labels sysctls": Pairs(text),
         "ports": [Short(forms.short_ports, _PORT)],
@@ -197,9 +205,8 @@ _SERVICE = _keys(
         "volumes_from": [forms.volumes_from],
         "label_file": _refused("write the labels in `labels`"),
         "external_links": _refused("give both projects the same external network"),
-        "pre_start post_start pre_stop": _refused(
-            "remove it, run `edgek convert`, and add an init container or a `lifecycle` hook"
-        ),
+        "post_start pre_stop": [_HOOK],
+        "pre_start": _refused("make it a service that this one waits for in `depends_on`"),
         "provider credential_spec use_api_socket": _refused("it needs Docker; remove it"),
     }
 )

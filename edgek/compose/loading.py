@@ -22,11 +22,13 @@ from edgek.compose.selection import Request, Selection, select, select_as_before
 from edgek.compose.values import Report, Value
 from edgek.compose.variables import read_env, substitute
 from edgek.document import Doc
+from edgek.errors import Invalid
 
 DISABLED = "disabled"  # A profile whose services, while it is not chosen, no other waits for.
 COMPLETED = "service_completed_successfully"
 _TARGETS = {"secrets": "/run/secrets", "configs": "/", "devices": "", "volumes": ""}
-_REPEATING = ("command", "entrypoint", "gpus", "x-edgek")  # lists that may have an entry twice
+# The lists that may have an entry twice.
+_REPEATING = ("command", "entrypoint", "gpus", "post_start", "pre_stop", "x-edgek")
 
 
 class Outline(NamedTuple):
@@ -140,6 +142,18 @@ def outline(
     }
 
 
+def included_files(request: Request, tree: Tree, variables: Mapping[str, str]) -> list[str]:
+    """Return the files that a project includes, or none if its files cannot be merged."""
+    inputs = Inputs(tree, Report())
+    try:
+        chosen = select(request, inputs, dict(variables))
+        if not any("include" in inputs.text(file) for file in chosen.files):
+            return []
+        return _merged(chosen, inputs, "", "", "", Purpose.RUN).loader.merger.included
+    except Invalid:
+        return []
+
+
 class _Variables(dict[str, str]):
     used = frozenset[str]()
 
@@ -157,7 +171,7 @@ def _merged(
     report = inputs.report
     folder = folder or posixpath.dirname(files[0])
     merger = Merger(inputs, folder, interpolates=purpose is not Purpose.SHOW_WRITTEN)
-    loader = _Loader(inputs, folder, known, report, merger.variables, purpose)
+    loader = _Loader(inputs, folder, known, report, merger, purpose)
     root = Value({}, FileSpot((1, 1), files[0]))
     parsed = [each for file in files for each in merger.documents(file, chosen.named_at)]
     report.check()
@@ -185,12 +199,12 @@ class _Loader:
     folder: str
     known: ChainMap[str, str]
     report: Report
-    included_variables: Mapping[tuple[str, str], ChainMap[str, str]]  # as `Merger.variables`
+    merger: Merger
     purpose: Purpose
 
     def known_to(self, section: str, name: str) -> ChainMap[str, str]:
         """Return the variables of the project that defines a service, a secret or a config."""
-        return self.included_variables.get((section, name), self.known)
+        return self.merger.variables.get((section, name), self.known)
 
     def complete_builds(self, services: dict[str, Value]) -> dict[str, Doc]:
         """Return the completed `build` of each service that has one."""

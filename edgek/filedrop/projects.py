@@ -46,6 +46,7 @@ class _Project:
     records: tuple[ProjectRecord, ...]  # of its own files, only until they are applied
     awaited: tuple[str, ...] = ()  # the images to pull before it is applied
     has_pulled: bool = False  # Their pull has ended, whether or not it succeeded.
+    definitions: tuple[str, ...] = ()  # as in `Built`
 
 
 class Projects:
@@ -117,10 +118,13 @@ class Projects:
 
     def definitions(self, head: str) -> list[str]:
         """Return the files that can decide which objects a project has, and what those may do."""
-        inputs = self._built[head].inputs if head in self._built else {}
+        if head not in self._built:
+            return []
+        inputs = self._built[head].inputs
         if os.path.basename(head) in KUSTOMIZATIONS:
             return list(inputs)
-        return [path for path in inputs if path.endswith(("/.env", ".yaml", ".yml"))]
+        by_name = [path for path in inputs if path.endswith(("/.env", ".yaml", ".yml"))]
+        return [*by_name, *self._built[head].definitions]
 
     def records(self, head: str, digest: str) -> tuple[ProjectRecord, ...]:
         """Return the record of a Compose project's files, if they gave objects with this hash."""
@@ -246,6 +250,7 @@ class Projects:
                 built.records,
                 awaited,
                 has_pulled,
+                definitions=built.definitions,
             )
 
         return await trio.to_thread.run_sync(made)

@@ -40,6 +40,7 @@ from edgek.pods.kept_addresses import KeptAddresses
 from edgek.pods.logs.rotation import LogKeeper
 from edgek.pods.plan import RestartBackoff
 from edgek.pods.termination import grace_s
+from edgek.runtime.exec.overrides import NONE, Overrides
 from edgek.runtime.interface import Info, Runtime
 from edgek.runtime.model import ProbeFacts
 from edgek.storage.obstacles import Obstacle
@@ -173,6 +174,7 @@ class Hooks(Protocol):
         pid: int,
         address: str,
         timeout_s: float = inf,
+        overrides: Overrides = NONE,
     ) -> str:
         """Return why the hook failed, or "" if it succeeded."""
         ...

@@ -16,6 +16,7 @@ from edgek.api.container import Container, LifecycleHandler
 from edgek.errors import EdgekError
 from edgek.pods.probes.runner import OUTPUT_CHARACTERS_MAX, ask_http
 from edgek.runtime.exec.nsexec import Zygote
+from edgek.runtime.exec.overrides import NONE, Overrides
 
 
 class HookRunner:
@@ -31,10 +32,11 @@ class HookRunner:
         pid: int,
         address: str,
         timeout_s: float = inf,
+        overrides: Overrides = NONE,
     ) -> str:
         """Return why the hook failed, or "" if it succeeded."""
         if handler.exec is not None:
-            return await self._exec(handler.exec.command, pid, timeout_s)
+            return await self._exec(handler.exec.command, pid, timeout_s, overrides)
         if handler.http_get is not None:
             status, why = await ask_http(handler.http_get, container, address, timeout_s)
             return "" if status else why
@@ -43,9 +45,11 @@ class HookRunner:
                 await trio.sleep(handler.sleep.seconds)
         return ""
 
-    async def _exec(self, argv: Sequence[str], pid: int, timeout_s: float) -> str:
+    async def _exec(
+        self, argv: Sequence[str], pid: int, timeout_s: float, overrides: Overrides
+    ) -> str:
         try:
-            done = await self._zygote.run_hook(pid, argv, timeout_s=timeout_s)
+            done = await self._zygote.run_hook(pid, argv, timeout_s=timeout_s, overrides=overrides)
         except EdgekError as error:
             return str(error)
         output = done.output.decode(errors="replace").strip()[:OUTPUT_CHARACTERS_MAX]

@@ -12,13 +12,17 @@ from contextlib import suppress
 from math import inf
 from signal import SIGKILL
 
-from edgek.api.container import Lifecycle, LifecycleHandler
+import trio
+
+from edgek.api.container import Container, ExecAction, Lifecycle, LifecycleHandler
+from edgek.api.podspec import hooks
 from edgek.classes import evolve, frozen
 from edgek.controllers.policies import CUT_OFF
 from edgek.pods.dependencies import Hooks
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.state import Context, PodState
 from edgek.pods.termination import why_stopping
+from edgek.runtime.exec.overrides import rules_of
 from edgek.runtime.interface import Runtime
 from edgek.runtime.model import (
     Hook,
@@ -56,7 +60,7 @@ class ContainerLifecycle:
 
     async def run_post_start(self, action: RunPostStart) -> None:
         state = self._state
-        why = await self._run(action.name, action.id, self.spec(action.name).post_start)
+        why = await self._run(action.name, action.id, hooks.POST_START)
         c = state.container(action.id)
         if c is None or c.phase is not Phase.RUNNING:
             return  # it exited meanwhile, so the result no longer matters
@@ -102,8 +106,7 @@ class ContainerLifecycle:
         self._probes.stop(c.name)
 
     async def _run_pre_stop(self, action: RunPreStop) -> None:
-        hook = self.spec(action.name).pre_stop
-        if why := await self._run(action.name, action.id, hook, action.grace_s):
+        if why := await self._run(action.name, action.id, hooks.PRE_STOP, action.grace_s):
             message = f"PreStopHook failed: {action.name}: {why}"
             self._context.event("Warning", "FailedPreStopHook", message)
         stopping = self._state.stopping.get(action.id)
@@ -111,19 +114,39 @@ class ContainerLifecycle:
             self._state.stopping[action.id] = evolve(stopping, pre_stop=Hook.DONE)
             self._context.wake()
 
-    async def _run(
-        self, name: str, id: str, hook: LifecycleHandler | None, timeout_s: float = inf
-    ) -> str:
-        """Run a hook. Return why it failed, or "" if it did not."""
+    async def _run(self, name: str, id: str, moment: str, timeout_s: float = inf) -> str:
+        """Run a container's postStart or preStop hook. Return why it failed, or ""."""
+        lifecycle = self.spec(name)
+        hook = lifecycle.post_start if moment == hooks.POST_START else lifecycle.pre_stop
         state = self._state
         spec, c = state.spec(name), state.container(id)
         if self._hooks is None or hook is None or spec is None or c is None:
             return ""
         try:
-            return await self._hooks.run(hook, spec, c.pid, state.address, timeout_s)
+            steps = hooks.parse(state.pod.metadata.annotations).get(f"{name}/{moment}")
+            if not steps:
+                return await self._hooks.run(hook, spec, c.pid, state.address, timeout_s)
+            return await self._run_steps(steps, spec, c.pid, trio.current_time() + timeout_s)
         except Exception as error:  # a broken hook must not affect other pods
             log.exception("hook.broke pod=%s container=%s", state.key, name)
             return f"{type(error).__name__}: {error}"
+
+    async def _run_steps(
+        self, steps: list[hooks.Step], spec: Container, pid: int, deadline: float
+    ) -> str:
+        """Run a hook's commands in order until one fails. Return why it failed, or ""."""
+        assert self._hooks is not None
+        rules = rules_of(self._state.pod.spec, spec)
+        for step in steps:
+            handler = LifecycleHandler(exec=ExecAction(command=step.command))
+            overrides = evolve(
+                rules, user=step.user, directory=step.working_dir, variables=step.env, expands=True
+            )
+            left_s = max(deadline - trio.current_time(), 0)
+            why = await self._hooks.run(handler, spec, pid, self._state.address, left_s, overrides)
+            if why:
+                return why
+        return ""
 
     def _container(self, id: str) -> ObservedContainer:
         c = self._state.container(id)

@@ -36,12 +36,14 @@ def main() -> None:
     manifests: list[Manifest] = []
     errors: tuple[FieldError, ...] = ()
     records: list[ProjectRecord] = []
+    definitions: list[str] = []
     units: dict[str, list[str]] = {}
     try:
         os.chdir(root)
         tree.check(path)
         whole = recursive and os.path.isdir(path)
-        how, names = objects.Options(**options, on_record=records.append), [path]
+        how = objects.Options(**options, on_record=records.append, on_definition=definitions.append)
+        names = [path]
         if whole:
             environment = find.Environment(how.variables, selects=how.selects)
             names = find.units(path, tree, warnings, recursive=True, environment=environment)
@@ -55,7 +57,16 @@ def main() -> None:
     except OSError as error:
         errors = refusal(error.filename or path, str(error.strerror)).errors
     pickle.dump(
-        (tuple(manifests), errors, tuple(warnings), tree.inputs, units, images, tuple(records)),
+        (
+            tuple(manifests),
+            errors,
+            tuple(warnings),
+            tree.inputs,
+            units,
+            images,
+            tuple(records),
+            tuple(map(os.path.abspath, definitions)),
+        ),
         sys.stdout.buffer,
     )
 

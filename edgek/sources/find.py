@@ -39,10 +39,13 @@ def units(
     """The files to read, and the folders that are a kustomization or a Compose project.
 
     Raises Invalid or OSError."""
-    found = list(
-        _walk(Path(folder), tree, warnings, environment or Environment(), recursive=recursive)
-    )
-    used = {part for unit in found for part in parts(unit, tree)} if found[1:] else set()
+    environment = environment or Environment()
+    found = list(_walk(Path(folder), tree, warnings, environment, recursive=recursive))
+    used = set()
+    for unit in found if len(found) > 1 else ():
+        used |= parts(unit, tree)
+        if recursive:
+            used |= _included(unit, tree, environment)
     return [unit for unit in found if os.path.realpath(unit) not in used]
 
 
@@ -53,6 +56,20 @@ def parts(unit: str, tree: Tree) -> set[str]:
     from edgek.sources import kustomize
 
     return kustomize.parts(unit, tree)
+
+
+def _included(unit: str, tree: Tree, environment: Environment) -> set[str]:
+    """Return the real paths of the files and projects that a Compose project includes."""
+    is_folder = os.path.isdir(unit)
+    if kustomization_in(unit) or not (is_folder or is_compose_name(os.path.basename(unit))):
+        return set()
+    from edgek.compose import loading, selection
+
+    files = compose_files_in(unit) if is_folder else [unit]
+    request = selection.Request(files, environment.env_files, unit if is_folder else "")
+    included = loading.included_files(request, tree, environment.variables)
+    folders = [os.path.dirname(file) for file in included if files_in([os.path.basename(file)])]
+    return set(map(os.path.realpath, included + folders)) - {os.path.realpath(unit)}
 
 
 def _walk(

@@ -35,6 +35,7 @@ class Built(NamedTuple):
     units: Mapping[str, list[str]] = {}  # what was read of a tree, with a kustomization's parts
     images: Mapping[str, bool] = {}  # those whose VOLUMEs matter, and whether each may be pulled
     records: tuple[ProjectRecord, ...] = ()  # of its Compose projects' own files
+    definitions: tuple[str, ...] = ()  # the absolute paths of the files of `Inputs.definition`
     missing: tuple[str, ...] = ()  # those of `images` that may be pulled, and are not on this host
 
 

@@ -27,6 +27,7 @@ from edgek.pods import manager as worker
 from edgek.pods.dependencies import LeaseRequest, Probing
 from edgek.pods.interface import Pods
 from edgek.pods.stale_status import correct_stale_statuses
+from edgek.runtime.exec.overrides import NONE, Overrides
 from edgek.runtime.model import Image
 from edgek.store.api import Allocate, Bind, Create, Delete
 from tests.fakes.podman import FakeRuntime
@@ -166,6 +167,7 @@ class FakeHooks:
     def __init__(self) -> None:
         self.answers: dict[str, str] = {}  # first word of the command -> why it failed
         self.calls: list[tuple[float, str, str, float]] = []  # (moment, container, word, time-out)
+        self.overrides: list[Overrides] = []
         self.gate = trio.Event()
         self.gate.set()
 
@@ -176,10 +178,12 @@ class FakeHooks:
         pid: int,
         address: str,
         timeout_s: float = inf,
+        overrides: Overrides = NONE,
     ) -> str:
         assert handler.exec is not None
         word = handler.exec.command[0]
         self.calls.append((trio.current_time(), container.name, word, timeout_s))
+        self.overrides.append(overrides)
         with trio.move_on_after(timeout_s):
             await self.gate.wait()
         return self.answers.get(word, "")

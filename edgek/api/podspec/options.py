@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from edgek.api.machinery.fields import did_you_mean
 from edgek.api.machinery.rules import Findings, show
 from edgek.api.meta import StrMap
+from edgek.api.podspec import hooks
 from edgek.api.podspec.spec import PodSpec
 
 DEPENDS_ON = "edgek.dev/depends-on"
@@ -75,6 +76,7 @@ def restart_rule(annotations: StrMap, container: str) -> str:
 def validate(found: Findings, path: str, annotations: StrMap, spec: PodSpec) -> None:
     if ONE_OFF in annotations and (spec.restart_policy != "Never" or len(spec.every_container) > 1):
         found.bad(f"{path}[{ONE_OFF}]", "it needs restartPolicy Never and a single container")
+    hooks.validate(found, path, annotations, spec)
     for key, (pattern, example, what) in FORMS.items():
         for entry in listed(annotations, key):
             names = [it.name for it in (spec.volumes if what == "volume" else spec.every_container)]

@@ -183,11 +183,15 @@ class Zygote:
         async with self._probes:
             return await self._collect(pid, argv, None, b"", timeout_s, OUTPUT_BYTES_MAX)
 
-    async def run_hook(self, pid: int, argv: Sequence[str], *, timeout_s: float) -> Completed:
+    async def run_hook(
+        self, pid: int, argv: Sequence[str], *, timeout_s: float, overrides: Overrides = NONE
+    ) -> Completed:
         """Like `run`, but a runtime that hangs cannot use up more than the grace period."""
         with trio.move_on_after(timeout_s + 1):
             async with self._hooks:
-                return await self._collect(pid, argv, None, b"", timeout_s, OUTPUT_BYTES_MAX)
+                return await self._collect(
+                    pid, argv, None, b"", timeout_s, OUTPUT_BYTES_MAX, overrides
+                )
         return Completed(-signal.SIGKILL, b"", timed_out=True)
 
     async def run_in_netns(
@@ -321,6 +325,7 @@ class Zygote:
         stdin: bytes,
         timeout_s: float,
         output_bytes_max: int = HOST_OUTPUT_BYTES_MAX,
+        overrides: Overrides = NONE,
     ) -> Completed:
         """Run a program of the host in `namespaces`, or with None a command of the container."""
         async with Session() as session:
@@ -331,7 +336,7 @@ class Zygote:
                 stdio = (source, sink, sink)
                 try:
                     if namespaces is None:
-                        child = await self._exec(pid, argv, stdio)
+                        child = await self._exec(pid, argv, stdio, overrides=overrides)
                     else:
                         child = await self._link.start(_host_request(pid, argv, namespaces), stdio)
                 except _CannotExecute as error:

@@ -11,8 +11,11 @@ import stat
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
+from edgek.api.container import Container, SecurityContext
+from edgek.api.podspec.spec import PodSecurityContext, PodSpec
 from edgek.classes import field, frozen
 from edgek.errors import BadRequest, Forbidden
+from edgek.mounts.expansion import expand
 from edgek.runtime.ids import ids_of
 
 TABLE_BYTES_MAX = 1 << 20  # of /etc/passwd or /etc/group
@@ -26,6 +29,7 @@ class Overrides:
     directory: str = ""
     variables: tuple[str, ...] = field(default=(), repr=False)  # NAME=VALUE
     detach: bool = False  # The command outlives its session, and has no streams.
+    expands: bool = False  # $(NAME) in the command and `variables` is the container's variable.
     non_root: bool = False  # `user` may not be root.
     groups: tuple[int, ...] = ()  # those that the pod gives to every user
 
@@ -46,6 +50,17 @@ class _Group(NamedTuple):
     members: list[str]
 
 
+def rules_of(pod: PodSpec, container: Container) -> Overrides:
+    """Return overrides that have only the pod's rules for the users of one of its containers."""
+    of_pod = pod.security_context or PodSecurityContext()
+    own = container.security_context or SecurityContext()
+    non_root = of_pod.run_as_non_root if own.run_as_non_root is None else own.run_as_non_root
+    groups = (*of_pod.supplemental_groups, of_pod.fs_group)
+    return Overrides(
+        non_root=bool(non_root), groups=tuple(gid for gid in groups if gid is not None)
+    )
+
+
 def apply(overrides: Overrides, process: dict[str, Any], pid: int) -> None:
     """Change an OCI process for the container of `pid`. Raises BadRequest or Forbidden."""
     if overrides.user:
@@ -54,7 +69,12 @@ def apply(overrides: Overrides, process: dict[str, Any], pid: int) -> None:
         if not overrides.directory.startswith("/") or "\0" in overrides.directory:
             raise BadRequest("exec: the working directory must be an absolute path")
         process["cwd"] = overrides.directory
-    for entry in overrides.variables:
+    variables = overrides.variables
+    if overrides.expands:
+        own = dict(entry.split("=", 1) for entry in process.get("env", ()) if "=" in entry)
+        process["args"] = [expand(argument, own) for argument in process["args"]]
+        variables = tuple(expand(entry, own) for entry in variables)
+    for entry in variables:
         if not re.fullmatch("[^=\0]+=[^\0]*", entry):
             raise BadRequest("exec: a variable must have the form NAME=VALUE")
         set_variable(process, entry)

@@ -26,13 +26,12 @@ import trio
 from edgek.admission.podsecurity import ENFORCE
 from edgek.api import codec
 from edgek.api.advice import command
-from edgek.api.container import PodSecurityContext, SecurityContext
 from edgek.api.core import Namespace
 from edgek.api.pod import Pod
 from edgek.classes import evolve, frozen
 from edgek.errors import BadRequest, EdgekError
 from edgek.printers.ages import seconds_of
-from edgek.runtime.exec.overrides import NONE, Overrides
+from edgek.runtime.exec.overrides import NONE, Overrides, rules_of
 from edgek.server import statuses
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import TEXT, Answer, Query, Request, Send, Socket, Stream, Upgrade
@@ -145,19 +144,16 @@ async def exec_(context: Context, route: Route, request: Request) -> Answer:
 def _overrides(context: Context, query: Query, pod: Pod, container: str) -> Overrides:
     """Return what an exec asks for beyond its command, with the pod's rules for its users."""
     spec = next(c for c in pod.spec.every_container if c.name == container)
-    of_pod = pod.spec.security_context or PodSecurityContext()
-    own = spec.security_context or SecurityContext()
-    non_root = of_pod.run_as_non_root if own.run_as_non_root is None else own.run_as_non_root
+    rules = rules_of(pod.spec, spec)
     namespace = context.cache.snapshot.get(Namespace, "", pod.key.namespace)
     is_restricted = namespace is not None and namespace.metadata.labels.get(ENFORCE) == "restricted"
-    groups = (*of_pod.supplemental_groups, of_pod.fs_group)
     return Overrides(
         user=query.get("user"),
         directory=query.get("workingDir"),
         variables=tuple(query.all("env")),
         detach=query.flag("detach"),
-        non_root=bool(non_root) or is_restricted,
-        groups=tuple(group for group in groups if group is not None),
+        non_root=rules.non_root or is_restricted,
+        groups=rules.groups,
     )
 
 

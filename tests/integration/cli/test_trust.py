@@ -107,6 +107,8 @@ async def test_a_named_program_runs_without_the_modules_beside_it(site):
         (OVERRIDE, app("env_file: ../root.env"), "root.env"),
         (OVERRIDE, app("secrets: [s]") + "secrets: {s: {file: ../root.env}}", "root.env"),
         (OVERRIDE, app("configs: [c]") + "configs: {c: {file: ../root.env}}", "root.env"),
+        (OVERRIDE, "include: [../other.yaml]", "other.yaml"),
+        (OVERRIDE, app("extends: {file: ../other.yaml, service: app}"), "other.yaml"),
         (OVERRIDE, app("environment: [CLOUD_TOKEN]"), "variable CLOUD_TOKEN"),
         (OVERRIDE, app("volumes: ['/srv/photos:/p']"), "mount /srv/photos"),
         (OVERRIDE, app("devices: [/dev/ttyUSB0]"), "mount /dev/ttyUSB0"),
@@ -130,6 +132,16 @@ async def test_something_new_takes_one_agreement(site, file, text, words):
     if file != "overlay.yaml":
         await site.does("apply", "--trust-files")
         await site.does("apply")
+
+
+async def test_an_included_file_that_a_pod_can_write_exposes_the_project(site):
+    site.write({OVERRIDE: "include: [part/a.yaml]", "part/a.yaml": app("")})
+    await site.runs("volumes: ['./part:/part']")
+    site.write({"part/a.yaml": app("env_file: ../../root.env")})
+    assert "root.env" in await site.refuses()
+    shown = await site.invoke("compose", "--project-directory", str(site.folder), "config")
+    assert "--trust-files" in str(shown.exception)
+    assert "sesame" not in shown.output
 
 
 async def test_other_verbs_are_not_turned_against_other_objects(site):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 import trio
 
@@ -173,3 +175,16 @@ async def test_a_container_added_later_to_look_in(tmp_path, autojump_clock):
         await trio.sleep(600)
         assert rig.runtime.find("look").labels["io.edgek.attempt"] == "0", "it is not restarted"
         assert rig.status("web").phase == "Running"
+
+
+async def test_annotated_commands_run_in_order_until_one_fails(tmp_path, autojump_clock):
+    steps = [{"command": ["a"], "user": "root"}, {"command": ["b"]}, {"command": ["c"]}]
+    document = hooked(securityContext={"runAsNonRoot": True, "runAsUser": 5})
+    document["metadata"]["annotations"] = {"edgek.dev/hooks": json.dumps({"main/postStart": steps})}
+    async with running_rig(tmp_path) as rig:
+        rig.hooks.answers["b"] = "command ended with exit code 7"
+        rig.create(document)
+        await rig.until(lambda: len(rig.hooks.calls) >= 3)
+        assert [call[2] for call in rig.hooks.calls[:3]] == ["a", "b", "preStop"]
+        assert [overrides.user for overrides in rig.hooks.overrides[:2]] == ["root", ""]
+        assert rig.hooks.overrides[0].non_root

@@ -514,6 +514,26 @@ async def test_the_template_of_every_workload_is_checked(kind):
         assert (await it.create("ed", workload(kind))).status == 201
 
 
+async def test_changing_the_hook_commands_of_a_pod_takes_the_right_to_exec():
+    hooked = pod(container={"lifecycle": {"preStop": {"exec": {"command": ["a"]}}}})
+    rules = [{"apiGroups": [""], "resources": ["pods"], "verbs": ["patch"]}]
+
+    async def code(user, text):
+        patch = {"metadata": {"annotations": {"edgek.dev/hooks": text}}}
+        return await it.code(user, "PATCH", path(hooked), patch)
+
+    async with cluster() as it:
+        await it.put(hooked, doc("ClusterRole", "patcher", rules=rules), binding("pat", "patcher"))
+        assert (
+            await it.code("pat", "PATCH", path(hooked), {"metadata": {"labels": {"a": "b"}}}) == 200
+        )
+        as_root = '{"c/preStop": [{"command": ["id"], "user": "root"}]}'
+        assert await code("pat", as_root) == 403
+        assert await code("ed", as_root) == 200
+        for wrong in ("[", "[]", '{"c/postStart": []}', '{"c/preStop": [{"command": "id"}]}'):
+            assert await code("ed", wrong) == 422
+
+
 async def test_patches_and_debug_containers_are_checked():
     async with cluster() as it:
         await it.put(workload("Deployment"), pod())

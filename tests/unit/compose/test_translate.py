@@ -8,8 +8,10 @@ import textwrap
 import pytest
 
 from edgek.api import manifest
+from edgek.api.podspec import hooks
 from edgek.compose.containers import literal
 from edgek.compose.draft import PROJECT, SERVICE, Site, dns_name
+from edgek.compose.host import Host
 from edgek.compose.loading import load
 from edgek.compose.translate import CONFIG_HASH, translate
 from edgek.errors import Invalid
@@ -32,12 +34,12 @@ class Files(dict):
 
 
 class Result:
-    def __init__(self, text, files=(), host_dir="/srv/app", node="pi"):
+    def __init__(self, text, files=(), host_dir="/srv/app", node="pi", host=None):
         tree = Files({"app/compose.yaml": textwrap.dedent(text).encode()})
         tree.update({f"app/{name}": data for name, data in dict(files).items()})
         self.warnings = []
         project = load(["app/compose.yaml"], tree, {}, default_name="My_App")
-        written = translate(project, Site(tree, host_dir, node), self.warnings)
+        written = translate(project, Site(tree, host_dir, node, host or Host()), self.warnings)
         self.docs = {f"{w.value['kind']}/{w.value['metadata']['name']}": w.value for w in written}
         manifest.load_written(written, "app/compose.yaml")
 
@@ -379,3 +381,47 @@ def test_a_difference_from_docker_is_a_warning(keys, words):
         node="",
     )
     assert [(w.line, words in w.message) for w in result.warnings] == [(3, True)]
+
+
+def test_volumes_from_shares_named_anonymous_and_image_volumes():
+    text = """
+    services:
+      web: {image: nginx, volumes_from: ["app:ro"], volumes: [/own]}
+      app: {image: app, volumes: [data:/data, /anonymous, ./bind:/bind, /own]}
+    volumes: {data: }
+    """
+    result = Result(text, host=Host(volumes_of=lambda _image, _pull: ["/image"]))
+    lent = result.mounts("app")
+    shared = {path for path, source in result.mounts().items() if source == lent[path]}
+    assert shared == {"/data", "/anonymous", "/bind", "/image"}
+    mounts = result.container()["volumeMounts"]
+    assert {mount["mountPath"] for mount in mounts if mount.get("readOnly")} == shared
+    assert result.notes()["edgek.dev/fill-volumes"] == "web-own"
+
+
+def test_one_container_name_twice_is_refused_unless_both_services_run():
+    text = "services: {a: {image: a, container_name: x}, b: {image: a, container_name: x}}"
+    with pytest.raises(Invalid, match="the service a has this container name too"):
+        Result(text, host=Host(services=frozenset("a")))
+    (warning,) = Result(text, host=Host(services=frozenset("ab"))).warnings
+    assert warning.path == "services.b.container_name"
+
+
+@pytest.mark.parametrize("claims", [["data"], ["data", "my-app-data"]])
+def test_a_default_volume_name_that_is_written_out_keeps_its_claim(claims):
+    volumes = "volumes: {data: {name: my_app_data}}"
+    result = web("volumes: [data:/d]", volumes, host=Host(claims=claims))
+    assert result.named("PersistentVolumeClaim") == claims[-1:]
+
+
+def test_only_a_hook_with_options_takes_the_annotation_and_it_shows_no_password():
+    hook = "{command: 'login $PASSWORD', user: root, environment: [TOKEN=sesame, A=b]}"
+    keys = f"pre_stop: [{{command: a b}}], post_start: [{hook}]"
+    result = web(keys, files={".env": b"PASSWORD=sesame"})
+    assert result.container()["lifecycle"]["preStop"] == {"exec": {"command": ["a", "b"]}}
+    assert "sesame" not in str(result.docs["Deployment/web"])
+    assert hooks.parse(result.notes()).keys() == {"web/postStart"}
+    (step,) = hooks.parse(result.notes())["web/postStart"]
+    secret = result.docs["Secret/web-env"]["stringData"]
+    words = [expand(word, secret) for word in (step.user, *step.command, *step.env)]
+    assert words == ["root", "login", "sesame", "TOKEN=sesame", "A=b"]
