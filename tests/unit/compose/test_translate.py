@@ -401,10 +401,11 @@ def test_volumes_from_shares_named_anonymous_and_image_volumes():
 
 def test_one_container_name_twice_is_refused_unless_both_services_run():
     text = "services: {a: {image: a, container_name: x}, b: {image: a, container_name: x}}"
-    with pytest.raises(Invalid, match="the service a has this container name too"):
+    with pytest.raises(Invalid) as raised:
         Result(text, host=Host(services=frozenset("a")))
     (warning,) = Result(text, host=Host(services=frozenset("ab"))).warnings
     assert warning.path == "services.b.container_name"
+    assert raised.value.errors == (warning,)
 
 
 @pytest.mark.parametrize("claims", [["data"], ["data", "my-app-data"]])
