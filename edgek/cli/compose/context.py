@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from edgek.cli.client.http import Client
-from edgek.cli.compose import locating
+from edgek.cli.compose import locating, origin
 from edgek.cli.failure import Failure
 from edgek.compose.names import dns_name, project_name
 
@@ -53,12 +53,6 @@ class Context:
         is_stream = os.path.exists(first) and not os.path.isfile(first)
         return os.path.abspath(self.given_directory or os.path.dirname("" if is_stream else first))
 
-    @property
-    def is_found_above(self) -> bool:
-        """Whether the search for the files had to leave the folder that it started in."""
-        start = os.path.abspath(self.given_directory)
-        return not self.given_files and os.path.abspath(self._base) != start
-
     @cached_property
     def texts(self) -> list[str]:
         """The text of each Compose file, or "" for a stream or a missing file. Raises OSError."""
@@ -81,10 +75,21 @@ class Context:
         """The project's namespace. Raises Failure if the files only share the project's name."""
         namespace = dns_name(self.name)
         if not (self.given_name or os.environ.get("COMPOSE_PROJECT_NAME")):
-            from edgek.cli.compose import origin
-
-            origin.check(self)
+            origin.check(self._implied())
         return namespace
+
+    def _implied(self) -> origin.Implied:
+        start = os.path.abspath(self.given_directory)
+        is_above = not self.given_files and os.path.abspath(self._base) != start
+        return origin.Implied(
+            client=self.client,
+            name=self.name,
+            directory=self.directory,
+            files=self.files,
+            texts=self.texts,
+            env_files=self.env_files,
+            searched_from=start if is_above else "",
+        )
 
     def _name_by_files(self) -> str:
         """Return the `name` in the Compose files, or else the name of the project's folder."""
@@ -98,8 +103,6 @@ class Context:
 
     def _name_by_folder(self) -> str:
         """Return the name of the one project that was applied from a folder without files."""
-        from edgek.cli.compose import origin
-
         names = origin.applied_from(self.client, self.directory)
         if len(names) != 1:
             self._require_files()

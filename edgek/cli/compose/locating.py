@@ -1,4 +1,4 @@
-"""Finds a project's files and name without parsing them, so that they may be broken."""
+"""Finds a project's files, and the names in them, even if the files are broken."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ import os
 import re
 from collections import ChainMap
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from edgek.cli.failure import Failure
-from edgek.compose.names import VARIABLE_PREFIX, files_in
+from edgek.compose.names import VARIABLE_PREFIX, files_in, project_name
 
 NAME_IT = "name the project with -p; `edgek compose ls -a` lists them"
 _FILE_BYTES_MAX = 4 << 20
@@ -70,6 +71,16 @@ def written_name(texts: Iterable[str]) -> str:
     return names[-1].strip() if names else ""
 
 
+def usual_name(folder: str) -> str:
+    """Return the project name that a folder's usual files imply, or "" if they cannot be read."""
+    env_files = [os.path.join(folder, ".env")]
+    with suppress(Failure, OSError):
+        name = settings(env_files).get("COMPOSE_PROJECT_NAME")
+        name = name or substituted(written_name(map(text_of, usual_files(folder))), env_files)
+        return project_name(name or os.path.basename(folder))
+    return ""
+
+
 def may_hide_name(text: str) -> bool:
     """Return whether a Compose file may have a `name` that only a parser finds."""
     return "name" in text and _UNUSUAL.search(text) is not None
@@ -99,3 +110,16 @@ def substituted(name: str, env_files: Sequence[str]) -> str:
     if report.errors:
         raise Failure(f"the project's name: {report.errors[0].message}", NAME_IT)
     return name
+
+
+def defined_services(files: Sequence[str], env_files: Sequence[str]) -> list[str]:
+    """Return the services of all profiles by parsing the files, or none if those are broken."""
+    from edgek.compose import loading
+    from edgek.errors import Invalid
+    from edgek.sources.tree import Tree
+
+    if files:
+        with suppress(Invalid):
+            _, outlines = loading.outline(files, Tree(), os.environ, env_files)
+            return list(outlines)
+    return []

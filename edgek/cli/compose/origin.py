@@ -9,18 +9,18 @@ from __future__ import annotations
 import json
 import os
 from binascii import a2b_base64
-from contextlib import suppress
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from edgek.cli.client.http import Client, warn
-from edgek.cli.compose import locating, services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose import locating
 from edgek.cli.failure import Failure
 from edgek.compose.names import dns_name, project_name
 from edgek.document import Doc
 
 _RECORDS = "/api/v1/namespaces/kube-system/secrets/edgek-project-files-"
+_PROJECT = "edgek.dev/compose-project"
 _SOURCE = "edgek.dev/compose-source"  # as in `compose/host.py`
 
 
@@ -30,6 +30,18 @@ class Origin(NamedTuple):
     name: str
     folder: str  # "" if it is unknown
     files: dict[str, str]  # the text of each Compose file, by its path
+
+
+class Implied(NamedTuple):
+    """A project that the command line does not name, and the files that its name comes from."""
+
+    client: Client
+    name: str
+    directory: str
+    files: Sequence[str]
+    texts: list[str]
+    env_files: Sequence[str]
+    searched_from: str  # where the search began, if it found the files further up
 
 
 def recorded(client: Client, namespace: str) -> Origin:
@@ -63,23 +75,23 @@ def applied_from(client: Client, start: str, below: str = "") -> list[str]:
     return []
 
 
-def check(context: Context) -> None:
-    """Raises Failure if the project that the context's files imply seems to be another one."""
-    client = context.client
-    here = os.path.realpath(context.directory)
-    if context.is_found_above:
-        for name in applied_from(client, context.given_directory or ".", below=here):
+def check(implied: Implied) -> None:
+    """Raises Failure if the project that the files imply seems to be another one."""
+    client = implied.client
+    here = os.path.realpath(implied.directory)
+    if implied.searched_from:
+        for name in applied_from(client, implied.searched_from, below=here):
             message = f"the Compose file of {name} is gone, and that in {here} is another project's"
             raise Failure(message, f"write `edgek compose -p {name}`")
-    origin = recorded(client, dns_name(context.name))
+    origin = recorded(client, dns_name(implied.name))
     if not origin.folder:
-        _check_by_objects(context, here)
-    elif os.path.realpath(origin.folder) != here and not _has_moved(origin, context):
-        raise _mismatch(context, f"was applied from {origin.folder}, not from {here}")
+        _check_by_objects(implied, here)
+    elif os.path.realpath(origin.folder) != here and not _has_moved(origin, implied):
+        raise _mismatch(implied, f"was applied from {origin.folder}, not from {here}")
 
 
-def _has_moved(origin: Origin, context: Context) -> bool:
-    """Return whether this machine has the project's files only in the context's folder."""
+def _has_moved(origin: Origin, implied: Implied) -> bool:
+    """Return whether this machine has the project's files only in the implied folder."""
     for file in origin.files:
         try:
             os.stat(file)
@@ -88,61 +100,57 @@ def _has_moved(origin: Origin, context: Context) -> bool:
         except OSError:
             pass
         return False
-    return list(origin.files.values()) == context.texts
+    return list(origin.files.values()) == implied.texts
 
 
-def _check_by_objects(context: Context, here: str) -> None:
+def _check_by_objects(implied: Implied, here: str) -> None:
     """Check a project without a record by its services and by the folders of its data."""
-    namespace = dns_name(context.name)
-    workloads = _items(context, "apis/apps/v1", "deployments")
-    own = [doc for doc in workloads if services.PROJECT in doc["metadata"].get("labels", {})]
+    namespace = dns_name(implied.name)
+    workloads = _items(implied, "apis/apps/v1", "deployments")
+    own = [doc for doc in workloads if _PROJECT in doc["metadata"].get("labels", {})]
     pods = [doc["spec"]["template"]["spec"] for doc in own]
-    claims = _items(context, "api/v1", "persistentvolumeclaims")
+    claims = _items(implied, "api/v1", "persistentvolumeclaims")
     paths = [doc["metadata"].get("annotations", {}).get(_SOURCE) for doc in claims]
     paths += [it.get("hostPath", {}).get("path") for pod in pods for it in pod.get("volumes", ())]
     real_paths = [os.path.realpath(path) for path in paths if path]
     if any(Path(path).is_relative_to(here) for path in real_paths):
         return
     for folder in filter(None, map(locating.nearest_folder, real_paths)):
-        if _namespace_of(folder) == namespace:
-            raise _mismatch(context, f"has its data in {folder}, not in {here}")
+        if dns_name(locating.usual_name(folder)) == namespace:
+            raise _mismatch(implied, f"has its data in {folder}, not in {here}")
+    others = applied_from(implied.client, here, below=os.path.dirname(here))
+    if own and others:
+        raise _mismatch(implied, f"may be another project, since {here} is that of {others[0]}")
     if own:
-        _check_services(context, {it["name"] for pod in pods for it in pod["containers"]})
+        _check_services(implied, {it["name"] for pod in pods for it in pod["containers"]})
     elif workloads or any(
-        _items(context, "apis/apps/v1", plural) for plural in ("statefulsets", "daemonsets")
+        _items(implied, "apis/apps/v1", plural) for plural in ("statefulsets", "daemonsets")
     ):
-        raise _mismatch(context, "is a namespace whose workloads are not from a Compose file")
+        raise _mismatch(implied, "is a namespace whose workloads are not from a Compose file")
     else:
-        for name in applied_from(context.client, here, below=os.path.dirname(here)):
-            warn(f"this command is about {context.name}, but the folder also runs as -p {name}")
+        for name in others:
+            warn(f"this command is about {implied.name}, but the folder also runs as -p {name}")
 
 
-def _check_services(context: Context, created: set[str]) -> None:
+def _check_services(implied: Implied, created: set[str]) -> None:
     """Raises Failure if the files have services, but none of those that were created."""
-    if created.isdisjoint(map(dns_name, locating.nested_keys(context.texts))):
-        defined = services.defined(context)
+    if created.isdisjoint(map(dns_name, locating.nested_keys(implied.texts))):
+        defined = locating.defined_services(implied.files, implied.env_files)
         if defined and created.isdisjoint(map(dns_name, defined)):
-            raise _mismatch(context, f"has other services: {', '.join(sorted(created))}")
+            raise _mismatch(implied, f"has other services: {', '.join(sorted(created))}")
 
 
-def _namespace_of(folder: str) -> str:
-    """Return the namespace that a folder's files imply, or "" if they cannot be read."""
-    with suppress(Failure, OSError):
-        return dns_name(Context({"project_directory": folder}).name)
-    return ""
-
-
-def _mismatch(context: Context, fact: str) -> Failure:
+def _mismatch(implied: Implied, fact: str) -> Failure:
     hint = (
-        f"if you mean that one, write `edgek compose -p {context.name}`; "
+        f"if you mean that one, write `edgek compose -p {implied.name}`; "
         "for a separate project, put another COMPOSE_PROJECT_NAME in .env"
     )
-    return Failure(f"{context.name} {fact}", hint)
+    return Failure(f"{implied.name} {fact}", hint)
 
 
-def _items(context: Context, api: str, plural: str) -> list[Doc]:
-    path = f"/{api}/namespaces/{dns_name(context.name)}/{plural}"
-    return list(_get_if_allowed(context.client, path).get("items", ()))
+def _items(implied: Implied, api: str, plural: str) -> list[Doc]:
+    path = f"/{api}/namespaces/{dns_name(implied.name)}/{plural}"
+    return list(_get_if_allowed(implied.client, path).get("items", ()))
 
 
 def _get_if_allowed(client: Client, path: str) -> Doc:

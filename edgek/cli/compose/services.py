@@ -5,7 +5,6 @@ It reads plain documents, because the typed objects are slow to import.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
@@ -194,15 +193,7 @@ def complete(ctx: click.Context, _param: click.Parameter, incomplete: str) -> li
 
 def defined(context: Context) -> list[str]:
     """Return the services of all profiles in the project's files, or none if those are broken."""
-    from edgek.compose import loading
-    from edgek.errors import Invalid
-    from edgek.sources.tree import Tree
-
-    if context.files:
-        with suppress(Invalid):
-            _, outlines = loading.outline(context.files, Tree(), os.environ, context.env_files)
-            return list(outlines)
-    return []
+    return locating.defined_services(context.files, context.env_files)
 
 
 def _items(context: Context, api: str, plural: str, label: str) -> list[Doc]:

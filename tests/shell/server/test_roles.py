@@ -890,6 +890,14 @@ async def test_a_watch_ends_when_its_credential_is_revoked(monkeypatch, autojump
             await answer.produce(send)
 
 
+async def test_listing_processes_needs_the_permission_for_exec():
+    async with cluster() as it:
+        await it.put(binding("ed", "edit", "default"), binding("vera", "view", "default"))
+        await it.world.put_pod(status={"phase": "Running"})
+        assert await it.code("ed", "GET", f"{NATIVE}/processes/default/web/c") == 200
+        assert await it.code("vera", "GET", f"{NATIVE}/processes/default/web/c") == 403
+
+
 @pytest.mark.slow
 async def test_a_session_ends_when_its_binding_is_deleted():
     async with cluster() as it:
