@@ -20,7 +20,7 @@ from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.restarts import CONFIG_HASH
 from edgek.api.updates import ROLLED_BACK, as_run, group_of, update_of, wanted
 from edgek.api.workload import Workload
-from edgek.behaviours.pod import all_ready_s, awaited_images, last_exit
+from edgek.behaviours.pod import EXITS_SUSPECT, all_ready_s, awaited_images, last_exit
 from edgek.behaviours.registry import settled
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.policies import is_lost
@@ -298,6 +298,7 @@ def _of_container(pod: Pod, status: ContainerStatus, snapshot: Snapshot, now: fl
     if end.started_at is None:
         remedy = "check its `command`, `entrypoint` and `volumes`"
         ended = ended._replace(stage=Stage.FAILED, reason=last_exit(status), remedy=remedy)
+        is_final |= COMPOSE_SERVICE in pod.metadata.labels and status.restart_count >= EXITS_SUSPECT
     elif end.reason == "OOMKilled":
         ended = ended._replace(remedy="it ran out of memory, so raise its limit")
     elif is_final and not end.exit_code:
@@ -311,7 +312,7 @@ def _not_started(pod: Pod, snapshot: Snapshot, now: float) -> Start:
     waits = [status.state.waiting for status in pod.status.container_statuses]
     needs_person = any(map(remedies.waits_for_a_person, filter(None, waits)))
     is_slow = any(wait and wait.reason == "ContainerCreating" for wait in waits)
-    lacks_port = get_condition(pod.status.conditions, PORTS_FREE) is not None
+    lacks_port = _lacks_port(pod)
     is_away = pod.spec.node_name in snapshot.presence.away
     if not (needs_person or verdict.state == UNSETTLED):
         return Start(Stage.STARTING, verdict.reason)
@@ -328,6 +329,14 @@ def _is_leaving(pod: Pod, snapshot: Snapshot) -> bool:
     """Return whether a reachable node is stopping the pod."""
     is_reachable = pod.spec.node_name not in snapshot.presence.away
     return podstate.is_deleting(pod) and not podstate.is_terminal(pod) and is_reachable
+
+
+def _lacks_port(pod: Pod) -> bool:
+    """Return whether a program of the host or another pod has a port that the pod publishes."""
+    scheduled = get_condition(pod.status.conditions, "PodScheduled")
+    if scheduled and not pod.spec.node_name:
+        return remedies.obstacles_of(scheduled) == ["Port"]
+    return get_condition(pod.status.conditions, PORTS_FREE) is not None
 
 
 def _lacks_image(pod: Pod) -> bool:

@@ -110,6 +110,8 @@ def _ended(pod: Pod, before: Pod, by: Deleter, snapshot: Snapshot, at: float) ->
         return
     if (group := group_of(top)) and group.is_led and group.claims:  # The leader replaces all pods.
         return
+    if by.is_client and _has_exited(before):  # A person runs a one-shot service again.
+        return
     if not podstate.is_ready(before) and _never_ready(before):
         since, earlier = unready_since(before, snapshot), history.of(top.key).never_ready
         if earlier is not None and at - earlier[1] < HANDOVER_S:
@@ -134,6 +136,12 @@ def _ended(pod: Pod, before: Pod, by: Deleter, snapshot: Snapshot, at: float) ->
         series.remedy = "stop what deletes them; `edgek events` shows preemptions and taints"
         series.blame(by.name)
     series.what = f"pods keep being replaced (the last one {where}: {cause[:200]}): one was lost"
+
+
+def _has_exited(pod: Pod) -> bool:
+    """Return whether all the pod's containers have exited and are not restarted."""
+    statuses = pod.status.container_statuses
+    return bool(statuses) and all(podstate.has_ended(pod, status) for status in statuses)
 
 
 def _never_ready(pod: Pod) -> bool:

@@ -44,6 +44,7 @@ class Attachment:
         self._has_started = False
         self._last_seen: object = None
         self._codes: dict[str, int] = {}  # by service, in the order of their exits
+        self._unprinted: list[str] = []
 
     def run(self, shown: Sequence[str], style: logs.Style, since: float) -> int:
         """Print the output of the `shown` services until they end, and return the exit code."""
@@ -55,6 +56,7 @@ class Attachment:
             click.echo("Stopping. Press Ctrl-C again to kill the services.", err=True)
             self._stop()
             return INTERRUPTED
+        self._print_exits()
         abort_code = self._abort_code()
         if abort_code is not None:
             click.echo("Aborting on container exit...", err=True)
@@ -63,6 +65,7 @@ class Attachment:
 
     def _is_over(self, shown: Sequence[services.Service]) -> bool:
         """Note the exits, and return whether one ends the command or no shown service is left."""
+        self._print_exits()
         reports = waiting.current(self._context)
         if self._has_started and self._last_seen == [reports, shown]:
             return False
@@ -86,7 +89,7 @@ class Attachment:
         )
 
     def _note_exits(self, name: str, service: services.Service, start: Start) -> None:
-        """Keep and print a service's first exit. A replaced container does not count."""
+        """Keep a service's first exit. A replaced container does not count."""
         if start.stage in (Stage.STARTING, Stage.UPDATING):
             return
         for container in service.containers:
@@ -94,7 +97,13 @@ class Attachment:
             has_exited = container.state in ("exited", "restarting")
             if has_exited and not is_replaced and name not in self._codes:
                 self._codes[name] = container.last_exit.get("exitCode", waiting.KILLED)
-                progress.report(self._context, name, f"exited with code {self._codes[name]}")
+                self._unprinted.append(name)
+
+    def _print_exits(self) -> None:
+        """Print the exits of the last look, whose output has been printed by now."""
+        for name in self._unprinted:
+            progress.report(self._context, name, f"Exited with code {self._codes[name]}")
+        self._unprinted.clear()
 
     def _abort_code(self) -> int | None:
         """Return the code of the first exit that stops the other services, or None."""

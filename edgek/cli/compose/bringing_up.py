@@ -9,13 +9,14 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import NamedTuple
 
+from edgek.api import records
 from edgek.cli.client import kinds, point_question
 from edgek.cli.client.http import warn
-from edgek.cli.compose import build, progress, selection, services, waiting
+from edgek.cli.compose import build, grants, progress, selection, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.selection import containers_of, key_of, service_of
 from edgek.cli.failure import Failure
-from edgek.cli.manifests import one_project, projects, trust
+from edgek.cli.manifests import compose, one_project, projects, trust
 from edgek.cli.manifests.files import Loaded
 from edgek.cli.objects import apply_request, pruning, renames
 from edgek.cli.objects.rollout import RESTARTED
@@ -60,10 +61,14 @@ class Bringing:
         self._data_for = data_for
         self._choice = context.choice([*names, *data_for])
         self.project: Project = one_project.load(self._choice)
+        if dns_name(self.project.name) != context.namespace:
+            message = f"the project's name may be {context.name} or {self.project.name}"
+            raise Failure(message, "choose one with -p")
         active = self.project.doc["services"]
         self.named = list(names if names or data_for else active)
         self.names = self.named if plan.no_deps else selection.with_dependencies(active, self.named)
         self._before: dict[str, Report] = {}  # by container
+        self._names_in_file: dict[str, str] = {}  # likewise, if there are orphans
         for name in plan.scale:
             if name not in active:
                 raise Failure(f"no such service: {name}")
@@ -71,15 +76,13 @@ class Bringing:
     def apply(self) -> list[str]:
         """Apply the services, and return those that were running and stay as they are."""
         context = self._context
-        self._prepare_host()
-        stated = one_project.stated(self._choice, self.project, dry_run=context.dry_run)
+        stated = self._prepare_host()
         reports = waiting.current(context)
         self._before = {name: report for report in reports for name in report.containers}
         present = list(projects.present(context.client, context.namespace))
-        loaded = self._choose(stated)
-        request = apply_request.Request(
-            context.client, loaded, partial(one_project.validate, stated)
-        )
+        loaded = projects.without_namespaces(context.client, self._choose(stated))
+        validate = partial(one_project.validate, stated)
+        request = apply_request.Request(context.client, loaded, validate)
         request.flags["takeImages"] = not self._data_for
         stored = {key_of(doc): doc for doc in present}
         for doc in filter(containers_of, request.docs):
@@ -106,19 +109,27 @@ class Bringing:
         sys.stderr.writelines(f"{line}\n" for line in lack_lines(lacks))
         return self._report(changed)
 
-    def _prepare_host(self) -> None:
-        """Pull or build the images, and offer the grants that the services need."""
+    def _prepare_host(self) -> list[Loaded]:
+        """Provide the services' images and grants, and return all objects of the project."""
+        context = self._context
         plan = self._plan
         names = [*self.names, *self._data_for]
-        if not self._context.dry_run:
+        if not context.dry_run:
             build.provide_images(
-                self._context,
+                context,
                 names,
                 pull=plan.pull,
                 build=plan.build,
                 quiet_pull=plan.quiet_pull,
                 quiet_build=plan.quiet_build,
             )
+        unneeded = selection.unneeded_images(self.project.doc["services"], names)
+        compose.unneeded_images().update(unneeded)
+        translate = partial(one_project.stated, self._choice, self.project, dry_run=context.dry_run)
+        stated = translate()
+        context.client.close()  # The agent drops a connection that is idle during a long pull.
+        docs = [it.doc for it in self._choose(stated)]
+        return translate() if grants.offer(context, docs, agreed=plan.agreed) else stated
 
     def _choose(self, stated: Sequence[Loaded]) -> list[Loaded]:
         """Return the objects to apply."""
@@ -126,8 +137,7 @@ class Bringing:
         if self._plan.no_recreate:
             chosen -= self._before.keys()
         keys = selection.needed_by([it.doc for it in stated], chosen, _in_objects(self._data_for))
-        needed = [it for it in stated if key_of(it.doc) in keys]
-        return projects.without_namespaces(self._context.client, needed)
+        return [it for it in stated if key_of(it.doc) in keys]
 
     def _adjust(self, workload: Doc, stored: Doc | None) -> None:
         """Write the flags' number of replicas, restart and stop into a workload."""
@@ -169,6 +179,10 @@ class Bringing:
         """Return whether an object belongs to a service that no profile of the file has."""
         return service_of(doc) not in {"", *_in_objects(self.project.defined)}
 
+    def _orphan_name(self, doc: Doc) -> str:
+        """Return the name that an object's service had in the file."""
+        return self._names_in_file.get(service_of(doc), service_of(doc))
+
     def _leftovers(
         self, present: Sequence[Doc], stated: Sequence[Loaded], previews: Sequence[Doc]
     ) -> list[Doc]:
@@ -179,14 +193,16 @@ class Bringing:
         old = [doc for doc in present if key_of(doc) not in in_file]
         old = [doc for doc in old if "deletionTimestamp" not in doc["metadata"]]
         orphans = list(filter(self._is_orphan, old))
-        settled = {name for it in previews for name in containers_of(it["after"])}
+        if orphans:
+            self._names_in_file = {it.container: it.name for it in services.listed(context)}
+        prunable = {name for it in previews for name in containers_of(it["after"])}
         if self._plan.remove_orphans or context.is_on("COMPOSE_REMOVE_ORPHANS"):
-            settled |= set(map(service_of, orphans))
+            prunable |= set(map(service_of, orphans))
         elif orphans:
             self._check_orphans(orphans, previews)
-        if self._before.keys() <= settled:
-            settled.add("")
-        return [doc for doc in old if service_of(doc) in settled]
+        if self._before.keys() <= prunable:
+            prunable.add("")
+        return [doc for doc in old if service_of(doc) in prunable]
 
     def _check_orphans(self, orphans: Sequence[Doc], previews: Sequence[Doc]) -> None:
         """Warn of the orphans that stay, and refuse to start a renamed service beside one."""
@@ -194,7 +210,7 @@ class Bringing:
         if danger := changes.second_writer(orphans, created):
             raise Failure(danger.message, "if you have renamed it, add --remove-orphans")
         if not self._context.is_on("COMPOSE_IGNORE_ORPHANS"):
-            names = ", ".join(sorted(set(map(service_of, orphans))))
+            names = ", ".join(sorted(set(map(self._orphan_name, orphans))))
             warn(f"found orphan services, which --remove-orphans would remove: {names}")
 
     def _ended_jobs(self, docs: Sequence[Doc], stored: Mapping[selection.Key, Doc]) -> list[Doc]:
@@ -208,16 +224,23 @@ class Bringing:
     def _make_way(self, leftovers: Sequence[Doc], changed: Collection[str]) -> None:
         """Stop the orphans that are removed, since a new service may get their data or ports.
 
-        The pods that will be replaced get the grace period of --timeout."""
-        timeout = self._plan.timeout
-        orphans = {service_of(doc) for doc in leftovers if self._is_orphan(doc)}
-        if not orphans and timeout is None:
+        A service that has failed in a pod that runs on is stopped too, so that it starts again. The
+        pods that will be replaced get the grace period of --timeout."""
+        plan = self._plan
+        timeout = plan.timeout
+        to_stop = {service_of(doc) for doc in leftovers if self._is_orphan(doc)}
+        for report in () if plan.no_start or plan.no_recreate else self._before.values():
+            has_failed = report.start.is_final and report.start.stage == Stage.UNHEALTHY
+            pod_runs = len(report.containers) > 1 and not report.idle_pods
+            if has_failed and pod_runs and report.start.container in _in_objects(self.names):
+                to_stop.add(report.name)
+        if not to_stop and timeout is None:
             return
         from edgek.cli.compose import lifecycle
 
         listed = services.listed(self._context)
-        if removed := [it for it in listed if service_of(it.workload) in orphans]:
-            lifecycle.stop_services(self._context, removed, timeout)
+        if stopped := [it for it in listed if service_of(it.workload) in to_stop]:
+            lifecycle.stop_services(self._context, stopped, timeout)
         replaced = [pod for it in listed if it.container in changed for pod in it.pods]
         lifecycle.allow_time(self._context, replaced, timeout)
 
@@ -230,7 +253,7 @@ class Bringing:
             if leftover.kept or leftover.shared:
                 warn(line)
             elif containers_of(leftover.doc) and self._is_orphan(leftover.doc):
-                progress.report(context, service_of(leftover.doc), "Removed")
+                progress.report(context, self._orphan_name(leftover.doc), "Removed")
 
     def _start_unchanged(self, changed: Collection[str], present: Sequence[Doc]) -> None:
         """Replace the pods that have exited or could not start, and start or scale the services
@@ -285,4 +308,10 @@ def _recreates(preview: Doc) -> bool:
         return False
     if before is None or before["spec"]["template"] != after["spec"]["template"]:
         return True
-    return bool(before["spec"] == after["spec"])  # It takes an image that was pulled or built.
+    return _records(before) != _records(after)  # It takes an image that was pulled or built.
+
+
+def _records(workload: Doc) -> dict[str, str]:
+    """Return the annotations that the agent keeps on a workload."""
+    annotations = workload["metadata"].get("annotations") or {}
+    return {key: text for key, text in annotations.items() if key.startswith(records.PREFIX)}

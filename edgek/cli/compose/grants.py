@@ -20,6 +20,7 @@ from edgek.cli.failure import Failure, printable
 if TYPE_CHECKING:
     from edgek.cli.compose.context import Context
     from edgek.compose.host import Held
+    from edgek.document import Doc
 
 GRANT_S = 30.0  # for the agent to publish a grant
 POLL_S = 0.1
@@ -29,17 +30,16 @@ yes_option = click.option(
 )
 
 
-def offer(context: Context, services: Sequence[str] = (), *, agreed: bool) -> None:
-    """Show the grants that the project lacks on this host, and give them through sudo.
+def offer(context: Context, docs: Sequence[Doc], *, agreed: bool) -> bool:
+    """Show the grants that a project's objects lack on this host, and give them through sudo.
 
-    Read the project again afterwards. `services` enable their profiles. Raises Failure if a grant
+    Return whether any was given, so that the project must be read again. Raises Failure if a grant
     fails, or if a new project is left without its grants."""
     from edgek.cli.manifests import compose, lacking_grants, one_project
 
     node = compose.local_node()
     if not node:
-        return
-    docs = [it.doc for it in context.stated(services)]
+        return False
     claims = {doc["metadata"]["name"] for doc in docs if doc["kind"] == "PersistentVolumeClaim"}
     held = compose.surveyed()[context.namespace].folders.values()
     grants = lacking_grants.find(context.client, docs, context.namespace, node)
@@ -48,8 +48,9 @@ def offer(context: Context, services: Sequence[str] = (), *, agreed: bool) -> No
         for command in grants:
             _say(f"  {command}")
     if context.dry_run:
-        return
-    if grants and (agreed or _confirm()):
+        return False
+    gives = bool(grants) and (agreed or _confirm())
+    if gives:
         _give(context, grants, node)
         one_project.forget_host()
     elif grants and _is_new(context):
@@ -58,6 +59,7 @@ def offer(context: Context, services: Sequence[str] = (), *, agreed: bool) -> No
     elif grants:
         _say("Going on without them. To give them, add --yes.")
     _make_removed_folders(context, [claim for claim in held if claim.name in claims], node)
+    return gives
 
 
 def _say(line: str) -> None:

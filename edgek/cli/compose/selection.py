@@ -26,6 +26,14 @@ def with_dependencies(services: Doc, names: Iterable[str]) -> list[str]:
     return chosen
 
 
+def unneeded_images(services: Doc, names: Sequence[str]) -> set[str]:
+    """Return the images whose VOLUMEs cannot affect the pods of the named services."""
+    may_share_pods = [name for name in services if ":" in str(services[name].get("network_mode"))]
+    relevant = with_dependencies(services, [*names, *may_share_pods])
+    needed = {services[name]["image"] for name in relevant}
+    return {service["image"] for service in services.values()} - needed
+
+
 def key_of(doc: Doc) -> Key:
     return doc["kind"], doc["metadata"]["name"]
 

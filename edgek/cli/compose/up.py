@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from edgek.cli import options
-from edgek.cli.compose import flags, logs, services
+from edgek.cli.compose import flags, grants, logs, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.waiting import StartWait
 from edgek.cli.failure import Failure
@@ -68,7 +68,7 @@ def _create_options(command: F) -> F:
     """Add the arguments and flags that `up` and `create` share."""
     for option in (
         options.trust_option,
-        click.option("-y", "--yes", is_flag=True),
+        grants.yes_option,
         click.option("--quiet-pull", is_flag=True, help="Pull without printing the progress."),
         click.option(
             "--pull",

@@ -101,6 +101,7 @@ class StartWait:
         next_look = watching.Deadline(1)
         with closing(_watch(self._context)) as stream:
             while not self.step(next(stream)):
+                self._context.client.close()  # The agent would drop it during a long wait.
                 if not self._deadline.left_s:
                     raise self._timed_out()
                 if not next_look.left_s:
@@ -168,7 +169,8 @@ class StartWait:
     def _has_failed(self, name: str) -> bool:
         start = self._reports[name].start
         if start.stage == Stage.FAILED:
-            return start.is_final or self._lasted_s(name) >= CONFIRM_S
+            is_certain = start.is_final and bool(start.pod)
+            return is_certain or self._lasted_s(name) >= CONFIRM_S
         is_updating = any(it.start.stage == Stage.UPDATING for it in self._reports.values())
         has_ended = start.stage in (Stage.UNHEALTHY, Stage.EXITED)
         return has_ended and not is_updating and not self._is_done(name)

@@ -183,8 +183,16 @@ def _survey(node: str, project: str, *, pulls: bool) -> Host:
     from edgek.cli.manifests import survey
 
     if project not in surveyed():
-        surveyed()[project] = survey.host(Client(), node, project, pulls=pulls)
+        surveyed()[project] = survey.host(
+            Client(), node, project, pulls=pulls, unneeded=unneeded_images()
+        )
     return surveyed()[project]
+
+
+def unneeded_images() -> set[str]:
+    """Return the images of the services that this command reads, but does not apply."""
+    images: set[str] = click.get_current_context().meta.setdefault("edgek.unneeded_images", set())
+    return images
 
 
 def surveyed() -> dict[str, Host]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import cache
 from pathlib import Path
 from urllib.parse import urlencode
@@ -20,10 +20,15 @@ from edgek.document import Doc
 from edgek.mounts import folders
 
 
-def host(client: Client, node: str, project: str, *, pulls: bool) -> Host:
+def host(
+    client: Client, node: str, project: str, *, pulls: bool, unneeded: Collection[str] = ()
+) -> Host:
     """Return the state of a project. `node` is the one whose files this command sees, or "".
 
-    Raises Failure."""
+    The `unneeded` images are never pulled. Raises Failure."""
+
+    def volumes_of(image: str, may_pull: bool) -> list[str] | None:
+        return _volumes(client, image, pull=may_pull and pulls and image not in unneeded)
 
     def readable_docs(kind: str, namespace: str) -> list[Doc]:
         try:
@@ -36,7 +41,7 @@ def host(client: Client, node: str, project: str, *, pulls: bool) -> Host:
     return evolve(
         survey.host(readable_docs, project, node),
         gives_grants=bool(node) and _gives_grants(),
-        volumes_of=cache(lambda image, may: _volumes(client, image, pull=may and pulls)),
+        volumes_of=cache(volumes_of),
         # An editor cannot list the Members. An older agent does not answer this.
         as_docker=client.get("/apis/edgek.dev/v1/status").get("featureLevel", 0) >= 4,
     )

@@ -1,0 +1,117 @@
+"""What `edgek compose up` does beyond Docker's: updates, and failures that end a wait."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from tests.e2e.conftest import Node, hosts
+from tests.support import archives
+from tests.support.podman_host import root_archive
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
+RUN = "exec sleep 9999"
+
+
+@pytest.fixture(scope="module")
+def host() -> Iterator[Node]:
+    with hosts(1, "bringup") as nodes:
+        yield nodes[0]
+
+
+def shell(script: str, **keys: object) -> dict:
+    """Return a service that runs a script."""
+    usual = {"image": "localhost/edgek-hello:1", "stop_grace_period": "0s"}
+    return {**usual, "entrypoint": ["sh", "-c", script], **keys}
+
+
+class Project:
+    def __init__(self, host: Node, name: str) -> None:
+        self.host = host
+        self.folder = host.projects_dir / name
+        self.folder.mkdir()
+
+    def write(self, **services: dict) -> None:
+        text = json.dumps({"services": services, "volumes": {"data": {}}})
+        (self.folder / "compose.yaml").write_text(text)
+
+    def edgek(self, command: str, code: int = 0) -> subprocess.CompletedProcess[str]:
+        done = self.host.run("edgek", *command.split(), cwd=self.folder, check=False)
+        print(f"$ {command}\n{done.stdout}{done.stderr}")
+        assert done.returncode == code, done.stderr
+        return done
+
+    def load(self, tag: str, version: str, then: str) -> dict:
+        """Import an image that adds its version to the data, and return its service."""
+        name = f"localhost/{self.folder.name}:{tag}"
+        root = root_archive()
+        about = json.loads(archives.config(root, version))
+        about["config"] = {"Cmd": ["sh", "-c", f"echo {version} >>/data/versions; {then}"]}
+        manifest = [{"Config": "app.json", "Layers": ["app.tar"], "RepoTags": [name]}]
+        files = {"manifest.json": json.dumps(manifest), "app.json": json.dumps(about)}
+        parts = {file: text.encode() for file, text in files.items()} | {"app.tar": root}
+        (self.folder / "image.tar").write_bytes(archives.tar(parts))
+        self.edgek("image import image.tar")
+        return {"image": name, "stop_grace_period": "0s", "volumes": ["data:/data"]}
+
+    def versions(self) -> set[str]:
+        return set(self.edgek("compose exec -T app cat /data/versions").stdout.split())
+
+
+def test_an_edited_tag_is_an_update_and_stays_undone(host):
+    project = Project(host, "edited")
+    project.write(app=project.load("1", "one", RUN), db=shell(RUN))
+    assert "Restore point" not in project.edgek("compose up -d").stderr
+
+    good = project.load("2", "two", RUN)
+    project.write(app=good, db=shell(RUN))
+    output = project.edgek("compose up -d").stderr
+    assert "Restore point" in output
+    assert "edgek project restore edited --before-update" in output
+    assert project.versions() == {"one", "two"}
+    project.edgek("rollout accept deploy/app -n edited")
+
+    project.write(app=project.load("3", "three", "echo no such column; exit 1"), db=shell(RUN))
+    assert "no such column" in project.edgek("compose up -d", 1).stderr
+    assert project.versions() == {"one", "two"}
+
+    project.edgek("compose down")
+    assert "put localhost/edited:2 back" in project.edgek("compose up -d", 1).stderr
+    assert project.versions() == {"one", "two"}
+    project.write(app=good, db=shell(RUN))
+    project.edgek("compose up -d")
+
+
+def test_an_undone_import_with_a_migration_fails_only_once(host):
+    project = Project(host, "moved")
+    app = project.load("latest", "one", RUN)
+    after = {"migrate": {"condition": "service_completed_successfully"}}
+    migrate = {**app, "command": ["true"]}
+    project.write(app={**app, "restart": "always", "depends_on": after}, migrate=migrate)
+    project.edgek("compose up -d")
+
+    project.load("latest", "two", "exit 1")
+    project.edgek("compose up -d", 1)
+    assert project.versions() == {"one"}
+    assert "rollout retry" in project.edgek("compose up -d").stderr
+
+    project.load("latest", "three", RUN)
+    assert "Restore point" in project.edgek("compose up -d").stderr
+    assert project.versions() == {"one", "three"}
+
+
+def test_a_failure_for_good_ends_the_wait_until_it_is_mended(host):
+    project = Project(host, "broken")
+    after = {"my_db": {"condition": "service_healthy"}}
+    app = shell(RUN, depends_on=after)
+    project.write(app=app, my_db=shell("echo no password; exit 3", healthcheck={"test": "false"}))
+    output = project.edgek("compose up -d", 1).stderr
+    assert "app needs my_db: it exited (3)" in output
+    assert "my_db | no password" in output
+    assert "waiting will not help" in project.edgek("apply -f compose.yaml --wait", 1).stderr
+
+    project.write(app=app, my_db=shell(RUN, healthcheck={"test": "true", "interval": "1s"}))
+    project.edgek("apply -f compose.yaml --wait")
