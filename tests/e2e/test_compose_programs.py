@@ -19,7 +19,7 @@ x-base: &base {image: "${COMPOSE_PROJECT_NAME}:1", pull_policy: never, stop_grac
 services:
   my_app:
     <<: *base
-    command: [sh, -c, "test $$MARK != bad && exec sleep 9999"]
+    command: [sh, -c, "busybox --install -s /bin; test $$MARK != bad && exec sleep 9999"]
     restart: always
     environment: {PASSWORD: stated}
     volumes: ["data:/data"]
@@ -72,7 +72,7 @@ class Project:
 @pytest.fixture(scope="module")
 def shop(host):
     project = Project(host, "shop")
-    assert b"my_app" in project.compose("run --rm tool ping -c1 my_app")
+    assert b"my_app" in project.compose("run --rm tool busybox ping -c1 my_app")
     return project
 
 
@@ -119,7 +119,7 @@ def test_root_is_refused_where_the_pod_forbids_it(host, shop):
         refused = host.run("edgek", "exec", "-u", user, "p", "--", "id", check=False)
         assert refused.returncode == 1
         assert "must not run as root" in refused.stderr
-    dropped = host.run("edgek", "exec", "-u", "6", "p", "--", "wc", "-c", input="dump")
+    dropped = host.run("edgek", "exec", "-u", "6", "p", "--", "cat", input="dump")
     assert "add -i" in dropped.stderr
 
 
