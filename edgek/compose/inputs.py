@@ -19,6 +19,7 @@ class Inputs:
     tree: Tree
     report: Report
     on_definition: Callable[[str], None] | None = None  # It is told each file of `definition`.
+    needs_values: bool = True  # If not, the files of `env_file` and secrets may be missing.
     paths: list[str] = Factory(list)
     texts: dict[str, bytes] = Factory(dict)  # the Compose files and env files, as they were read
 

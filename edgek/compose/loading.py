@@ -63,14 +63,15 @@ def load(
     project_directory: str = "",
     selects: bool = True,
     purpose: Purpose = Purpose.RUN,
+    needs_values: bool = True,
     on_definition: Callable[[str], None] | None = None,
 ) -> Project:
     """Load a project. `variables` win over `env_files`, which replace `.env`. Raises Invalid.
 
     If a `folder` was named, COMPOSE_FILE replaces `files`. Without `selects`, no variable chooses
-    files. `on_definition` is as in `Inputs`."""
+    files. `needs_values` and `on_definition` are as in `Inputs`."""
     given = _Variables(variables)
-    inputs = Inputs(tree, Report(), on_definition)
+    inputs = Inputs(tree, Report(), on_definition, needs_values)
     choose = select if selects else select_as_before
     chosen = choose(Request(files, env_files, folder, project_directory), inputs, given)
     loader, root, name = _merged(chosen, inputs, name, default_name, project_directory, purpose)
@@ -325,7 +326,8 @@ class _Loader:
         read: dict[str, Value] = {}
         for each in service.items("env_file"):
             file = self.path(self._host_path(each.get("path", ""), each))
-            text = self.inputs.text(file, each, required=each.get("required", True))
+            is_required = each.get("required", True) and self.inputs.needs_values
+            text = self.inputs.text(file, each, required=is_required)
             read |= read_env(text, file, known, self.report, raw="format" in each.data)
         if "env_file" in service.data:
             names = [name for name in read if name not in given]
@@ -397,7 +399,7 @@ class _Loader:
             self.report.refuse(at, "expected exactly one of file, environment and content")
         elif given == ["file"]:
             file = self.path(self._host_path(at.data, at))
-            data = self.inputs.read(file, at)
+            data = self.inputs.read(file, at, required=self.inputs.needs_values)
             if data and self.inputs.tree.executable(file):
                 resource.data["executable"] = at.made(True)
         elif given == ["environment"] and at.data not in known:

@@ -495,7 +495,7 @@ class PodWorker:
             blocked=blocked,
             probes=state.probes,
             stopping=state.stopping,
-            serving=bool(self._deleting_since is not None and self._services()),
+            serving=self._deleting_since is not None and self._must_drain(),
             shared=self._deleting_since is not None and (self._shared() or self._is_proxied()),
             out_since=self._drained_since(now),
             held=self._closing or held or obstacle.stop,
@@ -571,6 +571,15 @@ class PodWorker:
     def _services(self) -> tuple[Service, ...]:
         meta = self.state.pod.metadata
         return self._deps.snapshot.selecting(Service, meta.namespace or "", meta.labels)
+
+    def _must_drain(self) -> bool:
+        """Return whether the deleted pod has to serve until its clients are routed to others."""
+        if COMPOSE_SERVICE in self.state.pod.metadata.labels:
+            from edgek.pods.options import stop_order
+
+            if stop_order.has_no_successor(self.state.pod, self._deps.snapshot):
+                return False
+        return bool(self._services())
 
     def _shared(self) -> bool:
         snapshot, me = self._deps.snapshot, self._deps.config.node_name

@@ -36,6 +36,7 @@ class Options(NamedTuple):
     as_docker: bool = True  # as in Host, if there is no `survey`
     selects: bool = True  # Variables such as COMPOSE_FILE choose files.
     purpose: names.Purpose = names.Purpose.RUN
+    needs_values: bool = True  # as in `Inputs`
     on_definition: Callable[[str], None] | None = None  # as in `Inputs`
     on_record: Callable[[ProjectRecord], None] | None = None  # It gets the project's own files.
     warns: bool = True  # of how the services would run, and not only of how the files are read
@@ -93,6 +94,7 @@ def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Pro
         project_directory=options.project_directory,
         selects=options.selects,
         purpose=options.purpose,
+        needs_values=options.needs_values,
         on_definition=options.on_definition,
     )
     if options.on_record:

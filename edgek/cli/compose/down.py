@@ -17,7 +17,7 @@ from edgek.cli.compose import flags, lifecycle, progress, services, volumes
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
 from edgek.cli.failure import Failure
-from edgek.cli.manifests import projects, trust
+from edgek.cli.manifests import one_project, projects, trust
 from edgek.cli.objects import ending
 from edgek.cli.objects.delete import delete_all
 from edgek.compose.names import dns_name
@@ -64,7 +64,7 @@ def down(
     project = _load(context)
     going = _chosen(context, names, present, project)
     if project and (remove_orphans or context.is_on("COMPOSE_REMOVE_ORPHANS")):
-        defined = set(map(dns_name, services.defined(context)))
+        defined = set(map(dns_name, project.defined))
         going += [s for s in present if s.container not in defined and s not in going]
     staying = [service for service in present if service not in going]
     claims = volumes.removable(context, project, going, whole=not names) if with_volumes else []
@@ -119,7 +119,9 @@ def _is_confirmed() -> bool:
 def _load(context: Context) -> Project | None:
     """Return the parsed project, or None if its files are broken or gone."""
     with suppress(Failure):
-        return context.load()
+        return one_project.load_to_remove(context.choice())
+    if context.files:
+        warn("going by the project's name, because its files cannot be read")
     return None
 
 

@@ -63,8 +63,12 @@ def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int)
         missing = set(names) - {service.name for service in chosen}
         subject = f'service "{min(missing)}"' if missing else f'project "{context.name}"'
         raise Failure(f"{subject} has no container to start", "run `edgek compose up -d`")
+    _refuse_ended_jobs(chosen if names else ())
     _stop(context, [service for service in chosen if is_down(service) and service.pods], None)
-    _start(context, chosen, healthy=wait, timeout_s=wait_timeout)
+    awaited = _start(context, chosen, with_dependencies=True)
+    if wait:
+        awaited += [service.name for service in chosen if not is_down(service)]
+    _wait_started(context, awaited, healthy=wait, timeout_s=wait_timeout)
 
 
 @click.command()
@@ -75,6 +79,7 @@ def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int)
 def restart(context: Context, names: Sequence[str], timeout: int | None) -> None:
     """Stop services and start them again. Only `up` takes new images and the file's edits."""
     chosen = services.chosen(context, names)
+    _refuse_ended_jobs(chosen if names else ())
     away = ending.unreachable_hosts(context.client, context.namespace)
     for service in chosen:
         for node in {pod["spec"].get("nodeName") for pod in service.pods}.intersection(away):
@@ -84,12 +89,16 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
     hint = f"to start the stopped services, run `{' '.join(('edgek compose start', *names))}`"
     try:
         _stop(context, chosen, timeout)
+        started = _start(context, chosen, with_dependencies=False)
+    except Failure as failure:
+        if failure.reason in ("Disconnected", "Timeout"):
+            failure.hint = hint
+        raise
     except KeyboardInterrupt:
         raise Failure("interrupted", hint, code=INTERRUPTED) from None
-    else:
-        _start(context, chosen)
     finally:
         signal.signal(signal.SIGHUP, on_hangup)
+    _wait_started(context, started)
 
 
 @click.command()
@@ -185,26 +194,38 @@ def _stop(context: Context, chosen: Sequence[Service], timeout: int | None) -> N
         stopping.stop_workloads(context.client, workloads_of(chosen), deadline)
 
 
-def _start(
-    context: Context, chosen: Sequence[Service], *, healthy: bool = False, timeout_s: int = 0
-) -> None:
-    """Start the services and their dependencies, and wait until they run."""
+def _start(context: Context, chosen: Sequence[Service], *, with_dependencies: bool) -> list[str]:
+    """Start the services, and return the names of those that did not run before."""
+    names = [service.name for service in chosen]
     if context.dry_run:
-        for service in chosen:
-            progress.report(context, service.name, "Started")
-        return
-    names = {service.name for service in chosen}
+        return names
     present = services.listed(context)
     workloads = workloads_of(service for service in present if service.name in names)
-    steps = stopping.start_workloads(context.client, workloads, lambda _: workloads_of(present))
+    peers = workloads_of(present) if with_dependencies else workloads
+    steps = stopping.start_workloads(context.client, workloads, lambda _: peers)
     started = [step.workload for step in steps if step.has_requests()]
-    awaited = [s for s in present if s.workload in started or (healthy and s.name in names)]
-    if awaited:
-        from edgek.cli.compose import waiting
+    return [service.name for service in present if service.workload in started]
 
-        waiting.until_started(
-            context, [s.name for s in awaited], healthy=healthy, timeout_s=timeout_s
-        )
+
+def _wait_started(
+    context: Context, names: Sequence[str], *, healthy: bool = False, timeout_s: int = 0
+) -> None:
+    """Wait for the services to start, and report each. Raises Failure."""
+    from edgek.cli.compose import waiting
+
+    if context.dry_run:
+        for name in names:
+            progress.report(context, name, "Started")
+    elif names:
+        waiting.until_started(context, names, healthy=healthy, timeout_s=timeout_s)
+
+
+def _refuse_ended_jobs(named: Sequence[Service]) -> None:
+    """Raise Failure for a service that runs to completion and has done so."""
+    for service in named:
+        if has_ended(service.workload):
+            hint = f"to run it again: edgek compose up -d --force-recreate {service.name}"
+            raise Failure(f"service {service.name} runs once, and has ended", hint)
 
 
 def _post(context: Context, pod: Doc, subresource: str, **query: str) -> None:
@@ -213,7 +234,7 @@ def _post(context: Context, pod: Doc, subresource: str, **query: str) -> None:
     try:
         context.client.request("POST", f"{path}?{urlencode(query)}", b"").body()
     except Failure as failure:
-        if failure.facts.get("cause") == "UnknownRoute":
+        if failure.is_unknown_route():
             hint = "upgrade edgek on all hosts; until then, use `stop` or `down` without -t"
             raise Failure("an agent is too old for `kill` and --timeout", hint) from None
         if failure.reason != "NotFound":

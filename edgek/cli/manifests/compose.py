@@ -104,6 +104,7 @@ class Reading:
         self.named_folder = "" if files else folder
         self.options = options._replace(
             variables=os.environ,
+            needs_values=trust.verb() not in ("delete", "stop", "start"),
             on_definition=self.consent.guard.note_definition,
             on_record=_note_record if trust.verb() == "apply" else None,
         )

@@ -45,6 +45,12 @@ def load(choice: Choice) -> Project:
     return project
 
 
+def load_to_remove(choice: Choice) -> Project:
+    """Return the project for its names alone, without warnings. Show nothing of it."""
+    with _reporting():
+        return _reading(choice, "delete").load()
+
+
 def load_to_show(choice: Choice, *, interpolates: bool) -> Project:
     """Return the project with all its keys, for `compose.model`. This needs no agent."""
     reading = _reading(choice, "render", Purpose.SHOW if interpolates else Purpose.SHOW_WRITTEN)

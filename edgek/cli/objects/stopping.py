@@ -24,6 +24,7 @@ from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.document import Doc, Document
 from edgek.projects import stopping
+from edgek.projects.membership import service_of
 
 
 def _choice(command: Any) -> Any:
@@ -189,11 +190,24 @@ def _workloads(
         client, given, files, namespace, selector=selector, everything=everything
     ):
         if it.kind.scale or it.kind.name == "Job":
-            doc = client.get(it.kind.path(where, it.name))
+            doc = _stated(client, it, where) if files else client.get(it.kind.path(where, it.name))
             if args or not stopping.has_owner(doc):
                 yield doc
         elif not files:  # Files may also describe objects of other kinds.
             raise Failure(f"{it} has no replicas", "name a Deployment, a StatefulSet or a Job")
+
+
+def _stated(client: Client, target: Target, namespace: str) -> Doc:
+    """Fetch a workload that a file describes. Raises Failure.
+
+    The name of a Compose service's Job ends in a hash of settings that may have changed since."""
+    path = target.kind.path(namespace, target.name)
+    if target.kind.name == "Job" and not client.exists(path):
+        service = target.name.rpartition("-")[0]
+        for job in client.get(target.kind.path(namespace))["items"]:
+            if service and service_of(job) == service:
+                return {"kind": "Job", **job}
+    return client.get(path)
 
 
 def _target(workload: Document) -> Target:

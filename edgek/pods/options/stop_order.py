@@ -55,7 +55,12 @@ def longest_waits_s(
 
 def _is_leaving(pod: Pod, snapshot: Snapshot) -> bool:
     """Return whether the pod is being deleted, or will be as its workload is deleted or stopped."""
-    if is_deleting(pod) or lost_its_workload(pod.metadata, snapshot):
+    return is_deleting(pod) or has_no_successor(pod, snapshot)
+
+
+def has_no_successor(pod: Pod, snapshot: Snapshot) -> bool:
+    """Return whether the pod's workload is deleted or stopped."""
+    if lost_its_workload(pod.metadata, snapshot):
         return True
     workload = top_workload(pod, snapshot)
     if isinstance(workload, Job):
@@ -72,4 +77,12 @@ def _dependencies(pods: Iterable[Pod], waiting: Pod) -> Iterator[_Dependency]:
         for dependent, needed, _ in entries(pod.metadata.annotations, DEPENDS_ON):
             is_inside_replica = pod.key != waiting.key and needed in own & names
             if dependent in running and not is_inside_replica:
-                yield _Dependency(dependent, needed, grace_s(pod))
+                yield _Dependency(dependent, needed, max(grace_s(pod), _asked_grace_s(waiting)))
+
+
+def _asked_grace_s(pod: Pod) -> float:
+    """Return the grace period that a person gave this stop in place of the pod's own, or 0.
+
+    The pods that stop with it have that one too, but only their workers know so."""
+    asked_s = pod.metadata.deletion_grace_period_seconds or 0
+    return 0 if asked_s == pod.spec.termination_grace_period_seconds else asked_s
