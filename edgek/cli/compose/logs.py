@@ -324,8 +324,10 @@ class _Follower:
         try:
             self._refresh()
             self._span = self._span._replace(tail=None)  # Later containers are printed whole.
-            while not until(self._services):
-                self._print_for(TICK_S)
+            while True:
+                self._print_for(TICK_S)  # This comes first, since `until` may report an exit.
+                if until(self._services):
+                    break
                 if time.monotonic() >= self._refresh_at:
                     self._refresh()
             self._print_rest()
@@ -378,7 +380,6 @@ class _Follower:
 
     def _print_rest(self) -> None:
         """End the threads, and print what the containers have written up to now."""
-        self._print_for(TICK_S)
         readers = self._readers.values()
         while any(reader.thread.is_alive() for reader in readers) or not self._lines.empty():
             self._abort()
