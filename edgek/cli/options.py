@@ -72,7 +72,9 @@ def trust_option(command: F) -> F:
 
 def _keep(ctx: click.Context, param: click.Parameter, value: object) -> None:
     """Keep an option's value in the context, for the code that reads the files."""
-    ctx.meta[f"edgek.{param.name}"] = value
+    key = f"edgek.{param.name}"
+    if value or key not in ctx.meta:  # The default of a verb does not undo its group's flag.
+        ctx.meta[key] = value
 
 
 def recursive_option(command: F) -> F:

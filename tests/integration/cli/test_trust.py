@@ -142,6 +142,8 @@ async def test_an_included_file_that_a_pod_can_write_exposes_the_project(site):
     shown = await site.invoke("compose", "--project-directory", str(site.folder), "config")
     assert "--trust-files" in str(shown.exception)
     assert "sesame" not in shown.output
+    agreed = ("--trust-files", "--project-directory", str(site.folder))
+    assert "sesame" in (await site.invoke("compose", *agreed, "config")).output
 
 
 async def test_other_verbs_are_not_turned_against_other_objects(site):
