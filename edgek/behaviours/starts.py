@@ -16,6 +16,7 @@ from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.meta import Object, get_condition
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.hooks import POST_START_ERROR
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.restarts import CONFIG_HASH
 from edgek.api.updates import ROLLED_BACK, as_run, group_of, update_of, wanted
@@ -30,6 +31,7 @@ from edgek.explain.settled import PATIENCE_S, UNSETTLED, Settled
 from edgek.projects.start_report import Report, Stage, Start
 from edgek.updates import group_state, migrations, port_check, probation, rewind_limits
 
+_CHECK_HOOK = "check its `post_start`"
 # By the condition of `depends_on`, the stages in which a dependency does not come to meet it.
 _IN_VAIN = {
     "started": (Stage.FAILED, Stage.STOPPED),
@@ -289,6 +291,8 @@ def _of_container(pod: Pod, status: ContainerStatus, snapshot: Snapshot, now: fl
     waiting = status.state.waiting
     if waiting and waiting.reason == podstate.AWAITS:
         return Start(Stage.STARTING, waiting.message or "")
+    if waiting and waiting.reason == POST_START_ERROR:
+        return Start(Stage.FAILED, waiting.message or "", _CHECK_HOOK)
     if end is None:
         return _not_started(pod, snapshot, now)
     if waiting and waiting.reason != "CrashLoopBackOff":
@@ -299,6 +303,8 @@ def _of_container(pod: Pod, status: ContainerStatus, snapshot: Snapshot, now: fl
         remedy = "check its `command`, `entrypoint` and `volumes`"
         ended = ended._replace(stage=Stage.FAILED, reason=last_exit(status), remedy=remedy)
         is_final |= COMPOSE_SERVICE in pod.metadata.labels and status.restart_count >= EXITS_SUSPECT
+    elif end.fact("cause") == POST_START_ERROR:
+        ended = ended._replace(stage=Stage.FAILED, reason=end.message or "", remedy=_CHECK_HOOK)
     elif end.reason == "OOMKilled":
         ended = ended._replace(remedy="it ran out of memory, so raise its limit")
     elif is_final and not end.exit_code:

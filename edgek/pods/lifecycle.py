@@ -70,7 +70,7 @@ class ContainerLifecycle:
         else:
             with suppress(OSError):  # the hook then runs again after a restart of the agent
                 state.files.note_hooked(c)
-        state.replace(evolve(c, post_start=Hook.FAILED if why else Hook.DONE))
+        state.replace(evolve(c, post_start=Hook.FAILED if why else Hook.DONE, hook_error=why))
 
     def start_pre_stop(self, action: RunPreStop, now: float) -> None:
         """Run the preStop hook in the background, for at most the grace period."""

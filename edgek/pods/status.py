@@ -26,6 +26,7 @@ from edgek.api.pod import (
     PodStatus,
 )
 from edgek.api.podspec.devices import ClosedDevices, closed_by_container, closed_facts
+from edgek.api.podspec.hooks import POST_START_ERROR
 from edgek.api.podspec.state import COMPLETED, LEASED, has_ended
 from edgek.api.quantity import Resources
 from edgek.classes import evolve, field, frozen
@@ -166,7 +167,7 @@ def _container(
         state = ContainerState(waiting=_waiting(spec.name, inputs))
         return ContainerStatus(name=spec.name, image=spec.image or "", state=state, started=False)
     probe = inputs.probes.get(spec.name, ProbeFacts(started=False, ready=False))
-    running = newest.phase is Phase.RUNNING and newest.post_start is not Hook.DUE
+    running = newest.phase is Phase.RUNNING and newest.post_start is Hook.DONE
     done = newest.phase is Phase.EXITED and newest.exit_code == 0
     waits = spec.name in inputs.waiting and not running
     last = ContainerState()
@@ -195,6 +196,11 @@ def _state(c: ObservedContainer, name: str, inputs: StatusInputs) -> ContainerSt
     match c.phase:
         case Phase.RUNNING if c.post_start is Hook.DUE:  # as in Kubernetes, it has not started yet
             return ContainerState(waiting=_in_hook(c))
+        case Phase.RUNNING if c.post_start is Hook.FAILED:
+            message = _hook_failure(c)
+            return ContainerState(
+                waiting=ContainerStateWaiting(reason=POST_START_ERROR, message=message)
+            )
         case Phase.RUNNING:
             started = times.from_epoch(c.started_at) if c.started_at else None
             return ContainerState(running=ContainerStateRunning(started_at=started))
@@ -202,6 +208,11 @@ def _state(c: ObservedContainer, name: str, inputs: StatusInputs) -> ContainerSt
             return ContainerState(terminated=_terminated(c))
         case Phase.CREATED:
             return ContainerState(waiting=_waiting(name, inputs))
+
+
+def _hook_failure(c: ObservedContainer) -> str:
+    """Describe why a container's postStart hook failed."""
+    return f"its postStart hook failed: {c.hook_error}"[:MESSAGE_CHARS_MAX]
 
 
 def _in_hook(c: ObservedContainer) -> ContainerStateWaiting:
@@ -227,15 +238,20 @@ def _waiting(name: str, inputs: StatusInputs) -> ContainerStateWaiting:
 
 
 def _terminated(c: ObservedContainer) -> ContainerStateTerminated:
+    message = c.message[:MESSAGE_CHARS_MAX]
+    facts = {"cause": start_errors.classify(c.message)} if c.message and not c.started_at else {}
+    if c.post_start is Hook.FAILED:
+        message = _hook_failure(c)
+        facts = {"cause": POST_START_ERROR}
     return ContainerStateTerminated(
         exit_code=c.exit_code,
         signal=signal_of(c.exit_code),
         reason=c.reason or end_reason(c.exit_code, oom=False),
-        message=c.message[:MESSAGE_CHARS_MAX] or None,
+        message=message or None,
         started_at=times.from_epoch(c.started_at) if c.started_at else None,
         finished_at=times.from_epoch(c.finished_at) if c.finished_at else None,
         container_id=f"podman://{c.id}" if c.id else None,
-        facts={"cause": start_errors.classify(c.message)} if c.message and not c.started_at else {},
+        facts=facts,
     )
 
 

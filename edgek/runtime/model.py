@@ -59,7 +59,8 @@ class ObservedContainer:
     reason: str = ""  # of the end: Completed, Error, OOMKilled, StartError, ...
     message: str = ""  # its termination message, Podman's error, or why it was stopped
     probe_failed: bool = False  # a probe stopped it, so it failed whatever its exit code
-    post_start: Hook = Hook.DONE  # while it is DUE the container does not count as running
+    post_start: Hook = Hook.DONE  # until it is DONE the container does not count as running
+    hook_error: str = ""  # why its postStart hook failed
     removed: bool = False  # Podman no longer has it; kept for restartCount and lastState
 
 

@@ -16,6 +16,7 @@ from edgek.api.podspec.spec import PodSpec
 HOOKS = "edgek.dev/hooks"
 POST_START = "postStart"
 PRE_STOP = "preStop"
+POST_START_ERROR = "PostStartHookError"  # why a container waits to be stopped, and why it ended
 _EXAMPLE = (
     '{"web/postStart": [{"command": ["id"], "user": "0", "workingDir": "/", "env": ["A=b"]}]}'
 )

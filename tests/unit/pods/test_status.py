@@ -59,6 +59,12 @@ def test_a_container_waits_for_its_post_start_hook_and_says_since_when():
     assert main.state.waiting.message.endswith("hook has been running since 2026-09-21T14:13:20Z")
 
 
+def test_a_container_whose_post_start_hook_failed_is_not_ready_while_it_stops():
+    (main,) = said(container(post_start=Hook.FAILED, hook_error="no user")).container_statuses
+    assert (main.ready, main.state.waiting.reason) == (False, "PostStartHookError")
+    assert main.state.waiting.message.endswith("no user")
+
+
 def test_running_and_ready():
     made = said(container())
     assert made.phase == "Running"
