@@ -1,4 +1,4 @@
-"""A Compose project on ./data gets its grant as printed, and changes over with its data."""
+"""A Compose project on ./data gets its grant as printed, and no database restarts for it."""
 
 from __future__ import annotations
 
@@ -23,6 +23,10 @@ services:
     volumes: ["./site.conf:/etc/nginx/sites-enabled/default:ro", "./linked:/linked"]
     depends_on: [db]
 """
+NOTES = """
+services:
+  web: {image: "localhost/with-volume:1", volumes: ["./data:/data", "/etc/timezone:/etc/timezone"]}
+"""
 SETUP = """
     useradd -m -G edgek pi; chmod 700 /home/pi; echo 'pi ALL=NOPASSWD: ALL' > /etc/sudoers.d/pi
     p='podman --storage-driver vfs --root /tmp/store'; $p load -qi /opt/images/nginx.tar
@@ -32,7 +36,7 @@ SETUP = """
 SITE = "server { listen 80; root /var/www/html; }"
 
 
-def test_from_host_paths_to_claims(boot):
+def test_apply_then_grant(boot):
     host = boot("compose")
     host.fetch_wheel()
     host.run("v/bin/edgek install")
@@ -56,16 +60,17 @@ def test_from_host_paths_to_claims(boot):
     grants = [line for line in said.splitlines() if "host folder" in line]
     assert [line.split()[4] for line in grants] == ["/home/pi/real", "/home/pi/blog"]
     eventually(lambda: "MountVolume" in host.attempt("edgek status").stdout, "the lack of a grant")
-    for told in (host.attempt(f"edgek {verb}").stdout for verb in ("status", "data -n blog")):
-        told = " ".join(told.split())
-        assert set(re.findall(r"host folder (/home/pi/blog\S*)", told)) == {"/home/pi/blog"}
-        assert "then apply the project again" in told
+    eventually(lambda: "folder /home/pi/blog" in host.attempt("edgek status").stdout, "a remedy")
+    told = " ".join(host.attempt("edgek status").stdout.split())
+    assert set(re.findall(r"host folder (/home/pi/blog\S*)", told)) == {"/home/pi/blog"}
     as_pi("\n".join(grants))
     host.settle()
     sql("create table t as select 42")
     host.run("edgek exec -n blog deploy/web -- sh -c 'echo kept > /var/www/html/page'")
 
+    before = host.workloads()
     assert "host folder" not in as_pi("edgek apply -f . --wait")
+    assert host.workloads() == before
     assert sql("select * from t") == "42\n"
     assert host.run("edgek exec -n blog deploy/web -- cat /var/www/html/page") == "kept\n"
     assert host.run("edgek exec -n blog deploy/web -- cat /linked/file") == "followed\n"
@@ -88,3 +93,12 @@ def test_from_host_paths_to_claims(boot):
     assert sql("select * from t") == "42\n"
     assert "/home/pi/moved/data (claim folder-data)" in host.run("edgek data -n blog")
     assert host.exists("/home/pi/blog/data/PG_VERSION")
+
+    said = as_pi(f"echo '{NOTES}' > compose.yaml; edgek compose up -d || echo refused", "notes")
+    assert "sudo edgek host folder /home/pi/notes --keep-owners" in said
+    assert said.endswith("refused\n")
+    assert host.attempt("edgek get namespace notes").returncode
+    write = "edgek compose exec -T web cp /etc/timezone /data/zone < /dev/null; test -s data/zone"
+    as_pi(f"edgek compose up -d --yes; {write}", "notes")
+    said = as_pi(f"edgek compose down; sudo rm -r data; edgek compose up -d; {write}", "notes")
+    assert "/home/pi/notes/data was missing, so it starts empty" in said

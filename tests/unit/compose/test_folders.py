@@ -11,7 +11,7 @@ from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
 from edgek.cli.manifests import survey
-from edgek.compose.host import IMAGE_VOLUME, SOURCE, Held, Host
+from edgek.compose.host import IMAGE_VOLUME, SOURCE, Held, Host, Mounted
 from edgek.errors import Invalid
 from edgek.mounts.folders import command
 from edgek.sources import objects
@@ -97,6 +97,19 @@ def test_without_the_grant_or_the_level_host_paths_stay(root, has_grant):
     assert result.mounts()["/up"] == path(root / "data/up")
     assert not result.named("PersistentVolumeClaim")
     assert result.ungranted.lacking == ([] if has_grant else [str(root)])
+
+
+def test_the_grant_changes_no_template_of_a_new_project(root):
+    first = Applied(root, Host(has_folder_claims=True, gives_grants=True), web=WEB)
+    again = Applied(root, first.held(), web=WEB)
+    assert first.pod() == again.pod() == Applied(root, granted(root), web=WEB).pod()
+    assert first.ungranted.lacking == again.ungranted.lacking == [str(root)]
+
+
+def test_a_project_that_runs_without_its_grant_keeps_its_template(root):
+    mount = Mounted("web", "/up", "data-up", "", "", f"{root}/data/up", False, "pi", True)
+    host = Host(has_folder_claims=True, gives_grants=True, mounted=[mount])
+    assert Applied(root, host, web=WEB).pod() == Applied(root, Host(), web=WEB).pod()
 
 
 def test_a_workload_records_the_grants_that_it_lacks_outside_its_template(root):

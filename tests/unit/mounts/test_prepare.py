@@ -239,6 +239,22 @@ def test_a_host_path_that_cannot_be_made_comes_with_the_command(world):
     assert got.retry
 
 
+def test_system_files_that_the_host_lacks_keep_no_pod_from_starting(world, monkeypatch):
+    zone = world.path / "timezone"
+    modules = world.path / "modules"
+    (world.path / "localtime").symlink_to("../usr/share/zoneinfo/Europe/Oslo")
+    monkeypatch.setattr("edgek.mounts.system_files.TIMEZONE", str(zone))
+    monkeypatch.setattr("edgek.mounts.system_files.LOCALTIME", str(world.path / "localtime"))
+    monkeypatch.setattr("edgek.mounts.system_files._OPTIONAL", (str(modules),))
+    volume = Volume(name="v", host_path=HostPathVolumeSource(path=str(zone)))
+    assert source(world.prepare(volume), "/v").read_text() == "Europe/Oslo\n"
+    zone.write_text("Asia/Tokyo\n")
+    assert source(world.prepare(volume), "/v") == zone
+    got = world.prepare(Volume(name="v", host_path=HostPathVolumeSource(path=str(modules))))
+    assert not got.missing
+    assert not modules.exists()
+
+
 def test_host_path_socket_and_device(world):
     place = world.path / "s"
     with socket.socket(socket.AF_UNIX) as listener:
