@@ -303,7 +303,7 @@ def _of_container(pod: Pod, status: ContainerStatus, snapshot: Snapshot, now: fl
         remedy = "check its `command`, `entrypoint` and `volumes`"
         ended = ended._replace(stage=Stage.FAILED, reason=last_exit(status), remedy=remedy)
         is_final |= COMPOSE_SERVICE in pod.metadata.labels and status.restart_count >= EXITS_SUSPECT
-    elif end.fact("cause") == POST_START_ERROR:
+    elif end.facts.get("cause") == POST_START_ERROR:
         ended = ended._replace(stage=Stage.FAILED, reason=end.message or "", remedy=_CHECK_HOOK)
     elif end.reason == "OOMKilled":
         ended = ended._replace(remedy="it ran out of memory, so raise its limit")
