@@ -68,9 +68,12 @@ def is_ready(pod: Pod) -> bool:
 
 
 def has_ended(pod: Pod, container: ContainerStatus) -> bool:
-    """True if the container has exited, and the pod's restart annotation leaves it so."""
-    exited = container.state.terminated is not None and is_active(pod)
-    return exited and restart_rule(pod.metadata.annotations, container.name) != "always"
+    """True if the container has exited, and its restart rule or a person's kill leaves it so."""
+    end = container.state.terminated
+    if end is None or not is_active(pod):
+        return False
+    rule = restart_rule(pod.metadata.annotations, container.name)
+    return rule != "always" or end.reason == SIGNALLED
 
 
 def is_completed(pod: Pod) -> bool:

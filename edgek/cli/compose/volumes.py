@@ -88,7 +88,10 @@ def trash(context: Context, claims: Sequence[Doc]) -> None:
         progress.report(context, name, "Removed", kind="Volume")
     bound = [_name(claim) for claim in claims if claim["spec"].get("volumeName")]
     if bound and not context.dry_run:
-        lines = ["The data stays in the trash for a day. To get it back before the next `up`:"]
+        lines = [
+            "The data and its snapshots stay in the trash for a day, and leave the restore points.",
+            "To get the data back before the next `up`:",
+        ]
         lines += [f"  edgek volume undelete {name} -n {namespace}" for name in bound]
         lines += ["After an `up`:"]
         lines += [f"  edgek volume recover {name} -n {namespace} --from trash" for name in bound]
