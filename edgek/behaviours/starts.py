@@ -55,6 +55,8 @@ def has_failed_for_good(obj: Object | None, snapshot: Snapshot, now: float) -> b
 def start_of(workload: Workload, snapshot: Snapshot, now: float) -> Start:
     """Return how far the workload is from running what was last applied."""
     own = _of_pods(workload, snapshot, now)
+    if own.dependency and _is_being_updated(own.dependency, workload.key.namespace, snapshot):
+        own = Start(Stage.STARTING, f"it waits for the update of {own.dependency}")
     if isinstance(workload, Job):
         return _of_awaited_job(workload, own, snapshot)
     if _is_updating(workload):
@@ -122,6 +124,12 @@ def _is_updating(workload: Workload) -> bool:
     if update and update.group:
         return not update.group.is_over
     return bool(update and update.is_open and update.good)
+
+
+def _is_being_updated(container: str, project: str, snapshot: Snapshot) -> bool:
+    """Return whether an update or its rollback may yet replace a service's containers."""
+    services = (it for it in _services(project, snapshot) if container in _containers(it))
+    return any(it.desired() and (_is_updating(it) or _has_pending_edit(it)) for it in services)
 
 
 def _is_rolled_back(workload: Workload) -> bool:

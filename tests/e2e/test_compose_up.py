@@ -96,7 +96,9 @@ def test_an_undone_import_with_a_migration_fails_only_once(host):
     project.load("latest", "two", "exit 1")
     project.edgek("compose up -d", 1)
     assert project.versions() == {"one"}
-    assert "rollout retry" in project.edgek("compose up -d").stderr
+    output = project.edgek("compose up -d").stderr
+    assert "rollout retry" in output
+    assert "Created" not in output, "the rollback keeps the migration"
 
     project.load("latest", "three", RUN)
     assert "Restore point" in project.edgek("compose up -d").stderr

@@ -95,7 +95,7 @@ class Bringing:
         points = preview.get("nextPoints", ())
         point_question.before_apply(context.client, points, dry_run=context.dry_run)
         changed = {name for it in previews if _recreates(it) for name in containers_of(it["after"])}
-        ended_jobs = self._ended_jobs(request.docs, stored)
+        ended_jobs = self._ended_jobs(previews)
         if not context.dry_run:
             self._make_way(leftovers, changed)
             self._prune(ended_jobs, previews)
@@ -213,13 +213,16 @@ class Bringing:
             names = ", ".join(sorted(set(map(self._orphan_name, orphans))))
             warn(f"found orphan services, which --remove-orphans would remove: {names}")
 
-    def _ended_jobs(self, docs: Sequence[Doc], stored: Mapping[selection.Key, Doc]) -> list[Doc]:
-        """Return the Jobs to run again. Those of an open or undone update belong to that update."""
+    def _ended_jobs(self, previews: Sequence[Doc]) -> list[Doc]:
+        """Return the Jobs to run again. Those of an open or undone update belong to that update,
+        and one that begins now runs its own migrations."""
         has_update = any(report.phase or report.undone for report in self._before.values())
         if has_update or self._plan.no_start:
             return []
-        jobs = (stored.get(key_of(doc)) for doc in docs if doc["kind"] == "Job")
-        return [job for job in jobs if job and stopping.has_ended(job)]
+        updated = [it["after"] for it in previews if _takes_image(it)]
+        jobs = (it["before"] for it in previews if it["kind"] == "Job" and it["before"])
+        ended = filter(stopping.has_ended, jobs)
+        return [job for job in ended if not any(selection.migrates(job, it) for it in updated)]
 
     def _make_way(self, leftovers: Sequence[Doc], changed: Collection[str]) -> None:
         """Stop the orphans that are removed, since a new service may get their data or ports.
@@ -308,7 +311,14 @@ def _recreates(preview: Doc) -> bool:
         return False
     if before is None or before["spec"]["template"] != after["spec"]["template"]:
         return True
-    return _records(before) != _records(after)  # It takes an image that was pulled or built.
+    return _takes_image(preview)
+
+
+def _takes_image(preview: Doc) -> bool:
+    """Return whether the previewed object is a Deployment that takes a pulled or built image."""
+    if preview["kind"] != "Deployment" or preview["before"] is None:
+        return False
+    return _records(preview["before"]) != _records(preview["after"])
 
 
 def _records(workload: Doc) -> dict[str, str]:

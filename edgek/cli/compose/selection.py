@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from edgek.cli.compose.services import SERVICE
 from edgek.document import Doc
+from edgek.projects.stopping import DEPENDS_ON
 
 WORKLOADS = ("Deployment", "Job")
 CLAIM = "PersistentVolumeClaim"
@@ -48,6 +49,15 @@ def containers_of(doc: Doc) -> set[str]:
     if doc["kind"] not in WORKLOADS:
         return set()
     return {container["name"] for container in doc["spec"]["template"]["spec"]["containers"]}
+
+
+def migrates(job: Doc, workload: Doc) -> bool:
+    """Return whether a workload waits for the Job, and has the same image."""
+    template = workload["spec"]["template"]
+    awaited = template["metadata"].get("annotations", {}).get(DEPENDS_ON, "")
+    images = {container["image"] for container in template["spec"]["containers"]}
+    own = job["spec"]["template"]["spec"]["containers"][0]
+    return f":{own['name']}=completed" in awaited and own["image"] in images
 
 
 def needed_by(docs: Sequence[Doc], chosen: Collection[str], data_for: Collection[str]) -> set[Key]:

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 MERGE = "application/merge-patch+json"
 CONFIRM_S = 2.0  # A failure that the agent retries counts once it has lasted this long.
 STEADY_S = 0.5  # Without a health check, even a program that exits at once is healthy at first.
-SLOW_S = 10.0  # After this time at one stage, the wait says what a service is waiting for.
+SLOW_S = 10.0  # What a service has waited for this long is printed.
 KILLED = 137  # the exit code of a container that was removed before it had reported its own
 
 
@@ -92,6 +92,7 @@ class StartWait:
         self._printed = {f"{name} Started" for name in running}
         self._reports: dict[str, Report] = {}  # by the service's name in the file
         self._since: dict[str, float] = {}  # when each service reached its stage
+        self._patience: dict[str, watching.Deadline] = {}  # by the reason for a wait
         self._has_updated = False
         self._deadline = watching.Deadline(0)
 
@@ -185,8 +186,10 @@ class StartWait:
             self._print_once(name, "Started")
             if name in self._healthy and self._is_done(name):
                 self._print_once(name, stage)
-        elif report.start.reason and self._lasted_s(name) >= SLOW_S:
-            self._print_once(name, f"Waiting: {printable(report.start.reason)}")
+        elif reason := printable(report.start.reason):
+            patience = self._patience.setdefault(reason, watching.Deadline(SLOW_S))
+            if not patience.left_s:
+                self._print_once(name, f"Waiting: {reason}")
 
     def _print_once(self, name: str, state: str, kind: str = "Service") -> None:
         if f"{name} {state}" not in self._printed:
