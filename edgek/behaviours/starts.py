@@ -6,6 +6,7 @@ cannot start from one that has started and then failed.
 
 from __future__ import annotations
 
+from edgek import released_texts
 from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.groups import PROBATION
@@ -323,20 +324,25 @@ def _of_container(pod: Pod, status: ContainerStatus, snapshot: Snapshot, now: fl
 def _not_started(pod: Pod, snapshot: Snapshot, now: float) -> Start:
     """Return the start of a pod with a container that does not run yet."""
     verdict = settled(pod, snapshot, now)
-    waits = [status.state.waiting for status in pod.status.container_statuses]
-    needs_person = any(map(remedies.waits_for_a_person, filter(None, waits)))
-    is_slow = any(wait and wait.reason == "ContainerCreating" for wait in waits)
+    waits = list(filter(None, (status.state.waiting for status in pod.status.container_statuses)))
+    message = next((wait.message for wait in waits if wait.message), "")
     lacks_port = _lacks_port(pod)
-    is_away = pod.spec.node_name in snapshot.presence.away
-    if not (needs_person or verdict.state == UNSETTLED):
-        return Start(Stage.STARTING, verdict.reason)
-    if is_slow and verdict.since_s > PATIENCE_S and not (needs_person or lacks_port or is_away):
-        return Start(Stage.STARTING, verdict.reason)  # A large image is being pulled.
-    if not pod.spec.node_name and any(_is_leaving(other, snapshot) for other in snapshot.list(Pod)):
-        return Start(Stage.STARTING, verdict.reason)  # It may get that pod's port or memory.
-    is_final = COMPOSE_SERVICE in pod.metadata.labels and (lacks_port or _lacks_image(pod))
+    if not pod.spec.node_name:  # It may get the port or the memory of a pod that is stopping.
+        is_on_its_way = any(_is_leaving(other, snapshot) for other in snapshot.list(Pod))
+    elif lacks_port or pod.spec.node_name in snapshot.presence.away:
+        is_on_its_way = False
+    else:  # A large image may take longer than a verdict's patience.
+        is_created = any(wait.reason == "ContainerCreating" for wait in waits)
+        is_on_its_way = is_created and verdict.since_s > PATIENCE_S
+    needs_person = any(map(remedies.waits_for_a_person, waits))
+    if not needs_person and (is_on_its_way or verdict.state != UNSETTLED):
+        return Start(Stage.STARTING, message or "its container is being created")
+    reason = verdict.reason
+    if any(wait.reason in remedies.NO_IMAGE for wait in waits):
+        reason = f"its image could not be pulled: {released_texts.split_hint(message)[0]}"
     remedy = verdict.remedy.replace(remedies.change(pod, snapshot), "edit the Compose file")
-    return Start(Stage.FAILED, verdict.reason, remedy, is_final=is_final)
+    is_final = COMPOSE_SERVICE in pod.metadata.labels and (lacks_port or _lacks_image(pod))
+    return Start(Stage.FAILED, reason, remedy, is_final=is_final)
 
 
 def _is_leaving(pod: Pod, snapshot: Snapshot) -> bool:

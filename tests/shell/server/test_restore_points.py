@@ -295,3 +295,16 @@ async def test_an_import_is_refused_during_a_restore():
         assert await it.code("", "POST", RESTORE) == 200
         with pytest.raises(Conflict, match="under way"):
             imports.refuse_during_restore(imports.user_objects(it.world.store))
+
+
+async def test_nobody_waits_for_a_loss_that_only_a_person_dismisses():
+    async with project() as it:
+        (claim,) = it.world.cache.snapshot.list(PersistentVolumeClaim)
+        await commit(it, *losses.report(claim, losses.Loss("its host died", 60, 120)))
+        status = (await it.ask("ed", "GET", f"{NATIVE}/status")).json()
+        assert settling._awaited_in_vain(status, {("PersistentVolumeClaim", "shop", "a")})
+
+
+async def test_the_starts_of_another_project_are_hidden():
+    async with project() as it:
+        assert await it.code("ed", "GET", f"{NATIVE}/projects/bank/starts") == 403

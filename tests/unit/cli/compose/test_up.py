@@ -1,0 +1,63 @@
+"""What `compose up` applies of a project, and when its wait ends."""
+
+import json
+
+import pytest
+
+from edgek.cli.compose import selection
+from edgek.cli.compose.context import Context
+from edgek.cli.compose.services import SERVICE
+from edgek.cli.compose.waiting import StartWait
+from edgek.cli.failure import Failure
+from edgek.projects.start_report import Report, Stage, Start
+
+
+def doc(kind, name, service="", **spec):
+    labels = {SERVICE: service} if service else {}
+    return {"kind": kind, "metadata": {"name": name, "labels": labels}, "spec": spec}
+
+
+def service(name):
+    volumes = [{"persistentVolumeClaim": {"claimName": name}}]
+    pod = {"containers": [{"name": name}], "volumes": volumes}
+    return [
+        doc("PersistentVolumeClaim", name),
+        doc("VolumeReplica", name, claimName=name),
+        doc("Secret", name, name),
+        doc("Deployment", name, name, template={"spec": pod}),
+    ]
+
+
+def test_only_the_objects_of_the_chosen_services_are_applied():
+    network = doc("NetworkPolicy", "default")
+    docs = [network, *service("db"), *service("web"), *service("other")]
+    expected = [network, *service("db"), *service("web")[:-1]]
+    assert selection.needed_by(docs, ["db"], ["web"]) == set(map(selection.key_of, expected))
+
+
+def reports(stage, **fields):
+    report = Report("Deployment", "my-app", ["my-app"], Start(stage, "why"), **fields)
+    return [Report.from_doc(json.loads(json.dumps(report.to_doc())) | {"newer": 1})]
+
+
+def wait(**how):
+    return StartWait(Context({"project_name": "shop"}), ["my_app"], **how)
+
+
+def test_a_crash_after_the_start_fails_only_a_wait_for_health():
+    assert wait().step(reports(Stage.UNHEALTHY))
+    with pytest.raises(Failure, match="service my_app failed: why"):
+        wait(healthy=["my_app"]).step(reports(Stage.UNHEALTHY))
+
+
+def test_an_undone_digest_fails_only_the_command_that_tried_it(capsys):
+    undone = reports(Stage.HEALTHY, undone="it crashed")
+    first = wait()
+    assert not first.step(reports(Stage.UPDATING))
+    assert first.step(undone)
+    with pytest.raises(Failure, match="it crashed"):
+        first.conclude()
+    second = wait()
+    assert second.step(undone)
+    second.conclude()
+    assert "Warning: my_app: it crashed" in capsys.readouterr().err
