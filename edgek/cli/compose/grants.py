@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 GRANT_S = 30.0  # for the agent to publish a grant
 POLL_S = 0.1
+_WITHOUT = "`edgek apply -f FOLDER` goes on without grants"
 
 yes_option = click.option(
     "-y", "--yes", is_flag=True, help="Give the grants that the project needs, without asking."
@@ -54,7 +55,7 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool) -> bool:
         _give(context, grants, node)
         one_project.forget_host()
     elif grants and _is_new(context):
-        hint = "run these commands or add --yes; `edgek apply -f FOLDER` goes on without them"
+        hint = f"run these commands or add --yes; {_WITHOUT}"
         raise Failure("nothing was changed, because the grants were not given", hint)
     elif grants:
         _say("Going on without them. To give them, add --yes.")
@@ -74,13 +75,13 @@ def _confirm() -> bool:
 
 def _is_new(context: Context) -> bool:
     """Return whether the project has never been applied."""
-    from edgek.projects.membership import compose_project
+    from edgek.projects.membership import PROJECT
 
     try:
         namespace = context.client.get(kinds.find("Namespace").path("", context.namespace))
     except Failure as failure:
         return failure.reason == "NotFound"
-    return not compose_project(namespace)
+    return PROJECT not in (namespace["metadata"].get("labels") or {})
 
 
 def _give(context: Context, commands: Iterable[str], node: str) -> None:
@@ -94,7 +95,7 @@ def _give(context: Context, commands: Iterable[str], node: str) -> None:
         except FileNotFoundError:
             raise Failure("sudo is missing", f"as root, run `{shlex.join(words[1:])}`") from None
         except subprocess.CalledProcessError:
-            hint = f"when `{command}` has worked, try again; `edgek apply -f FOLDER` needs no grant"
+            hint = f"follow that advice for `{command}` and try again; {_WITHOUT}"
             raise Failure("the project was not applied, because a grant failed", hint) from None
     context.client.close()  # The agent may have dropped the connection while a person was asked.
     deadline = time.monotonic() + GRANT_S
