@@ -9,7 +9,6 @@ import math
 
 from edgek.api.kinds.workloadpolicy import APPLY, PIN, RESTORE, TELL
 from edgek.api.machinery.fields import did_you_mean
-from edgek.api.offers import SPARED
 from edgek.compose import forms
 from edgek.compose.draft import Draft, Node, Unit
 from edgek.document import Doc
@@ -73,6 +72,8 @@ def _policy_fields(draft: Draft, unit: Unit) -> Doc:
         follow = PIN
         spared = "Watchtower's label enable=false"
     if spared and ("WorkloadPolicy", "images") in draft.objects:
+        from edgek.api.offers import SPARED  # Its import would slow every apply down.
+
         unit.workload["metadata"].setdefault("annotations", {})[SPARED] = spared
     if follow in (None, PIN):
         return {"images": {"follow": PIN}}

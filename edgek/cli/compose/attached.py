@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import click
 
-from edgek.cli.compose import lifecycle, logs, progress, services, waiting
+from edgek.cli.compose import exits, lifecycle, logs, progress, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.failure import INTERRUPTED
 from edgek.compose.names import dns_name
@@ -96,7 +96,7 @@ class Attachment:
             is_replaced = "deletionTimestamp" in container.pod["metadata"]
             has_exited = container.state in ("exited", "restarting")
             if has_exited and not is_replaced and name not in self._codes:
-                self._codes[name] = container.last_exit.get("exitCode", waiting.KILLED)
+                self._codes[name] = container.last_exit.get("exitCode", exits.KILLED)
                 self._unprinted.append(name)
 
     def _print_exits(self) -> None:
@@ -120,7 +120,7 @@ class Attachment:
         ]
         deciding = self._ending.exit_code_from or ""
         ends = [
-            waiting.watch_exit(service.containers[0])
+            exits.watch_exit(service.containers[0])
             for service in running
             if service.containers and self._names[service.container] == deciding
         ]

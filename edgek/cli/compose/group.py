@@ -32,7 +32,7 @@ VERBS = {
     "stop": Verb("lifecycle:stop", "Stop services", takes_dry_run=True),
     "restart": Verb("lifecycle:restart", "Restart services", takes_dry_run=True),
     "kill": Verb("lifecycle:kill", "Stop services at once", takes_dry_run=True),
-    "wait": Verb("waiting:wait", "Wait until services have ended"),
+    "wait": Verb("exits:wait", "Wait until services have ended"),
     "exec": Verb("exec:exec_", "Run a program in a running service"),
     "run": Verb("run:run", "Run a program in a new container of a service"),
     "cp": Verb("cp:cp", "Copy files into or out of a service"),
