@@ -28,6 +28,10 @@ def failure(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     """Return the verdict if a container has failed and is not restarted."""
     for c in pod.status.container_statuses:
         if (end := c.state.terminated) and end.exit_code and podstate.has_ended(pod, c):
+            if end.reason == podstate.SIGNALLED:
+                start = f"to run it again: edgek compose -p {pod.key.namespace} start {c.name}"
+                age_s = seconds_since(end.finished_at, now)
+                return Settled(UNSETTLED, f"container {c.name} was killed", age_s, remedy=start)
             how = " (OOMKilled)" if end.reason == "OOMKilled" else ""
             reason = f"container {c.name} ended with exit code {end.exit_code}{how}"
             reason += ", and its `restart` setting does not start it again"

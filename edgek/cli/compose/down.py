@@ -19,7 +19,7 @@ from edgek.cli.compose.services import Service
 from edgek.cli.failure import Failure
 from edgek.cli.manifests import one_project, projects, trust
 from edgek.cli.objects import ending
-from edgek.cli.objects.delete import delete_all
+from edgek.cli.objects.delete import delete_all, warn_of_pull
 from edgek.compose.names import dns_name
 from edgek.projects.membership import USED_BY_PODS, service_of
 from edgek.projects.stopping import depends_on_any
@@ -74,6 +74,8 @@ def down(
     volumes.trash(context, claims)
     if rmi:
         _remove_images(context, going, only_local=rmi == "local")
+    if not (present or claims or project):
+        warn(f'the project "{context.name}" has no services to remove')
     if staying and not names:
         warn(
             f"{context.name} still has {', '.join(service.name for service in staying)}; to remove "
@@ -182,6 +184,9 @@ def _remove(
     else:
         doomed = [pod for pod in doomed if pod not in one_offs]
     delete_all(client, objects, dry_run=True)
+    for workload in lifecycle.workloads_of(going):
+        with suppress(Failure):  # The agent may be too old to have histories.
+            warn_of_pull(client, workload)
     if not context.dry_run:
         trust.remember()  # The workloads will no longer tell what the project had.
         deadline = lifecycle.allow_time(context, doomed, timeout)

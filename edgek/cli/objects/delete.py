@@ -105,7 +105,7 @@ def delete(
     for target, where in _in_turn(client, wanted, timeout_s) if files and ends_pods else wanted:
         if files and target.kind.name == "Deployment":
             with suppress(Failure):  # The user may lack the right to read it.
-                _warn_of_pull(client, target, where)
+                warn_of_pull(client, client.get(target.kind.path(where, target.name)))
         try:
             uid = _delete(client, target, where, body)
         except Failure as failure:  # A missing object does not stop the other deletions.
@@ -151,9 +151,10 @@ def delete_all(client: Client, docs: Sequence[Doc], *, dry_run: bool = False) ->
                 raise
 
 
-def _warn_of_pull(client: Client, target: Target, namespace: str) -> None:
+def warn_of_pull(client: Client, doc: Doc) -> None:
     """Warn if a Compose service's digests go with it, because its project has no history."""
-    doc = client.get(target.kind.path(namespace, target.name))
+    namespace = doc["metadata"]["namespace"]
+    target = Target(kinds.find(doc["kind"]), doc["metadata"]["name"])
     history = f"/apis/edgek.dev/v1/namespaces/{namespace}/projecthistories/history"
     for each in doc["spec"]["template"]["spec"]["containers"]:
         pulls = each.get("imagePullPolicy") == "Always" and "@" not in each["image"]

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.store.api import Delete, PutStatus
+from edgek.store.api import Create, Delete, PutStatus
 from tests.integration.cli.test_sources import folder as folder
 from tests.integration.cli.test_verbs import Edgek
 from tests.support.serverkit import FakePodIO, serving
@@ -107,3 +107,37 @@ async def test_all_logs_are_followed_through_new_pods_and_restarts(edgek):
         await edgek.world.store.commit([PutStatus(ObjectKey("Pod", "default", "old"), status(1))])
         await expect(b"[old/c] one\n[old/c] two\n")
         process.terminate()
+
+
+async def test_stop_and_delete_need_no_env_file(edgek, folder):
+    (folder / "compose.yaml").write_text(BLOG.replace("image: init", "image: init, env_file: env"))
+    (folder / "env").write_text("A=1")
+    await edgek("apply", "-f", ".")
+    (folder / "env").unlink()
+    await edgek("stop", "-f", ".")
+    assert state(edgek) == STOPPED
+    await edgek("delete", "-f", ".")
+    assert state(edgek) == {}
+
+
+async def test_down_removes_only_the_volumes_that_the_file_owns(edgek, folder):
+    (folder / "compose.yaml").write_text(
+        "services: {db: {image: db, volumes: ['own:/a', 'shared:/b', /anon, './data:/c']}}\n"
+        "volumes: {own: {}, shared: {external: true}}"
+    )
+    kept = {"shared", "folder-data", "bind-data", "renamed"}
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    for name in (*kept, "own", "db-anon"):
+        key = ObjectKey("PersistentVolumeClaim", "blog", name)
+        meta = {"name": name, "namespace": "blog", "labels": {"edgek.dev/compose-project": "blog"}}
+        claim = {"apiVersion": "v1", "kind": key.kind, "metadata": meta, "spec": spec}
+        await edgek.world.store.commit([Create(key, claim)])
+
+    def claims():
+        return {doc["metadata"]["name"] for doc in edgek.world.store.list(key.kind).docs}
+
+    await edgek("compose", "down", "-v")
+    assert claims() == kept
+    (folder / "compose.yaml").unlink()
+    await edgek("compose", "-p", "blog", "down", "-v")
+    assert claims() == {"folder-data", "bind-data"}

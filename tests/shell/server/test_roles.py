@@ -550,7 +550,7 @@ async def test_an_administrators_powerful_pod_cannot_be_entered_or_changed():
         script = {"envFrom": [{"configMapRef": {"name": "script"}}]}
         agent = workload("DaemonSet", "agent", container=script, **HOST_PATH)
         await it.put(pod(**HOST_PATH), agent)
-        for sub in ("exec", "attach", "portforward"):
+        for sub in ("exec", "attach", "portforward", "signal", "grace"):
             answer = await it.ask("ed", "POST", f"{path(pod())}/{sub}?command=id&stdout=1")
             assert (answer.status, b"hostPath" in answer.body) == (403, True)
         debug = {"spec": {"ephemeralContainers": [{"name": "d", "image": "a:1"}]}}
@@ -1066,3 +1066,11 @@ async def test_only_an_administrator_approves_a_routes_references():
         assert await written("ed", asking(own, "true")) == "false", "the editor can repair it"
         assert await written("", asking(other)) == "true"
         assert await it.code("ed", "PUT", path(asking(own)), asking(own)) == 403
+
+
+async def test_a_signal_needs_the_rights_of_exec():
+    async with cluster() as it:
+        await it.put(pod())
+        for target in (f"{path(pod())}/signal?signal=nonsense", f"{path(pod())}/grace?seconds=-1"):
+            assert await it.code("vera", "POST", target) == 403
+            assert await it.code("ed", "POST", target) == 400
