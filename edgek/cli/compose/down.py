@@ -134,6 +134,9 @@ def _chosen(
     if names:
         named = services.chosen(context, names)
         workloads = lifecycle.workloads_of(named)
+        for owner in set(map(service_of, workloads)).difference(map(dns_name, names)):
+            message = f"a service with `network_mode: service:{owner}` cannot be removed alone"
+            raise Failure(message, f"name {owner} too")
         peers = lifecycle.workloads_of(present)
         return [s for s in present if depends_on_any(s.workload, workloads, peers)]
     if project is None:

@@ -1,0 +1,93 @@
+"""`edgek compose down`, `stop` and `kill` on real hosts, in what Docker has no equal for."""
+
+import json
+import shlex
+
+import pytest
+
+from tests.e2e.conftest import NAME, cluster, hosts
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+CLUSTER = f"{NAME[:7]}w"
+SCRIPT = (
+    "trap 'sleep {}; echo {} >> /data/log; exit' TERM; echo opens >> /data/log; sleep 9999 & wait"
+)
+
+
+@pytest.fixture(scope="module")
+def pair():
+    with hosts(2, CLUSTER) as both:
+        yield both
+
+
+class Project:
+    """An app and its database, which are slow to close a log. It is driven from the other host."""
+
+    def __init__(self, pair, name, grace="30s", app_closes_s=3):
+        self.host, self.other = pair
+        self.name = name
+        self.folder = self.host.projects_dir / name
+        self.folder.mkdir()
+        common = {
+            "image": "localhost/edgek-hello:1",
+            "entrypoint": ["sh", "-c"],
+            "restart": "always",
+            "stop_grace_period": grace,
+            "volumes": ["data:/data"],
+            "x-edgek": {"nodeName": self.host.name},
+        }
+        services = {
+            "db": common | {"command": [SCRIPT.format(2, "db")]},
+            "app": common | {"command": [SCRIPT.format(app_closes_s, "app")], "depends_on": ["db"]},
+        }
+        text = json.dumps({"services": services, "volumes": {"data": {}}})
+        (self.folder / "compose.yaml").write_text(text)
+        self.up()
+
+    def up(self):
+        self.host.edgek("compose", "up", "--wait", cwd=self.folder)
+
+    def compose(self, *argv, **options):
+        return self.other.run("edgek", "compose", "-p", self.name, *argv, **options)
+
+    def log(self):
+        return self.host.edgek("volume", "cat", f"{self.name}/data:log").split()
+
+
+def test_delete_returns_with_closed_files_and_the_trash_gives_them_back(pair):
+    project = Project(pair, "till")
+    project.host.edgek("delete", "-f", str(project.folder))
+    closed = ["opens", "opens", "app", "db"]
+    assert project.log() == closed
+    lines = project.compose("down", "-v").stderr.splitlines()
+    project.up()
+    assert project.log() == ["opens", "opens"]
+    project.compose("stop", "-t", "0")
+    project.host.run(*shlex.split(lines[-1]))
+    assert project.log() == closed
+
+
+def test_a_timeout_extends_the_grace_period_and_keeps_the_order(pair):
+    project = Project(pair, "slow", grace="1s", app_closes_s=15)
+    project.compose("stop", "-t", "60")
+    assert project.log() == ["opens", "opens", "app", "db"]
+
+
+def test_a_killed_service_stays_down_until_up(pair):
+    project = Project(pair, "killed")
+    project.compose("kill", "app")
+    cluster("restart", project.host.name, name=CLUSTER)
+    project.host.edgek("compose", "restart", "db", cwd=project.folder)
+    assert "container app was killed" in project.host.edgek("status", check=False)
+    project.up()
+    assert project.log() == ["opens", "opens", "db", "opens", "opens"]
+
+
+def test_down_fails_while_the_host_is_unreachable(pair):
+    project = Project(pair, "away")
+    cluster("cut", project.host.name, name=CLUSTER)
+    for _ in range(2):
+        done = project.compose("down", check=False)
+        assert done.returncode == 1
+        assert f"node {project.host.name} is unreachable" in done.stderr
+    cluster("mend", name=CLUSTER)
