@@ -6,12 +6,14 @@ own, so that no Service selects it and no `depends_on` takes it for the service.
 
 from __future__ import annotations
 
+import json
 import posixpath
 import re
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
 
 from edgek.api.podspec import hostports, options
+from edgek.api.podspec.hooks import HOOKS
 from edgek.api.restarts import CONFIG_HASH
 from edgek.classes import field, frozen
 from edgek.compose.draft import PROJECT, SERVICE
@@ -116,6 +118,12 @@ def _annotations(request: Request, of_service: Doc) -> Doc:
             entries = options.listed(kept, key)
             own = [entry for entry in entries if re.split("[:=]", entry)[0] == request.service]
             kept[key] = ",".join(it.replace(request.service, request.container, 1) for it in own)
+    hooks = {
+        name.replace(request.service, request.container, 1): commands
+        for name, commands in json.loads(kept.get(HOOKS, "{}")).items()
+        if name.startswith(f"{request.service}/")
+    }
+    kept[HOOKS] = json.dumps(hooks) if hooks else ""
     kept[options.ONE_OFF] = "remove" if request.remove else "keep"
     return {key: value for key, value in kept.items() if value}
 

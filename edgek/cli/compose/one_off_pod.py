@@ -91,13 +91,20 @@ def _await_creation(context: Context, name: str) -> None:
             progress.report(context, name, state, "Container")
 
     def awaits_client(pod: Doc | None) -> bool:
-        if pod is None or _has_ended(pod):
-            raise Failure(f"{name} was stopped before its start")
+        if pod is None:
+            raise Failure(f"{name} was removed before its start")
+        if _has_ended(pod):
+            raise Failure(f"{name} cannot start: {pod['status'].get('message', 'it was stopped')}")
         statuses = pod.get("status", {}).get("containerStatuses", ())
-        reasons = [status["state"].get("waiting", {}).get("reason") for status in statuses]
-        if AWAITS_POINT in reasons:
+        waiting = statuses[0]["state"].get("waiting", {}) if statuses else {}
+        if waiting.get("reason") == AWAITS_CLIENT:
+            return True
+        if waiting.get("reason") == AWAITS_POINT:
             print_once("Waiting for a restore point, since its image is new")
-        return AWAITS_CLIENT in reasons
+        elif time.monotonic() - began > SLOW_S:
+            cause = printable(waiting.get("message", ""))
+            print_once(f"Waiting: {cause}" if cause else "Creating")
+        return False
 
     client = context.client
     pods = kinds.find("pods")
@@ -111,8 +118,6 @@ def _await_creation(context: Context, name: str) -> None:
             last_fine = now
         elif now - last_fine > CONFIRM_S:
             raise Failure(f"{name} cannot start: {verdict['reason']}", verdict["remedy"])
-        if now - began > SLOW_S:
-            print_once(f"Waiting: {printable(verdict['reason'])}")
 
 
 def _await_start(socket: WebSocket) -> None:

@@ -8,6 +8,7 @@ import secrets
 import shlex
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -88,6 +89,7 @@ def run(context: Context, /, service: str, **given: Any) -> None:
     except BadRequest as error:
         raise Failure(error.message, error.hint) from None
     _require_claims(context, request.mounts)
+    _offer_folders(context, request.mounts, agreed=given["yes"])
     pull.pin_images(context, request.service, objects.pod)
     sys.exit(one_off_pod.run(context, objects, program, remove=request.remove))
 
@@ -204,6 +206,24 @@ def _require_claims(context: Context, mounts: Sequence[Mount]) -> None:
         if not context.client.exists(kinds.find("pvc").path(context.namespace, name)):
             hint = "give it to a service in the file, and run `edgek compose create`"
             raise Failure(f"--volume: the project has no volume {name}", hint)
+
+
+def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -> None:
+    """Create the missing folders of --volume, as Docker does, and offer the grants they lack."""
+    from edgek.cli.manifests import compose
+    from edgek.compose.host import Ungranted
+
+    host = compose.surveyed()[context.namespace]
+    ungranted = Ungranted()
+    for source in filter(None, (mount.source.get("hostPath") for mount in mounts)):
+        path = source["path"]
+        with suppress(OSError):  # It exists, or the agent will say what it lacks.
+            os.makedirs(path)
+        if os.path.isdir(path) and not host.keeps_owners(path):
+            ungranted.add_folder(path)
+    if ungranted.lacking:
+        compose.ungranted()[context.namespace] = ungranted
+        grants.offer(context, [], agreed=agreed)
 
 
 def _ports(text: str) -> list[Doc]:

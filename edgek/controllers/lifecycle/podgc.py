@@ -77,7 +77,11 @@ def _remove(pod: Pod) -> tuple[Write, ...]:
 
 
 def _is_spent(pod: Pod) -> bool:
-    """Return whether it is a one-off pod that has ended and is not to be kept."""
+    """Return whether it is a one-off pod that has ended and is not to be kept.
+
+    One that its node has refused stays for its client, which reads the cause and deletes it."""
+    if not any(status.state.terminated for status in pod.status.container_statuses):
+        return False
     is_removed = podstate.is_one_off(pod) and pod.metadata.annotations[ONE_OFF] == "remove"
     return is_removed and podstate.is_terminal(pod) and not podstate.is_deleting(pod)
 

@@ -390,7 +390,7 @@ class Connection:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watch_client, nursery.cancel_scope)
             await upgrade.serve(socket)
-            await socket.close()
+            await socket.close(self._limits.linger_timeout_s)
             nursery.cancel_scope.cancel()
 
     async def _refuse(self, refused: _Refused) -> None:

@@ -79,6 +79,7 @@ class WebSocket:
         self._fragments = bytearray()
         self._sending = trio.Lock()
         self._closed = False
+        self._has_input = False  # The peer has sent a message.
         self._listening = False  # somebody waits for its bytes, and would see their end
 
     async def receive(self) -> bytes | None:
@@ -86,6 +87,7 @@ class WebSocket:
         while not self._closed:
             event = await self._next_event()
             if isinstance(event, BytesMessage | TextMessage):
+                self._has_input = True
                 data = event.data
                 self._fragments += data.encode() if isinstance(data, str) else data
                 if len(self._fragments) > MESSAGE_BYTES_MAX:
@@ -109,11 +111,21 @@ class WebSocket:
         as_text = self._text and TextMessage(data=base64.b64encode(message).decode())
         await self._write(self._protocol.send(as_text or BytesMessage(data=message)))
 
-    async def close(self) -> None:
-        """Sends the closing frame. It is safe to call this twice."""
+    async def close(self, linger_s: float = 0) -> None:
+        """Send the closing frame, and drop input for up to `linger_s`. It may be called twice."""
         if self._protocol.state is ConnectionState.OPEN:
             await self._finish(CloseConnection(code=1000))
+            with trio.move_on_after(linger_s):
+                await self._discard_input()
         self._closed = True
+
+    async def _discard_input(self) -> None:
+        """Drop what the peer still sends after `close`, until it has closed too.
+
+        Unread input would reset the connection, and the peer would lose the last messages."""
+        while self._has_input and self._protocol.state is ConnectionState.LOCAL_CLOSING:
+            if await self._next_event() is None:
+                return
 
     async def wait_abandoned(self) -> None:
         """Returns when the peer has left while nothing is reading. The end of the stream is hidden

@@ -3,6 +3,7 @@
 import orjson
 import pytest
 import trio
+import trio.testing
 from wsproto.connection import Connection, ConnectionType
 from wsproto.events import BytesMessage, CloseConnection, Ping, Pong, TextMessage
 
@@ -271,3 +272,14 @@ async def test_a_port_that_cannot_be_forwarded_is_told():
                 headers=websocket_headers("v4.channel.k8s.io"),
             )  # fmt: skip
             assert answer.status == 400
+
+
+async def test_input_after_the_end_of_a_program_does_not_break_the_connection():
+    async with serving() as world:
+        await world.put_pod()
+        session, _ = await Exec.open(await world.client(), "command=cat&stdin=1&stdout=1")
+        await session.send(BytesMessage(data=b"\x00early"))
+        await session.send(BytesMessage(data=b"\xff\x00"))
+        await trio.testing.wait_all_tasks_blocked()
+        await session.send(BytesMessage(data=b"\x00late"))
+        assert (await session.messages())[1] == b"early"
