@@ -11,7 +11,7 @@ from typing import NamedTuple
 from edgek.api.podspec import hooks, options
 from edgek.api.podspec.validation_security import capability
 from edgek.compose.draft import Draft, Node, Unit
-from edgek.compose.variables import SECRET_NAME
+from edgek.compose.reading.variables import SECRET_NAME
 from edgek.document import Doc
 from edgek.mounts.expansion import literal
 

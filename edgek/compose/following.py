@@ -9,8 +9,8 @@ import math
 
 from edgek.api.kinds.workloadpolicy import APPLY, PIN, RESTORE, TELL
 from edgek.api.machinery.fields import did_you_mean
-from edgek.compose import forms
 from edgek.compose.draft import Draft, Node, Unit
+from edgek.compose.reading import forms
 from edgek.document import Doc
 
 ENABLE = "com.centurylinklabs.watchtower.enable"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from edgek.compose.loading import DISABLED
+from edgek.compose.reading.loading import DISABLED
 
 _OPTIONAL = "it also works without this mount, if you remove that"
 _UPDATES = "(`edgek help image-updates`)"

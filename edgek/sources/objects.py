@@ -78,7 +78,8 @@ def compose(
 
 def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Project:
     """Load a Compose project. If its `folder` was named, `files` are the usual ones in that."""
-    from edgek.compose import loading, own_files
+    from edgek.compose import own_files
+    from edgek.compose.reading import loading
 
     project = loading.load(
         files,

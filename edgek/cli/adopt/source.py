@@ -13,8 +13,8 @@ from edgek.classes import frozen
 from edgek.cli.adopt import compare
 from edgek.cli.adopt.docker import Container
 from edgek.cli.failure import Failure
-from edgek.compose import loading, selection
 from edgek.compose.project import Project
+from edgek.compose.reading import loading, selection
 from edgek.document import Doc
 from edgek.sources import find
 from edgek.sources.tree import Tree

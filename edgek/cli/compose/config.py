@@ -60,7 +60,7 @@ def config(
     `edgek validate -f .`.
     """
     from edgek.cli.manifests import one_project
-    from edgek.compose import model
+    from edgek.compose.reading import model
 
     project = one_project.load_to_show(context.choice(names), interpolates=not no_interpolate)
     if quiet:

@@ -49,8 +49,8 @@ def nearest_folder(start: str) -> str:
 
 def variables(env_files: Sequence[str]) -> Mapping[str, str]:
     """Return the variables of the environment and, below them, those of the env files."""
-    from edgek.compose.values import Report
-    from edgek.compose.variables import read_env
+    from edgek.compose.reading.values import Report
+    from edgek.compose.reading.variables import read_env
 
     known = ChainMap(dict(os.environ), {})
     for file in env_files:
@@ -102,8 +102,8 @@ def substituted(name: str, env_files: Sequence[str]) -> str:
     if "$" not in name:
         return name
     from edgek.api.files.places import FileSpot
-    from edgek.compose.values import Report, Value
-    from edgek.compose.variables import substitute
+    from edgek.compose.reading.values import Report, Value
+    from edgek.compose.reading.variables import substitute
 
     report = Report()
     name = substitute(name, variables(env_files), Value(None, FileSpot((1, 1), "")), report)
@@ -114,7 +114,7 @@ def substituted(name: str, env_files: Sequence[str]) -> str:
 
 def defined_services(files: Sequence[str], env_files: Sequence[str]) -> list[str]:
     """Return the services of all profiles by parsing the files, or none if those are broken."""
-    from edgek.compose import loading
+    from edgek.compose.reading import loading
     from edgek.errors import Invalid
     from edgek.sources.tree import Tree
 

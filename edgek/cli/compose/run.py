@@ -168,8 +168,8 @@ def _check(project: Project, service: str, program: Program, given: Doc) -> None
 
 def _mount(project: Project, text: str) -> Mount:
     """Parse the value of --volume. Raises Failure."""
-    from edgek.compose import forms
     from edgek.compose.one_off import Mount
+    from edgek.compose.reading import forms
 
     try:
         mount = forms.short_volume(text)
@@ -228,7 +228,7 @@ def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -
 
 def _ports(text: str) -> list[Doc]:
     """Parse the value of --publish into a container's ports. Raises Failure."""
-    from edgek.compose import forms
+    from edgek.compose.reading import forms
 
     ports = []
     try:

@@ -16,8 +16,8 @@ from edgek.compose import needs
 from edgek.compose.draft import dns_name
 from edgek.compose.needs import Need
 from edgek.compose.project import Project
+from edgek.compose.reading.variables import SECRET_NAME
 from edgek.compose.trust import Guard, is_within, resolve_trusted
-from edgek.compose.variables import SECRET_NAME
 from edgek.document import Doc
 from edgek.projects.membership import compose_project
 

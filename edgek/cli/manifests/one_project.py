@@ -13,9 +13,9 @@ from edgek.api.files.documents import Written
 from edgek.cli.failure import Failure
 from edgek.cli.manifests import compose, files, trust
 from edgek.cli.manifests.files import Loaded
-from edgek.compose import keys, selection
 from edgek.compose.names import Purpose
 from edgek.compose.project import Project
+from edgek.compose.reading import keys, selection
 from edgek.errors import FieldError, Invalid
 from edgek.sources import objects
 
@@ -52,7 +52,7 @@ def load_to_remove(choice: Choice) -> Project:
 
 
 def load_to_show(choice: Choice, *, interpolates: bool) -> Project:
-    """Return the project with all its keys, for `compose.model`. This needs no agent."""
+    """Return the project with all its keys, for `compose.reading.model`. This needs no agent."""
     reading = _reading(choice, "render", Purpose.SHOW if interpolates else Purpose.SHOW_WRITTEN)
     with _reporting() as warnings:
         project = reading.load()

@@ -120,8 +120,8 @@ def compare(name: str, saved: str, present: str) -> list[str]:
 
 def _changed_variables(name: str, saved: str, present: str) -> list[str] | None:
     """Name the variables that differ, or return None if either text is no valid env file."""
-    from edgek.compose.values import Report
-    from edgek.compose.variables import read_env
+    from edgek.compose.reading.values import Report
+    from edgek.compose.reading.variables import read_env
     from edgek.errors import Invalid
 
     report = Report()

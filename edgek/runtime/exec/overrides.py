@@ -11,8 +11,8 @@ import stat
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
-from edgek.api.container import Container, SecurityContext
-from edgek.api.podspec.spec import PodSecurityContext, PodSpec
+from edgek.api.container import Container, PodSecurityContext, SecurityContext
+from edgek.api.podspec.spec import PodSpec
 from edgek.classes import field, frozen
 from edgek.errors import BadRequest, Forbidden
 from edgek.mounts.expansion import expand

@@ -8,8 +8,9 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from edgek.compose import keys, names
-from edgek.compose.loading import load
+from edgek.compose import names
+from edgek.compose.reading import keys
+from edgek.compose.reading.loading import load
 from edgek.errors import Invalid
 
 

@@ -5,8 +5,8 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from edgek.compose import model
 from edgek.compose.names import Purpose
+from edgek.compose.reading import model
 from edgek.errors import Invalid
 from edgek.sources import process
 from tests.unit.cli.test_tree import write

@@ -4,7 +4,7 @@ import pytest
 
 from edgek.compose.draft import Site
 from edgek.compose.host import Host
-from edgek.compose.loading import load
+from edgek.compose.reading.loading import load
 from edgek.compose.translate import translate
 from tests.unit.compose.test_translate import Files, Result
 

@@ -12,7 +12,7 @@ from edgek.api.podspec import hooks
 from edgek.compose.containers import literal
 from edgek.compose.draft import PROJECT, SERVICE, Site, dns_name
 from edgek.compose.host import Host
-from edgek.compose.loading import load
+from edgek.compose.reading.loading import load
 from edgek.compose.translate import CONFIG_HASH, translate
 from edgek.errors import Invalid
 from edgek.mounts.expansion import expand

@@ -9,10 +9,10 @@ from typing import Any
 from edgek.api.files.places import FileSpot, Place, Spot
 from edgek.api.machinery.fields import did_you_mean, item
 from edgek.classes import evolve, frozen
-from edgek.compose import forms
-from edgek.compose.keys import Always, Pairs, Short, Unused, as_written
-from edgek.compose.values import Report, Value, merge
-from edgek.compose.variables import substitute
+from edgek.compose.reading import forms
+from edgek.compose.reading.keys import Always, Pairs, Short, Unused, as_written
+from edgek.compose.reading.values import Report, Value, merge
+from edgek.compose.reading.variables import substitute
 
 _ABSENT = Unused("")  # Until the files are merged, it hides what an earlier one says.
 _EXTENSION = Unused("")  # a key that begins with x-

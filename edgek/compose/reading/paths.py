@@ -6,7 +6,7 @@ import posixpath
 import re
 from collections.abc import Iterator
 
-from edgek.compose.values import Value
+from edgek.compose.reading.values import Value
 
 
 def is_remote(path: str) -> bool:

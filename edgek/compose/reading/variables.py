@@ -10,7 +10,7 @@ from collections import ChainMap
 from collections.abc import Mapping
 
 from edgek.api.files.places import DEPTH_MAX, FileSpot
-from edgek.compose.values import Report, Value
+from edgek.compose.reading.values import Report, Value
 
 _USE = re.compile(r"\$(?:(\$)|([A-Za-z_]\w*)|\{(?:([A-Za-z_]\w*)(?:\}|(:?[-+?])))?)", re.ASCII)
 SECRET_NAME = re.compile(

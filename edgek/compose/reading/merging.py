@@ -16,11 +16,11 @@ from edgek.api.files import yamltext
 from edgek.api.files.places import FileSpot, Place, Spot, TextError
 from edgek.api.machinery.fields import did_you_mean, item
 from edgek.classes import Factory, evolve, frozen
-from edgek.compose import builds, keys, paths
-from edgek.compose.inputs import Inputs
-from edgek.compose.parsing import Parser
-from edgek.compose.values import Report, Value, merge
-from edgek.compose.variables import read_env, substitute
+from edgek.compose.reading import builds, keys, paths
+from edgek.compose.reading.inputs import Inputs
+from edgek.compose.reading.parsing import Parser
+from edgek.compose.reading.values import Report, Value, merge
+from edgek.compose.reading.variables import read_env, substitute
 from edgek.errors import FieldError
 
 DEPTH_MAX = 20  # of includes within includes, and of services that extend each other

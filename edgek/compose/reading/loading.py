@@ -12,15 +12,15 @@ from typing import Any, NamedTuple
 from edgek.api.files.places import FileSpot
 from edgek.api.machinery.fields import did_you_mean
 from edgek.classes import evolve, frozen
-from edgek.compose import builds, paths, volumes_from
-from edgek.compose.inputs import Inputs
-from edgek.compose.merging import SECTIONS, Merger, Scope
 from edgek.compose.names import Purpose
-from edgek.compose.parsing import drop_reset, drop_unused
 from edgek.compose.project import Project, Tree
-from edgek.compose.selection import Request, Selection, select, select_as_before
-from edgek.compose.values import Report, Value
-from edgek.compose.variables import read_env, substitute
+from edgek.compose.reading import builds, paths, volumes_from
+from edgek.compose.reading.inputs import Inputs
+from edgek.compose.reading.merging import SECTIONS, Merger, Scope
+from edgek.compose.reading.parsing import drop_reset, drop_unused
+from edgek.compose.reading.selection import Request, Selection, select, select_as_before
+from edgek.compose.reading.values import Report, Value
+from edgek.compose.reading.variables import read_env, substitute
 from edgek.document import Doc
 from edgek.errors import Invalid
 

@@ -8,7 +8,7 @@ from attrs import Factory, define
 
 from edgek.api.files.documents import invalid
 from edgek.api.files.places import ERRORS_MAX, FileSpot, Place
-from edgek.compose.keys import Unused
+from edgek.compose.reading.keys import Unused
 from edgek.errors import FieldError
 
 # Variables, port ranges and env files can each multiply a small file, so a project has one budget.

@@ -8,7 +8,7 @@ from edgek.api.files import documents
 from edgek.api.files.places import FileSpot
 from edgek.classes import Factory, evolve, frozen
 from edgek.compose.project import Tree
-from edgek.compose.values import Report, Value
+from edgek.compose.reading.values import Report, Value
 from edgek.errors import FieldError
 
 

@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 from edgek.api.files.places import FileSpot
 from edgek.classes import Factory, frozen
-from edgek.compose.inputs import Inputs
 from edgek.compose.names import VARIABLE_PREFIX, files_in
 from edgek.compose.project import Tree
-from edgek.compose.values import Report, Value
-from edgek.compose.variables import read_env
+from edgek.compose.reading.inputs import Inputs
+from edgek.compose.reading.values import Report, Value
+from edgek.compose.reading.variables import read_env
 from edgek.errors import Invalid
 
 FILE = "COMPOSE_FILE"

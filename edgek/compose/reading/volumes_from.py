@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from edgek.compose.values import Report, Value
+from edgek.compose.reading.values import Report, Value
 
 
 def name_services(service: Value, services: dict[str, Value], report: Report) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Mapping
 
-from edgek.compose import forms
-from edgek.compose.values import Value
+from edgek.compose.reading import forms
+from edgek.compose.reading.values import Value
 from edgek.document import Doc
 
 

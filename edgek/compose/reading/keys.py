@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from edgek.compose import forms
-from edgek.compose.forms import boolean, choice, integer, number, seconds, size, text
+from edgek.compose.reading import forms
+from edgek.compose.reading.forms import boolean, choice, integer, number, seconds, size, text
 
 
 class Short(NamedTuple):

@@ -1,0 +1,1 @@
+"""Reads Compose files into a `Project`. Start at `loading.py`."""
