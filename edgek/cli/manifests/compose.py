@@ -15,7 +15,6 @@ from edgek.api.files.documents import Written
 from edgek.cli.client import destination
 from edgek.cli.client.http import Client
 from edgek.cli.failure import Failure
-from edgek.cli.manifests import files as manifests
 from edgek.cli.manifests import trust
 from edgek.compose.names import files_in
 from edgek.errors import FieldError, Invalid
@@ -55,7 +54,7 @@ def _check_merge(files: Sequence[str]) -> None:
         raise Failure(f"{whole[0]} and {whole[-1]} may be one project or two", hint)
 
 
-def read(file: str, warnings: list[FieldError]) -> list[Written]:
+def read(file: str, content: Callable[[str], bytes], warnings: list[FieldError]) -> list[Written]:
     """Read a project's folder, or its first file and those merged into it. Raises Invalid or
     Failure."""
     ctx = click.get_current_context()
@@ -69,13 +68,13 @@ def read(file: str, warnings: list[FieldError]) -> list[Written]:
         without=meta.get("edgek.without", ()),
     )
     if os.path.isdir(file):
-        reading = Reading((), file, options)
+        reading = Reading((), file, options, content)
     else:
         files = meta["edgek.merged"] if file in meta["edgek.merged"] else [file]
         if not name:
             _check_merge(files)
         _warn_of_override(files, warnings)
-        reading = Reading(files, _folder_of(file), options)
+        reading = Reading(files, _folder_of(file), options, content)
     return reading.translate(reading.load(), warnings, dry_run=bool(ctx.params.get("dry_run")))
 
 
@@ -91,15 +90,24 @@ def _warn_of_override(files: Sequence[str], warnings: list[FieldError]) -> None:
 class Reading:
     """Reads one project for the current command. Its methods raise Invalid or Failure."""
 
-    def __init__(self, files: Sequence[str], folder: str, options: objects.Options) -> None:
-        """Prepare to merge `files`, or without any, those that Compose chooses in `folder`."""
+    def __init__(
+        self,
+        files: Sequence[str],
+        folder: str,
+        options: objects.Options,
+        content: Callable[[str], bytes],
+    ) -> None:
+        """Prepare to merge `files`, or without any, those that Compose chooses in `folder`.
+
+        `content` reads standard input or a pipe, and gives the same bytes each time."""
+        self._content = content
         self.consent = trust.of_project(folder)
         self.consent.allow_named([*files, *options.env_files])
         trees = click.get_current_context().meta.setdefault("edgek.trees", {})
         self.tree = trees.setdefault((folder, *files), _Files(self.consent.guard.open))
         for file in options.env_files:
             if Path(file).is_fifo():
-                self.tree.known[file] = manifests.read(file)
+                self.tree.known[file] = content(file)
         self.files = [self._path_in_tree(file) for file in files] or find.compose_files_in(folder)
         self.named_folder = "" if files else folder
         self.options = options._replace(
@@ -114,7 +122,7 @@ class Reading:
         if file != "-" and os.path.isfile(file):
             return file
         path = "<stdin>" if file == "-" else f"<{os.path.basename(file)}>"
-        self.tree.known[path] = manifests.read(file)
+        self.tree.known[path] = self._content(file)
         return path
 
     @contextmanager

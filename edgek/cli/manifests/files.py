@@ -135,7 +135,7 @@ def _built(file: str, form: str, warnings: list[FieldError] | None) -> list[Writ
 
     warnings = [] if warnings is None else warnings
     if form == _COMPOSE:
-        return compose.read(file, warnings)
+        return compose.read(file, read, warnings)
     return _kustomized(file, warnings)
 
 

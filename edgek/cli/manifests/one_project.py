@@ -108,7 +108,7 @@ def _reading(choice: Choice, verb: str, purpose: Purpose = Purpose.RUN) -> compo
         project_directory=choice.project_directory,
     )
     try:
-        return compose.Reading(choice.files, choice.folder or ".", options)
+        return compose.Reading(choice.files, choice.folder or ".", options, files.read)
     except OSError as error:
         raise Failure(f"read {error.filename}: {error.strerror}") from error
 
