@@ -69,3 +69,16 @@ async def test_an_update_needs_the_rights_to_every_member_and_its_files():
         assert not digests.is_taken(await web(it))
         assert await it.code("ed", "POST", TAKE) == 200
         assert digests.of(await web(it)) == {"app:1": OFFER.digest}
+
+
+async def test_a_pull_needs_the_rights_of_an_update():
+    pull = f"{PATH}/pull?service=web&image=app:1&policy=Always&namespace="
+    async with cluster() as it:
+        await it.put(service("web"), service("web", "bank"))
+        assert await it.code("ed", "POST", f"{pull}shop") == 200
+        assert await it.code("ed", "POST", f"{pull}bank") == 403
+        assert await it.code("ed", "GET", f"{PATH}/next?namespace=bank&image=app:1") == 403
+        assert await it.code("vera", "POST", f"{pull}shop") == 403
+        assert await it.code("vera", "POST", f"{PATH}/history?namespace=shop") == 403
+        await it.put(service("db", **HOST_PATH))
+        assert await it.code("ed", "POST", f"{pull}shop") == 403
