@@ -28,6 +28,26 @@ services:
 volumes:
   data:
 """
+# With the mark "bad" the server dies, and its supervisor lives on.
+SUPERVISED = f"""
+x-service: &service
+  image: {REGISTRY}/supervised:latest
+  stop_grace_period: 0s
+  volumes: [files:/data]
+services:
+  migrate:
+    <<: *service
+    command: [sh, -c, "echo migrate-$$MARK >> /data/log"]
+  my_app:
+    <<: *service
+    restart: unless-stopped
+    command: [sh, -c, "echo $$MARK >> /data/log; test $$MARK != bad && httpd -p 80; sleep 9999"]
+    ports: ["8080:80"]
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+volumes:
+  files:
+x-edgek: {{update: {{deadline: 30s}}}}
+"""
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(600),
@@ -157,6 +177,24 @@ def test_a_failed_up_goes_back_to_before_the_migration_on_another_host(
     owner.compose("down")
 
 
+def test_a_version_that_dies_under_a_supervisor_is_undone_with_its_job(
+    nodes: tuple[Node, ...], tmp_path: Path
+) -> None:
+    owner = Owner(nodes[0], tmp_path, "supervised")
+    (owner.folder / "compose.yaml").write_text(SUPERVISED)
+    owner.publish("good")
+    owner.compose("up", "-d")
+    owner.publish("bad")
+    owner.compose("pull")
+    owner.compose("up", "-d", check=False)
+    restored = "migrate-good good migrate-good good"
+    until(lambda: owner.starts() == restored, "the old version and its Job run again", 100)
+    owner.compose("up", "-d", "--pull", "always")
+    owner.publish("mended")
+    owner.update(f"{restored} migrate-mended mended", "--pull", "always")
+    owner.compose("down")
+
+
 def test_only_a_changed_build_is_an_update(nodes: tuple[Node, ...], tmp_path: Path) -> None:
     store = f'driver = "vfs"\ngraphroot = "{tmp_path}/store"\nrunroot = "/run/edgek-test-builds"'
     (tmp_path / "storage.conf").write_text(f"[storage]\n{store}\n")
@@ -171,13 +209,13 @@ def test_only_a_changed_build_is_an_update(nodes: tuple[Node, ...], tmp_path: Pa
     owner.compose("up", "-d", "--build", "my_app")
     assert (owner.starts(), owner.points()) == ("1", 0)
 
-    assert owner.compose("build", "-q", "--build-arg", "V=2").stdout == ""
+    assert owner.compose("build", "-q", "--no-cache", "--build-arg", "V=2").stdout == ""
     owner.compose("restart")
     owner.update("1 1 2")
     inline = json.dumps("FROM scratch\nADD root.tar /\nENV MARK=3\n")
     owner.write(f"build: {{dockerfile_inline: {inline}}}")
     owner.update("1 1 2 3", "--build", "my_app")
-    owner.write("build: {context: ., target: app, args: [V=4]}")
+    owner.write("build: {context: ., target: app, args: [V=4], no_cache: true}")
     owner.compose("down")
     owner.update("1 1 2 3 4", "--build")
     owner.compose("down")
