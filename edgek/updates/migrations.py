@@ -58,12 +58,15 @@ def source(job: Job, image: str, snapshot: Snapshot) -> Workload | None:
 
 
 def established(attempt: groups.Attempt, snapshot: Snapshot) -> Iterator[Job]:
-    """Yield the migrations that have run for the good templates, unlike one just applied."""
+    """Yield the migrations that have run for the good templates, unlike one just applied.
+
+    One whose tag has moved counts too, because `edgek compose up` creates it anew each time."""
+    moved = {job.key for job in outdated(attempt, snapshot)}
     for job in attempt.jobs(snapshot):
         pods = snapshot.owned(Pod, job.metadata.uid or "")
         has_run = job.status.conditions or any(map(groups.has_run, pods))
         is_shared = any(shared(job, part.good) for part in attempt.parts)
-        if is_shared and (has_run or MADE_IN in job.metadata.annotations):
+        if is_shared and (has_run or MADE_IN in job.metadata.annotations or job.key in moved):
             yield job
 
 

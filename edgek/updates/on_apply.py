@@ -82,7 +82,7 @@ def warnings(
         names = digests.names_in(service.template())
         is_updated = service.key in updated
         keeps_images = names == digests.names_in(entry.template) and not is_updated
-        if keeps_images and _stays_undone(service, snapshot):
+        if keeps_images and stays_undone(service, snapshot):
             yield (
                 f"{service.key.name}: what this file asks for was undone, so the earlier image and "
                 "settings keep running; edit the service, or try the file again with "
@@ -107,7 +107,7 @@ def warnings(
                 )
 
 
-def _stays_undone(service: Workload, snapshot: Snapshot) -> bool:
+def stays_undone(service: Workload, snapshot: Snapshot) -> bool:
     """Return whether the service asks for the very template that a restore or rollback undid."""
     stored = snapshot.find(service.key)
     entry = history.entry_of(service.key, snapshot)

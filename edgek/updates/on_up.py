@@ -17,7 +17,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.projects.project import Project
-from edgek.updates import history, imports, pulled, services
+from edgek.updates import history, imports, on_apply, pulled, services
 
 
 def with_next_images(
@@ -34,19 +34,19 @@ def with_next_images(
     # The controller puts back the stand-ins that are still needed.
     known = digests.with_record(known, evolve(digests.record_of(known), stand_ins={}), node)
     due = {}
+    undone = list(_undone_imports(known, snapshot))
     for image in _pulled_images(known, snapshot):
         if _is_undone(image, known, snapshot):
-            warn(_stays_undone(service, image.image))
+            undone.append(image.image)
         elif not _is_wanted(image, known, snapshot):
             due[image.image] = image.digests[0]
     if not (service.metadata.uid or entry):
         return _with_first_digests(service, due, node) if due else service
     if not service.REVISIONED:
         return service
-    for name in digests.keys_of(service.template()):
-        built = (imports.version_of(name, id) for id in imports.newest(name, snapshot).values())
-        if any(_is_undone(image, known, snapshot) for image in built):
-            warn(_stays_undone(service, name))
+    if not on_apply.stays_undone(service, snapshot):  # Every apply warns of that.
+        for name in undone:
+            warn(_undone_warning(service, name))
     updated = imports.taken(known, snapshot, node)
     if due:
         updated = digests.taken(updated, due, node)
@@ -60,6 +60,14 @@ def _pulled_images(service: Workload, snapshot: Snapshot) -> Iterator[ImageVersi
             yield image
 
 
+def _undone_imports(service: Workload, snapshot: Snapshot) -> Iterator[str]:
+    """Yield the names of the service's images whose newest import was undone."""
+    for name in digests.keys_of(service.template()):
+        built = (imports.version_of(name, id) for id in imports.newest(name, snapshot).values())
+        if any(_is_undone(image, service, snapshot) for image in built):
+            yield name
+
+
 def _is_undone(image: ImageVersion, service: Workload, snapshot: Snapshot) -> bool:
     """Return whether a rollback, an undo or a restore has displaced the image."""
     own = history.of(service.key.namespace, snapshot)
@@ -68,7 +76,7 @@ def _is_undone(image: ImageVersion, service: Workload, snapshot: Snapshot) -> bo
     return image.digests[0] in digests.record_of(service).failed.get(image.image, ())
 
 
-def _stays_undone(service: Workload, name: str) -> str:
+def _undone_warning(service: Workload, name: str) -> str:
     """Return the warning that the service does not get the newest image of this name."""
     return (
         f"{service.key.name}: the newest image of {name} was undone, so the earlier one runs; "

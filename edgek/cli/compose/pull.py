@@ -64,7 +64,7 @@ def pull(
         if own_policy in NOT_PULLED or (ignore_buildable and name in project.built):
             progress.report(context, name, "Skipped")
         elif service["image"] in fetched:
-            progress.report(context, name, "Skipped: another service has the same image")
+            progress.report(context, name, "Skipped: its image comes with another service")
         else:
             fetched.add(service["image"])
             always = _asks_registry(service["image"], policy or own_policy)
