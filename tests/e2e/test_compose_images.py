@@ -185,6 +185,7 @@ def test_a_version_that_dies_under_a_supervisor_is_undone_with_its_job(
     owner.publish("good")
     owner.compose("up", "-d")
     owner.publish("bad")
+    owner.compose("down")
     owner.compose("pull")
     owner.compose("up", "-d", check=False)
     restored = "migrate-good good migrate-good good"

@@ -117,6 +117,7 @@ class Bringing:
         if not context.dry_run:
             build.provide_images(
                 context,
+                self.project,
                 names,
                 pull=plan.pull,
                 build=plan.build,

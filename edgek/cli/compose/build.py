@@ -91,6 +91,7 @@ def build(
 
 def provide_images(
     context: Context,
+    project: Project,
     names: Sequence[str],
     *,
     pull: str | None = None,
@@ -102,7 +103,6 @@ def provide_images(
 
     `pull` replaces each `pull_policy`. `build` is True for --build, and False for --no-build. A
     missing image that cannot be built is left to its pod, which pulls it."""
-    project = context.load(names)
     active = project.doc["services"]
     chosen = pulling.selected(project, names, with_dependencies=False)
     built_images = {active[name]["image"] for name in chosen if name in project.built}
