@@ -50,7 +50,9 @@ def has_failed_for_good(obj: Object | None, snapshot: Snapshot, now: float) -> b
     """Return whether an Unsettled object stays so until a person acts."""
     if isinstance(obj, PersistentVolumeClaim):
         return bool(losses.of(obj))
-    return isinstance(obj, Deployment | Job) and start_of(obj, snapshot, now).is_final
+    if isinstance(obj, Deployment | Job) and COMPOSE_SERVICE in obj.metadata.labels:
+        return start_of(obj, snapshot, now).is_final
+    return isinstance(obj, Job) and "Failed" in _outcomes(obj)
 
 
 def start_of(workload: Workload, snapshot: Snapshot, now: float) -> Start:
@@ -256,9 +258,14 @@ def _least_advanced(starts: list[Start]) -> Start:
     return min(starts, key=lambda start: list(Stage).index(start.stage))
 
 
+def _outcomes(job: Job) -> set[str]:
+    """Return the types of the Job's true conditions."""
+    return {condition.type for condition in job.status.conditions if condition.status == "True"}
+
+
 def _of_job(job: Job, starts: list[Start], snapshot: Snapshot, now: float) -> Start:
     """Return the start of a Job whose active pods have these `starts`."""
-    outcomes = {condition.type for condition in job.status.conditions if condition.status == "True"}
+    outcomes = _outcomes(job)
     if "Complete" in outcomes:
         return Start(Stage.EXITED, exit_code=0)
     if "Failed" in outcomes:

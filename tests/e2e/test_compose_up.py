@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.e2e.conftest import Node, hosts
+from tests.e2e.test_many_hosts import until
 from tests.support import archives
 from tests.support.podman_host import root_archive
 
@@ -103,6 +104,21 @@ def test_an_undone_import_with_a_migration_fails_only_once(host):
     project.load("latest", "three", RUN)
     assert "Restore point" in project.edgek("compose up -d").stderr
     assert project.versions() == {"one", "three"}
+
+
+def test_a_version_that_never_listens_is_left_to_the_owner(host):
+    project = Project(host, "deaf")
+    project.write(app=project.load("1", "one", "exec httpd -f -p 30303"))
+    project.edgek("compose up -d")
+    history = ("get", "projecthistory", "-n", "deaf", "-o", "json")
+    until(lambda: "30303" in host.edgek(*history), "its port is recorded", 60)
+
+    project.write(app=project.load("2", "two", RUN))
+    way_back = "project restore deaf --before-update"
+    assert way_back in project.edgek("compose up -d", 1).stderr
+    project.edgek(f"{way_back} --yes")
+    assert "was undone" in project.edgek("compose up -d").stderr
+    assert project.versions() == {"one"}
 
 
 def test_a_failure_for_good_ends_the_wait_until_it_is_mended(host):
