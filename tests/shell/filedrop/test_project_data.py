@@ -65,5 +65,5 @@ async def test_an_apply_says_that_the_folder_still_delivers_the_project(world, c
     client = SimpleNamespace(get=lambda _: records)
     for project, warns in (("shop", True), ("blog", False)):
         previews = [{"namespace": project, "before": world.store.get(APP)}]
-        projects._warn_of_other_sources(client, project, previews)
+        projects.warn_of_other_sources(client, project, previews)
         assert ("deletes its workloads" in capsys.readouterr().err) == warns
