@@ -41,7 +41,7 @@ from edgek.updates import (
     versions,
 )
 from edgek.updates.group_waits import Wait
-from edgek.updates.point_requests import RequestState
+from edgek.updates.point_requests import RequestState, state_of
 
 DOWN = "Down"  # the state of a project that has data or a history, and no workload
 UNREACHABLE = "Unreachable"  # the state of one that is meant to run, while all its hosts are away
@@ -132,10 +132,15 @@ def _data_changes(project: Project) -> Iterator[Wait]:
     snapshot = project.snapshot
     attempt = project_attempts.under_way(project.name, snapshot)
     if attempt and attempt.group.purpose == groups.RESTORE:
+        waits = list(project_attempts.waits(attempt, snapshot))
+        if attempt.group.phase != groups.REVERTING and any(wait.remedy for wait in waits):
+            return  # The data is untouched until a person acts, who may first stop and copy it.
         yield Wait("a restore is under way", "")
-        yield from project_attempts.waits(attempt, snapshot)
-    elif open_request(project, groups.RESTORE):
-        yield Wait("a restore is about to begin", "")
+        yield from waits
+    elif request := open_request(project, groups.RESTORE):
+        queued = state_of(project.name, request.id, snapshot)
+        if queued and not queued.remedy:
+            yield Wait("a restore is about to begin", "")
     for update in project_attempts.open_updates(project.name, snapshot):
         if update.group.phase == groups.REVERTING and update.group.claims:
             yield Wait("a rollback is under way", "")

@@ -245,7 +245,8 @@ def _wait_for_exit(context: Context, container: Container) -> None:
     """Wait until the run that the container had has ended. Raises Failure."""
 
     def has_exited(pod: Doc | None) -> bool:
-        return container._replace(pod=pod or {}).status.get("state") != container.status["state"]
+        state = container._replace(pod=pod or {}).status.get("state")
+        return bool(state != container.status["state"])
 
     kind = kinds.find("pods")
     deadline = Deadline(PATIENCE_S)

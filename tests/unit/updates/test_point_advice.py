@@ -8,6 +8,7 @@ from edgek.api.core import Node
 from edgek.api.groups import REVERTING, STOPPING
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.behaviours import project_reports
+from edgek.behaviours.project_reports import activity
 from edgek.cli.projects import restore
 from edgek.errors import Conflict
 from edgek.explain import rewinds
@@ -100,3 +101,19 @@ def test_the_question_names_the_values_that_a_full_quota_has_kept_out_of_the_poi
     bench.apply(manifest("ResourceQuota", "few", spec={"hard": {"secrets": "1"}}))
     assert "secret/key is not in the point, so deployment/tool" in question(bench, bench.take())
     assert "secret/key" not in question(bench, whole)
+
+
+def test_a_stuck_rollback_fails_a_stop_only_once_it_replaces_the_data():
+    bench = WithHistory()
+    bench.update()
+    bench.fails_in = STOPPING
+    bench.crash("web")
+    bench.work(600)
+    assert "edgek stop" in bench.state().remedy
+    assert not activity(Project("default", bench.snapshot))["awaited"]
+    bench.fails_in = REVERTING
+    bench.work(600)
+    assert activity(Project("default", bench.snapshot))["remedy"]
+    bench.fails_in = ""
+    bench.work(600)
+    assert not activity(Project("default", bench.snapshot))["awaited"]
