@@ -173,6 +173,19 @@ def test_a_failed_update_also_undoes_the_migration_and_stops_one_offs(host):
     host.edgek("delete", "namespace", "blog")
 
 
+def test_a_one_off_outlasts_a_point_but_not_a_restore(host):
+    wiki = Project(host, "wiki")
+    wiki.compose("up -d")
+    (wiki.folder / "backup").mkdir()
+    wiki.compose("run -d -v ./backup:/backup my_app sleep 999")
+    taken = host.run("edgek", "project", "snapshot", "wiki")
+    assert "backup" not in taken.stdout + taken.stderr
+    assert wiki.one_offs() == ["Running"]
+    host.edgek("project", "restore", "wiki", taken.stdout.split()[-1], "--yes")
+    assert wiki.one_offs() in ([], ["Failed"])
+    host.edgek("delete", "namespace", "wiki")
+
+
 def test_a_one_off_does_not_run_again_after_a_power_cut(host, shop):
     shop.compose("exec my_app rm -f /data/log")
     with shop.start(

@@ -308,7 +308,7 @@ def raw_terminal(wanted: bool) -> Iterator[None]:
     descriptor = sys.stdin.fileno()
     before = termios.tcgetattr(descriptor)
     try:
-        tty.setraw(descriptor)
+        tty.setraw(descriptor, termios.TCSANOW)  # The default would drop what was typed ahead.
         yield
     finally:
         termios.tcsetattr(descriptor, termios.TCSADRAIN, before)

@@ -28,6 +28,7 @@ from edgek.api.kinds.replicaset import ReplicaSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
+from edgek.api.podspec.state import is_one_off
 from edgek.api.share import nfs_path
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache import claims
@@ -269,7 +270,10 @@ def _specs(
     workload that has no pod at present still has its data."""
     for pod in snapshot.list(Pod, namespace) if only is None else _pods(only, snapshot):
         paths = unkept_paths({c.type: c.message or "" for c in pod.status.conditions})
-        if pod.spec.volumes or paths:
+        if is_one_off(pod):  # A folder that it was given, as for a dump, is not the project's data.
+            claimed = tuple(v for v in pod.spec.volumes if v.persistent_volume_claim)
+            yield pod.key, evolve(pod.spec, volumes=claimed), pod.spec.node_name or "", []
+        elif pod.spec.volumes or paths:
             owner, node = workload_of(pod, snapshot), pod.spec.node_name or ""
             top = (owner and workload_of(owner, snapshot)) or owner or pod
             here = Place(namespace=pod.key.namespace, kind=IMAGE, name="", node=node)

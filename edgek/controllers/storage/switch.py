@@ -238,7 +238,7 @@ def hold(
     for pod in _placed_pods(volumes, snapshot):
         if pod.spec.restart_policy != "Never" or not podstate.is_active(pod):
             continue
-        if pod.metadata.controller_ref() is None:
+        if pod.metadata.controller_ref() is None and not podstate.is_one_off(pod):
             writes += edit(pod, with_annotations(pod, {INTERRUPTED: "true"}))
         else:
             writes += (*edit(pod, with_finalizer(pod, TRACKING, present=False)), delete(pod))
@@ -285,7 +285,7 @@ def replace(pods: Iterable[Pod]) -> Iterator[Write]:
     """Remove the pods at once, and create those again that have no controller to do so.
 
     There is no grace period, because they are stopped or write to a volume that no longer counts.
-    Pods that have finished by themselves stay.
+    Pods that have finished by themselves stay, and a one-off is not created again.
     """
     for pod in pods:
         meta = pod.metadata
@@ -298,7 +298,7 @@ def replace(pods: Iterable[Pod]) -> Iterator[Write]:
         elif meta.deletion_grace_period_seconds == 0:
             continue
         yield Delete(pod.key, uid=meta.uid, grace_s=0)
-        if bare:
+        if bare and not podstate.is_one_off(pod):
             yield create(_unplaced(pod))
 
 

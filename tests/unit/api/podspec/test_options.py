@@ -17,12 +17,19 @@ def marked(doc, key, value):
     return doc
 
 
-@pytest.mark.parametrize("key", FORMS)
+@pytest.mark.parametrize("key", [key for key in FORMS if key != options.ONE_OFF])
 def test_the_example_of_each_option_is_valid_and_needs_its_level(key):
     doc = pod(container(name="web"), volumes=[{"name": "data", "emptyDir": {}}])
     admit(marked(doc, key, FORMS[key][1]), create=True)
     is_new = key.endswith(("/restart", "/healthcheck", "/docker-defaults", "/hostname"))
     assert levels.needed("Pod", doc) == (4 if is_new else 3)
+
+
+def test_a_one_off_needs_level_5_and_may_not_restart():
+    admit(once := marked(pod(restartPolicy="Never"), options.ONE_OFF, "keep"), create=True)
+    assert levels.needed("Pod", once) == 5
+    restarting = marked(pod(), options.ONE_OFF, "keep")
+    one_refusal(restarting, f"metadata.annotations[{options.ONE_OFF}]", "restartPolicy Never")
 
 
 @pytest.mark.parametrize(
