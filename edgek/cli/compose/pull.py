@@ -107,7 +107,8 @@ def fetch(
         return
     if always:
         _create_namespace(context)
-    state = _ask_agent(context, project, name, "Always" if always else "IfNotPresent")["state"]
+    policy = "Always" if always else "IfNotPresent"
+    state: str = _ask_agent(context, project, name, policy)["state"]
     if not quiet:
         progress.report(context, name, _STATES.get(state, state))
 
