@@ -109,9 +109,7 @@ class Site:
 
     def run_under_edgek(self) -> None:
         for project in PROJECTS:
-            self.one.run(f"edgek host folder {APPS}/{project} --keep-owners --trust-edgek")
-        for project in PROJECTS:
-            self.run(project, "edgek apply -f .")
+            self.run(project, "edgek compose up -d --yes")
         self.one.settle()
 
     def run(self, project: str, script: str, stdin: str = "") -> str:

@@ -18,6 +18,12 @@ def create_folder(owner: Owner) -> None:
     owner.hosts.sync(owner.home)
 
 
+def save(owner: Owner) -> None:
+    """Save the file in the project's folder, with the owner's tag and setting."""
+    path = owner.hosts.path(owner.home, owner.hosts.project_dir(owner.home)) / "compose.yaml"
+    _save(path, _text(owner))
+
+
 def deliver(owner: Owner) -> None:
     """Save the file with the owner's tag and setting, and have it applied."""
     owner.wait_out_accident()
@@ -32,7 +38,7 @@ def deliver(owner: Owner) -> None:
         owner.edgek("wait --settled --fail-fast --timeout 15s")  # It reads the folder first.
     else:
         folder = owner.hosts.project_dir(owner.home)
-        _save(owner.hosts.path(owner.home, folder) / "compose.yaml", _text(owner))
+        save(owner)
         is_upgraded = not owner.on_release
         if "the earlier image and settings keep running" in owner.must(f"apply -f {folder}").err:
             settings = owner.promise.settings

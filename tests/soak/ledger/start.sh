@@ -12,6 +12,7 @@ case $KIND in
   crashing | damaging) migration="$migration update entries set note = 'damaged';" ;;
 esac
 sql "begin; $migration pragma user_version = $VERSION; commit" || exit 1
+[ -z "$ONLY_MIGRATE" ] || exit 0
 [ "$KIND" != crashing ] || exit 1
 
 # From here on this is a supervisor, which outlives the application. Port 2222 is a side service.

@@ -26,17 +26,17 @@ def _wants_new_version(owner: Owner) -> bool:
     return owner.is_well() and not _has_just_updated(owner)
 
 
-def _follows_tag(owner: Owner) -> bool:
+def follows_tag(owner: Owner) -> bool:
     return _wants_new_version(owner) and owner.tag == owner.tag_of[owner.live_version()]
 
 
-@step(2, _follows_tag, can_be_struck=False)
+@step(2, follows_tag, can_be_struck=False)
 def move_tag(owner: Owner) -> None:
     owner.publish(GOOD)
     owner.must("update")  # It only lists.
 
 
-@step(26, _follows_tag, (GOOD, DAMAGING, *KINDS))
+@step(26, follows_tag, (GOOD, DAMAGING, *KINDS))
 def update(owner: Owner, kind: str) -> None:
     owner.update = Update(time.time(), owner.live_version(), owner.publish(kind), is_edit=False)
     owner.update.has_point = owner.takes_points

@@ -1,0 +1,145 @@
+"""Steps that follow an application's manual with `edgek compose`."""
+
+import shutil
+import time
+from collections.abc import Callable
+
+from tests.soak import sources, waiting
+from tests.soak.hosts.base import run
+from tests.soak.ledger import project
+from tests.soak.ledger.images import GOOD
+from tests.soak.owner import Owner, Update
+from tests.soak.rules import Violation
+from tests.soak.steps import updates
+from tests.soak.steps.catalog import step
+from tests.soak.terminal import Done
+
+WAYS_DOWN = {
+    "stop": "stop",
+    "kill": "kill",
+    "rm": "rm --stop --force",
+    "down": "down",
+    "volumes": "down --volumes",  # The ledger's data is in folders, which must stay.
+}
+
+
+def _uses_compose(owner: Owner) -> bool:
+    """Return whether the application is well, and its Compose file has the version that runs."""
+    is_current = owner.is_well() and owner.tag == owner.tag_of[owner.live_version()]
+    return is_current and owner.source == "apply" and not owner.on_release
+
+
+def _can_update(owner: Owner) -> bool:
+    return _uses_compose(owner) and updates.follows_tag(owner)
+
+
+def _is_at_home(owner: Owner) -> bool:
+    return _uses_compose(owner) and owner.data_node() == owner.home
+
+
+def _compose(owner: Owner, arguments: str) -> str:
+    return f"compose --project-directory {owner.hosts.project_dir(owner.home)} {arguments}"
+
+
+@step(14, _can_update, updates.KINDS)
+def pull_up(owner: Owner, kind: str) -> None:
+    _update(owner, kind, lambda: None)
+
+
+@step(6, _can_update, updates.KINDS)
+def pull_down_up(owner: Owner, kind: str) -> None:
+    _update(owner, kind, lambda: _take_down(owner, "down"))
+
+
+@step(4, _can_update, updates.KINDS)
+def pull_restart_up(owner: Owner, kind: str) -> None:
+    def restart() -> None:
+        owner.must(_compose(owner, "restart"))
+        waiting.at_rest(owner)
+        if owner.live_version() != owner.update.old:
+            owner.judge([Violation(5, "unasked-version", "a restart has taken a pulled image")])
+
+    _update(owner, kind, restart)
+
+
+@step(8, _can_update, updates.KINDS)
+def pull_migrate_up(owner: Owner, kind: str) -> None:
+    def migrate() -> None:
+        _take_down(owner, "stop")
+        owner.must(_compose(owner, "run --rm -e ONLY_MIGRATE=1 app"))
+        if owner.live_version() != owner.update.new:
+            owner.judge([Violation(5, "not-migrated", "`run` has not used the pulled image")])
+
+    _update(owner, kind, migrate)
+
+
+@step(12, _uses_compose, tuple(WAYS_DOWN))
+def compose_down_up(owner: Owner, way: str) -> None:
+    sources.save(owner)
+    _take_down(owner, way)
+    _up_unchanged(owner)
+
+
+@step(4, _is_at_home, can_be_struck=False)
+def copy_folders(owner: Owner) -> None:
+    """Replace the data with a copy made just after `down`, as one who unpacks an archive does."""
+    sources.save(owner)
+    _take_down(owner, "down")
+    home = owner.hosts.path(owner.home, owner.hosts.project_dir(owner.home))
+    for name in project.folders(owner.shape):
+        run("cp", "-a", home / name, home / "copy")
+        shutil.rmtree(home / name)
+        (home / "copy").rename(home / name)
+    owner.hosts.sync(owner.home)
+    _up_unchanged(owner)
+
+
+@step(4, _uses_compose, ("exec", "run"), can_be_struck=False)
+def load_and_dump(owner: Owner, verb: str) -> None:
+    """Write a file through standard input, and read it back with `cp`."""
+    sources.save(owner)
+    text = f"loaded at {time.time()}\n" * 4000
+    command = "exec -T" if verb == "exec" else "run --rm -T"
+    owner.must(_compose(owner, f"{command} app sh -c 'busybox cat > /data/loaded'"), text)
+    copy = f"{owner.hosts.project_dir(owner.home)}/dumped"
+    owner.must(_compose(owner, f"cp app:/data/loaded {copy}"))
+    if owner.hosts.path(owner.home, copy).read_text() != text:
+        owner.judge([Violation(5, "not-loaded", f"the input of {verb} has not come back whole")])
+
+
+def _update(owner: Owner, kind: str, before_up: Callable[[], None]) -> None:
+    """Pull a new version of the file's tag, take another step, and run `up`."""
+    old = owner.live_version()
+    owner.update = Update(time.time(), old, owner.publish(kind), is_edit=False, has_point=True)
+    sources.save(owner)
+    waiting.shorten_deadline(owner)
+    owner.must(_compose(owner, "pull"))
+    before_up()
+    done = _up(owner)
+    if done.ok and kind == GOOD:
+        owner.promise.versions = {owner.update.new}
+    elif kind == GOOD and not owner.strike:
+        owner.judge([Violation(5, "refused", f"`up` of a good version: {done.err.strip()}")])
+    else:
+        owner.promise.versions.add(owner.update.new)
+
+
+def _take_down(owner: Owner, way: str) -> None:
+    """Stop the application, which must not answer once the command has returned."""
+    owner.must(_compose(owner, WAYS_DOWN[way]))
+    if owner.client.read(owner.data_node()) is not None:
+        owner.judge([Violation(5, "not-stopped", f"the application still answers after {way}")])
+
+
+def _up(owner: Owner) -> Done:
+    done = owner.edgek(_compose(owner, "up -d"))
+    owner.takes_points = True
+    owner.promise.settings.add(owner.setting)
+    return done
+
+
+def _up_unchanged(owner: Owner) -> None:
+    done = _up(owner)
+    if not done.ok:
+        owner.judge([Violation(5, "refused", f"`up`: {done.err.strip()}")])
+    owner.note("recreated")
