@@ -74,11 +74,12 @@ def decide(
             message=f'the image "{image.image}" was undone, and stays off the data',
             remedy=f"name another image; `edgek project history {namespace}` shows what ran",
         )
+    start = Decision(writes=history.record_start(project, image))
+    if ImageVersion(image=image.image) in history.started(project):
+        return start  # A new project's first start. Unrecorded, it would let the next image pass.
     if history.is_among(image, _identified(project)):
         return Decision()
-    start = Decision(writes=history.record_start(project, image))
-    is_first = ImageVersion(image=image.image) in history.started(project)
-    if is_first or _has_point(pod, image, project, snapshot, now):
+    if _has_point(pod, image, project, snapshot, now):
         return start
     covered = coverage.of(namespace, snapshot)
     if not covered.claims:

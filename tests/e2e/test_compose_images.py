@@ -157,6 +157,7 @@ def test_a_failed_up_goes_back_to_before_the_migration_on_another_host(
     owner = Owner(nodes[0], tmp_path, "nightly")
     owner.write(f"image: {REGISTRY}/nightly:latest\n    x-edgek: {{nodeName: {nodes[1].name}}}")
     owner.publish("good")
+    owner.compose("pull")
     owner.compose("up", "-d")
     owner.publish("bad")
     owner.compose("pull")
