@@ -1,0 +1,25 @@
+"""Only what a project's files ask for is offered to sudo, whatever the agent names."""
+
+import pytest
+
+from edgek.cli.manifests.lacking_grants import _asked_grants, _is_asked_for
+
+POD = {"hostNetwork": True, "volumes": [{"nfs": {"server": "nas", "path": "/films"}}]}
+
+
+@pytest.mark.parametrize(
+    ("command", "is_offered"),
+    [
+        ("sudo edgek host folder /srv/media --keep-owners", True),
+        ("sudo edgek host device /dev/ttyUSB0", True),
+        ("sudo edgek host host-network --lowest-port 53", True),
+        ("sudo edgek host share nas:/films", True),
+        ("sudo edgek host folder /srv --keep-owners", False),
+        ("sudo edgek host folder /srv/media --keep-owners --trust-edgek", False),
+        ("sudo edgek host privileged", False),
+        ("edgek create namespace blog", False),
+    ],
+)
+def test_a_command_must_match_the_files(command, is_offered):
+    paths = {"/srv/media", "/dev/ttyUSB0"}
+    assert _is_asked_for(command, paths, _asked_grants([POD])) is is_offered
