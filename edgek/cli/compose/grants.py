@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import shlex
+import shutil
 import subprocess
 import sys
 import time
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,7 +27,7 @@ POLL_S = 0.1
 _WITHOUT = "`edgek apply -f FOLDER` goes on without grants"
 
 yes_option = click.option(
-    "-y", "--yes", is_flag=True, help="Give the grants that the project needs, without asking."
+    "-y", "--yes", is_flag=True, help="Run sudo for missing grants and folders, without asking."
 )
 
 
@@ -50,7 +50,7 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool) -> bool:
             _say(f"  {command}")
     if context.dry_run:
         return False
-    gives = bool(grants) and (agreed or _confirm())
+    gives = bool(grants) and (agreed or _confirm("Give them now?"))
     if gives:
         _give(context, grants, node)
         one_project.forget_host()
@@ -59,7 +59,9 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool) -> bool:
         raise Failure("nothing was changed, because the grants were not given", hint)
     elif grants:
         _say("Going on without them. To give them, add --yes.")
-    _make_removed_folders(context, [claim for claim in held if claim.name in claims], node)
+    mounted = [claim for claim in held if claim.name in claims]
+    for path in _removed_folders(context, mounted, node):
+        _make_folder(path, agreed=agreed)
     return gives
 
 
@@ -68,14 +70,14 @@ def _say(line: str) -> None:
     click.echo(printable(line.replace("\n", r"\n")), err=True)
 
 
-def _confirm() -> bool:
-    """Ask whether to give the grants, if there is a terminal."""
-    return sys.stdin.isatty() and click.confirm("Give them now?", default=True, err=True)
+def _confirm(question: str) -> bool:
+    """Ask a question, and return False if there is no terminal."""
+    return sys.stdin.isatty() and click.confirm(printable(question), default=True, err=True)
 
 
 def _is_new(context: Context) -> bool:
     """Return whether the project has never been applied."""
-    from edgek.projects.membership import PROJECT
+    from edgek.api.pruning import PROJECT
 
     try:
         namespace = context.client.get(kinds.find("Namespace").path("", context.namespace))
@@ -117,20 +119,42 @@ def _are_published(context: Context, node: str) -> bool:
     return all(keeps_owners.get(str(grant)) == (KEEPS in grant.options) for grant in recorded)
 
 
-def _make_removed_folders(context: Context, claims: Iterable[Held], node: str) -> None:
-    """Create the project's data folders that a person has removed, as Docker does.
-
-    The agent never does so by itself, and says what to do if this fails."""
+def _removed_folders(context: Context, claims: Iterable[Held], node: str) -> list[Path]:
+    """Return the project's data folders that a person has removed, and that nothing runs on."""
     from edgek.api.kinds.persistentvolume import ONLY
 
+    removed = []
     for claim in claims:
         path = Path(claim.path)
         is_here = claim.node == node and path.is_relative_to(os.path.realpath(context.directory))
-        is_removed = is_here and ONLY not in claim.marks and not os.path.lexists(path)
+        is_removed = is_here and ONLY not in claim.marks and _is_missing(path)
         if is_removed and not _is_in_use(context, claim.name):
-            with suppress(OSError):
-                path.mkdir(mode=0o755, parents=True)
-                _say(f"Warning: {path} was missing, so it starts empty")
+            removed.append(path)
+    return removed
+
+
+def _is_missing(path: Path) -> bool:
+    """Return whether a path is known not to exist, and leads through no symbolic link."""
+    try:
+        path.lstat()
+    except OSError as error:
+        return isinstance(error, FileNotFoundError) and os.path.realpath(path) == str(path)
+    return False
+
+
+def _make_folder(path: Path, *, agreed: bool) -> None:
+    """Create a removed folder as Docker does, which the agent never would. Raises Failure."""
+    try:
+        path.mkdir(mode=0o755, parents=True)
+    except OSError as error:
+        words = ["sudo", "mkdir", "-p", str(path)]
+        question = f"A data folder is missing. To start empty, run `{shlex.join(words)}` now?"
+        sudo_helps = isinstance(error, PermissionError) and shutil.which("sudo")
+        is_allowed = sudo_helps and (agreed or _confirm(question))
+        if not is_allowed or subprocess.run(words).returncode:
+            hint = f"put it back, or to start empty, run `{shlex.join(words)}` or add --yes"
+            raise Failure(f"create the missing folder {path}: {error.strerror}", hint) from None
+    _say(f"Warning: {path} was missing, so it starts empty")
 
 
 def _is_in_use(context: Context, claim: str) -> bool:
