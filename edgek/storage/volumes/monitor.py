@@ -10,8 +10,9 @@ from __future__ import annotations
 import logging
 import select
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from math import inf
 from pathlib import Path
 
@@ -66,6 +67,7 @@ class Monitor:
         self._reports = {report.name: report for report in status.volumes}
         self._shares = dict(status.share_problems)  # by name
         self._scans: dict[str, DiskScan] = {}  # by volume name
+        self._turns = defaultdict[str, trio.Lock](trio.Lock)  # by file system
         self._busy: set[tuple[str, str]] = set()  # the tasks that are running
         self._again: set[tuple[str, str]] = set()  # those that were asked for meanwhile
         self._waiting: set[str] = set()  # directories with a deleted volume that is still mounted
@@ -327,6 +329,16 @@ class Monitor:
     # --- volumes -------------------------------------------------------------------------------
 
     async def _check_static(self, name: str) -> None:
+        """Check a static volume when it is its turn on its file system.
+
+        If all checks queued for the helper processes at once, each step of a pod's start or of a
+        snapshot would wait behind all of them."""
+        report = self._reports.get(name)
+        file_system = report.file_system if report is not None else ""
+        async with self._turns[file_system] if file_system else nullcontext():
+            await self._inspect_static(name)
+
+    async def _inspect_static(self, name: str) -> None:
         """Inspect a static volume and update its report."""
         volume = self._context.snapshot.get(PersistentVolume, "", name)
         path = ""
