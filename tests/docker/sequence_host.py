@@ -63,9 +63,7 @@ class SequenceHost:
 
     def _install_compose(self) -> None:
         def download(into: Path) -> None:
-            cache.sh(
-                "micromamba", "create", "-qyp", into, "-c", "conda-forge", "--no-deps", COMPOSE
-            )
+            cache.sh("micromamba", "create", "-qyp", into, "-c", "conda-forge", COMPOSE)
 
         plugins = self.host.path("/usr/local/lib/docker/cli-plugins")
         plugins.mkdir(parents=True)
@@ -80,10 +78,14 @@ class SequenceHost:
     def play(self, sequence: Sequence) -> list[Result]:
         """Run a sequence in a new folder, and remove its project afterwards."""
         folder = self.write_files(sequence)
-        try:
-            return [self.run_line(folder, line) for line in sequence.lines]
-        finally:
-            self.run_line("/", f"docker compose -p {sequence.name} down -t 0 --remove-orphans")
+        lines = sequence.lines
+        removal = f"docker compose -p {sequence.name} down -t 0 --remove-orphans"
+        if self.program == "edgek":
+            lines = lines + sequence.edgek_only
+            removal = f"edgek delete namespace {sequence.name} --wait=false"
+        results = [self.run_line(folder, line) for line in lines]
+        self.run_line("/", removal)
+        return results
 
     def write_files(self, sequence: Sequence) -> str:
         """Write a sequence's files as the owner's, and return their folder."""

@@ -32,12 +32,14 @@ class Sequence:
     name: str
     files: dict[str, str]
     lines: list[str]
+    edgek_only: list[str]
     granted: bool
     differences: list[Difference]
 
     def expected_of_edgek(self, of_docker: list[Result]) -> list[Result]:
         differing = {each.result.line: each.result for each in self.differences}
-        return [differing.get(result.line, result) for result in of_docker]
+        compared = [differing.get(result.line, result) for result in of_docker]
+        return compared + [Result(line) for line in self.edgek_only]
 
 
 def _read_table() -> dict[str, Sequence]:
@@ -49,6 +51,7 @@ def _read_table() -> dict[str, Sequence]:
             name=name,
             files=project_files | row.get("files", {}),
             lines=row["lines"].splitlines(),
+            edgek_only=row.get("edgek_only", "").splitlines(),
             granted=row.get("granted", True),
             differences=[
                 Difference(Result(entry["line"], **entry["edgek"]), entry["manual"])
