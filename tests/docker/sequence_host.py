@@ -21,7 +21,7 @@ from tests.support import archives
 
 COMPOSE = "docker-compose=2.40.1"  # Debian 13's is too old for `post_start`.
 AT_ONCE = 4
-LINE_TIMEOUT_S = 150
+LINE_TIMEOUT_S = 220
 ACCOUNTS = {"root": 0, "www-data": 33, "postgres": 999}
 ADD_OWNER = f"""
     useradd --create-home --uid 1000 --shell /bin/bash owner

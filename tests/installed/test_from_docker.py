@@ -1,4 +1,7 @@
-"""The commands of docs/from-docker.md, typed as printed, on a project of five real programs."""
+"""The commands of docs/from-docker.md, typed as printed, on a project of five real programs.
+
+Those of `edgek compose` are in the table that test_compose_commands.py runs.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +15,14 @@ from tests.installed.host import Host, eventually
 pytestmark = pytest.mark.long
 PROJECT = cache.ROOT / "fixtures/compose/five/compose.yaml"
 GUIDE = cache.ROOT / "edgek/docs/from-docker.md"
-ENDLESS = ("--all -f", " -w", " attach ")
-# What a command must print, by some of its words.
+# What each command in the page's table must print, by some of its words.
 SHOWN = {
-    "render": "kind: Deployment", "project list": "blog", "get pods": "1/1",
-    "describe": "8080/TCP", "-o wide": "postgres:17", "edgek data": "db", "--all -f": "to accept",
-    "events": "Scheduled", "top pods": "cache-", "-- ps": "walwriter", "stop -n": "web stopped",
-    " start -n blog deploy": "db started", "restart": "web restarted",
-}  # fmt: skip
+    "why": "Settled",
+    "events": "Scheduled",
+    "data": "db",
+    "snapshot": "point-",
+    "history": "postgres:17",
+}
 
 
 @pytest.fixture(scope="module")
@@ -31,24 +34,36 @@ def host(boot) -> Host:
         with archive.open("rb") as data:
             cache.sh(*host.command("edgek", "image", "import", "-"), stdin=data)
     host.run("cat > /home/blog/compose.yaml", PROJECT.read_text())
-    host.run("tar c /etc/hostname | podman import - myapp:1")
     return host
 
 
 def test_every_command(host):
-    rows = re.findall(r"^\|[^|]*\| `edgek .*", GUIDE.read_text(), re.M)
-    commands = [command for row in rows for command in re.findall("`(edgek .*?)`", row)]
-    assert all(any(words in command for command in commands) for words in SHOWN)
-    for command in commands:
-        endless = any(words in command for words in ENDLESS)
-        line = f"timeout 2 {command}" if endless else command
-        if " -it " in command:
-            line = f"echo exit | script -qec '{command}' /dev/null"
-        done = host.attempt(f"cd /home/blog; {line}")
-        assert done.returncode == (124 if endless else 0), (command, done.stdout, done.stderr)
-        assert all(text in done.stdout for words, text in SHOWN.items() if words in command), done
-        host.settle()
+    host.run("cd /home/blog; edgek compose up --wait")
+    host.settle()
+    commands = re.findall(r"^\|[^|]*\| `(edgek .*)` \|$", GUIDE.read_text(), re.M)
+    for command, (words, text) in zip(commands, SHOWN.items(), strict=True):
+        endless = command.endswith(" -w")
+        done = host.attempt(f"timeout 5 {command}" if endless else command)
+        assert words in command
+        assert done.returncode == (124 if endless else 0), done
+        assert text in done.stdout, done
+
+
+def test_a_dump_is_loaded_into_a_new_database(host):
+    psql = "edgek compose exec -T db psql -U postgres -qAt -v ON_ERROR_STOP=1"
+    host.run(f"""
+        cd /home/blog; edgek compose up --wait db
+        {psql} -c "CREATE TABLE posts AS SELECT 'hello' AS title"
+        {psql} -c 'COPY posts TO STDOUT' > dump
+        edgek compose down -v
+    """)
     assert not host.get("pvc -A")["items"]
+    titles = host.run(f"""
+        cd /home/blog; edgek compose up --wait db
+        {psql} -c 'CREATE TABLE posts (title text)' -c 'COPY posts FROM STDIN' < dump
+        {psql} -c 'TABLE posts'
+    """)
+    assert titles == "hello\n"
 
 
 def test_a_stopped_project_outlasts_a_power_cut_and_starts_in_order(host):
