@@ -24,7 +24,7 @@ from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit
 from edgek.projects.project import compose_name
 from edgek.store.api import Write
-from edgek.updates import coverage, groups, history, point_requests, project_attempts
+from edgek.updates import coverage, groups, history, point_requests, project_attempts, pulled
 
 ASK_AGAIN_S = 60.0  # after a point was refused
 SHARED_S = 600.0  # Pods that came together share a point this long, since their pulls differ.
@@ -77,7 +77,7 @@ def decide(
     start = Decision(writes=history.record_start(project, image))
     if ImageVersion(image=image.image) in history.started(project):
         return start  # A new project's first start. Unrecorded, it would let the next image pass.
-    if history.is_among(image, _identified(project)):
+    if history.is_among(image, _known_to_data(project, snapshot)):
         return Decision()
     if _has_point(pod, image, project, snapshot, now):
         return start
@@ -125,6 +125,18 @@ def _identified(project: ProjectHistory) -> list[ImageVersion]:
     return [image for image in ran if image.digests or image.ids]
 
 
+def _known_to_data(project: ProjectHistory, snapshot: Snapshot) -> list[ImageVersion]:
+    """Return the identified images, without those that were only pulled for an added service.
+
+    Such a service records its digest before its first start, and its image's id only after it."""
+
+    def is_only_pulled(image: ImageVersion) -> bool:
+        pull = None if image.ids else pulled.latest(project.key.namespace, image.image, snapshot)
+        return pull is not None and history.is_same(pull, image)
+
+    return [image for image in _identified(project) if not is_only_pulled(image)]
+
+
 def _has_point(
     pod: Pod, image: ImageVersion, project: ProjectHistory, snapshot: Snapshot, now: float
 ) -> bool:
@@ -161,7 +173,7 @@ def _is_edited_file(image: ImageVersion, project: ProjectHistory, snapshot: Snap
     """Return whether a person has newly named the image, in a project without a rollback policy.
     Such an image starts even if no point can be taken."""
     policies = snapshot.list(WorkloadPolicy, project.key.namespace)
-    is_new_name = all(other.image != image.image for other in _identified(project))
+    is_new_name = all(other.image != image.image for other in _known_to_data(project, snapshot))
     return is_new_name and not any(policy.spec.rollback for policy in policies)
 
 

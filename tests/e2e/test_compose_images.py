@@ -221,3 +221,25 @@ def test_only_a_changed_build_is_an_update(nodes: tuple[Node, ...], tmp_path: Pa
     owner.compose("down")
     owner.update("1 1 2 3 4", "--build")
     owner.compose("down")
+
+
+def test_pulled_images_get_their_points_in_a_run_and_in_an_added_service(
+    nodes: tuple[Node, ...], tmp_path: Path
+) -> None:
+    owner = Owner(nodes[0], tmp_path, "growing")
+    owner.publish("first")
+    owner.compose("pull")
+    owner.compose("up", "-d")
+    assert owner.points() == 0
+    owner.publish("second")
+    owner.compose("pull")
+    owner.compose("run", "--rm", "my_app", "true")
+    assert owner.points() == 1
+
+    owner.publish("tool", "tool")
+    tool = {"image": f"{REGISTRY}/growing:tool", "command": "true", "volumes": ["data:/data"]}
+    (owner.folder / "compose.override.yaml").write_text(json.dumps({"services": {"tool": tool}}))
+    owner.compose("pull", "tool")
+    owner.compose("up", "-d", "tool")
+    assert owner.points() == 2
+    owner.compose("down")
