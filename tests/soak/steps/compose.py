@@ -7,7 +7,7 @@ from collections.abc import Callable
 from tests.soak import sources, waiting
 from tests.soak.hosts.base import run
 from tests.soak.ledger import project
-from tests.soak.ledger.images import GOOD
+from tests.soak.ledger.images import DEAD, GOOD
 from tests.soak.owner import Owner, Update
 from tests.soak.rules import Violation
 from tests.soak.steps import updates
@@ -112,10 +112,10 @@ def _update(owner: Owner, kind: str, before_up: Callable[[], None]) -> None:
     old = owner.live_version()
     owner.update = Update(time.time(), old, owner.publish(kind), is_edit=False, has_point=True)
     sources.save(owner)
-    waiting.shorten_deadline(owner)
     owner.must(_compose(owner, "pull"))
     before_up()
-    done = _up(owner)
+    # A version that never serves has ten minutes, which the owner does not wait for.
+    done = _up(owner, f"--wait --wait-timeout {waiting.DEADLINE_S}" if kind == DEAD else "-d")
     if done.ok and kind == GOOD:
         owner.promise.versions = {owner.update.new}
     elif kind == GOOD and not owner.strike:
@@ -131,8 +131,8 @@ def _take_down(owner: Owner, way: str) -> None:
         owner.judge([Violation(5, "not-stopped", f"the application still answers after {way}")])
 
 
-def _up(owner: Owner) -> Done:
-    done = owner.edgek(_compose(owner, "up -d"))
+def _up(owner: Owner, flags: str = "-d") -> Done:
+    done = owner.edgek(_compose(owner, f"up {flags}"))
     owner.takes_points = True
     owner.promise.settings.add(owner.setting)
     return done
