@@ -102,6 +102,8 @@ class Apply:
     key: ObjectKey
     doc: Document
     expected: Revision | None = None
+    # The agent's own annotations. Watchers see them in the same event, and no Apply removes them.
+    records: Mapping[str, str] = field(factory=dict)
 
 
 @frozen

@@ -138,10 +138,11 @@ def _apply(batch: Batch, w: Apply) -> Written:
     key_bytes = encode_key(w.key)
     old = batch.live(w.key, key_bytes)
     parts = split(w.doc, shape)
+    records = {f"annotations/{name}": text for name, text in w.records.items()}
     if old is None:
         if w.expected is not None:
             raise Conflict(f"apply {w.key}: it was deleted since it was read")
-        values = _values(parts, status=False)
+        values = _values(parts, status=False) | records
         if applied := _applied(parts):
             values["applied"] = applied
         written = batch.create(w.key, key_bytes, shape, values)
@@ -169,6 +170,7 @@ def _apply(batch: Batch, w: Apply) -> Written:
     applied = _applied(parts)
     if applied != before:
         values["applied"] = applied
+    values.update(records)
     values.update(_reallocated(old, shape, w.doc))
     _track_owners(batch, w, old, values)
     return batch.update(w.key, old, values, durable=not shape.volatile, raise_generation=raises)

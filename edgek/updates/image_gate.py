@@ -24,7 +24,15 @@ from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit
 from edgek.projects.project import compose_name
 from edgek.store.api import Write
-from edgek.updates import coverage, groups, history, point_requests, project_attempts, pulled
+from edgek.updates import (
+    coverage,
+    groups,
+    history,
+    point_requests,
+    project_attempts,
+    pulled,
+    versions,
+)
 
 ASK_AGAIN_S = 60.0  # after a point was refused
 SHARED_S = 600.0  # Pods that came together share a point this long, since their pulls differ.
@@ -78,7 +86,7 @@ def decide(
     if ImageVersion(image=image.image) in history.started(project):
         return start  # A new project's first start. Unrecorded, it would let the next image pass.
     if history.is_among(image, _known_to_data(project, snapshot)):
-        return Decision()
+        return _unless_overtaken(image, project, snapshot)
     if _has_point(pod, image, project, snapshot, now):
         return start
     covered = coverage.of(namespace, snapshot)
@@ -135,6 +143,27 @@ def _known_to_data(project: ProjectHistory, snapshot: Snapshot) -> list[ImageVer
         return pull is not None and history.is_same(pull, image)
 
     return [image for image in _identified(project) if not is_only_pulled(image)]
+
+
+def _unless_overtaken(image: ImageVersion, project: ProjectHistory, snapshot: Snapshot) -> Decision:
+    """Let an image that has run start again, unless a one-off container has run its pulled
+    successor and no service has taken that yet. The successor may have migrated the data."""
+    namespace = project.key.namespace
+    last = next((other for other in history.started(project) if other.image == image.image), image)
+    if history.is_same(last, image) or not pulled.latest(namespace, image.image, snapshot):
+        return Decision()
+    services = versions.present(namespace, snapshot).values()
+    if any(history.is_among(last, service.images) for service in services):
+        return Decision()
+    for request in requests_of(project):
+        if request.outcome == DONE and history.is_among(last, request.next_images):
+            restore = f"edgek project restore {namespace} {request.point}"
+            return Decision(
+                reason=podstate.NO_POINT,
+                message=f'a newer image of "{image.image}" has run on the data',
+                remedy=f"finish the update with `edgek compose up -d`, or go back with `{restore}`",
+            )
+    return Decision()
 
 
 def _has_point(

@@ -1,6 +1,6 @@
 """Gives the services of `edgek compose up` the images that were pulled or built for them. Pure.
 
-Only their records of digests change, in the apply's own commit. So the new images and the file's
+Only their records of digests change, in the apply's own write. So the new images and the file's
 edits make one update.
 """
 

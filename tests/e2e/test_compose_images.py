@@ -164,6 +164,8 @@ def test_a_failed_up_goes_back_to_before_the_migration_on_another_host(
     migrate = ("run", "--rm", "my_app", "sh", "-c", "echo migrate-$MARK >> /data/log")
     owner.compose(*migrate)
     assert (owner.starts(), owner.points()) == ("good migrate-bad", 1)
+    assert "edgek compose up -d" in owner.compose("restart", check=False).stderr
+    assert owner.starts() == ""
     owner.compose("up", "-d", check=False)
     until(lambda: owner.starts() == "good good", "the data is as before the migration", 180)
 
@@ -174,7 +176,9 @@ def test_a_failed_up_goes_back_to_before_the_migration_on_another_host(
     assert owner.starts() == "good good migrate-good"
     owner.publish("mended")
     owner.compose("pull")
-    owner.update("good good migrate-good mended")
+    owner.compose(*migrate)
+    owner.compose("restart", check=False)
+    owner.update("good good migrate-good migrate-mended mended")
     owner.compose("down")
 
 

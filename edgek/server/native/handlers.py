@@ -39,7 +39,7 @@ from edgek.server.rest.events import cluster_events
 from edgek.server.rest.read import unstored
 from edgek.server.routes import Route
 from edgek.server.statuses import of_error, warning_headers
-from edgek.store.api import Apply, Document, Listing, Replace, Write, Written
+from edgek.store.api import Apply, Document, Listing, Write, Written
 from edgek.store.preview import applied, without_omitted
 from edgek.util import memory
 from edgek.util.timeslice import TimeSlice, pause_after
@@ -93,9 +93,11 @@ async def _apply(context: Context, request: Request) -> Reply:
             raise
         return Reply.json({**of_error(error), "lacks": await lacks_of_valid(context, planned)}, 422)
     ordered = sorted(range(len(items)), key=lambda n: items[n].key.kind != "Namespace")
-    writes: list[Write] = [Apply(items[n].key, items[n].doc) for n in ordered]
     warnings = [*batch.warnings]
-    taken = await _image_writes(context, items, warnings) if body.get("takeImages") else {}
+    taken = await _image_records(context, items, warnings) if body.get("takeImages") else {}
+    writes: list[Write] = [
+        Apply(items[n].key, items[n].doc, records=taken.get(items[n].key, {})) for n in ordered
+    ]
     warnings += await _version_warnings(context, writes, taken)
     if dry:
         previews = [_previewed(context, item) for item in items]
@@ -111,42 +113,39 @@ async def _apply(context: Context, request: Request) -> Reply:
         await insight.caught_up(context)
         writes += _record_writes(context, request, body["projectFiles"], items, warnings)
         first = on_apply.writes(writes, context.cache.snapshot, context.config, by_hand=True)
-    writes += taken.values()
     written = await gate.commit(context.store, context.cache, [*first, *writes]) if writes else []
     written = written[len(first) :]
     await all_addressed(context, [item.key for item in items if item.key.kind == "Service"])
     outcomes: list[dict[str, Any]] = [{}] * len(items)
     for n, done in zip(ordered, written[: len(ordered)], strict=True):
         outcomes[n] = _outcome(items[n], done)
-        if items[n].key in taken and items[n].old:
-            outcomes[n]["outcome"] = "configured"
     return Reply.json({"items": outcomes}, 200, warning_headers(tuple(warnings)))
 
 
-async def _image_writes(
+async def _image_records(
     context: Context, items: list[_Item], warnings: list[str]
-) -> dict[ObjectKey, Replace]:
-    """Return the writes that give the applied services their pulled or built images."""
+) -> dict[ObjectKey, dict[str, str]]:
+    """Return the annotations that give the applied services their pulled or built images."""
     from edgek.updates import on_up
 
     await insight.caught_up(context)
     snapshot = context.cache.snapshot
-    writes = {}
+    records = {}
     for item in (item for item in items if item.key.kind in WORKLOADS):
         stored = item._replace(old=context.store.get(item.key))
         service = codec.structure_lenient(_previewed(context, stored)["after"])
         assert isinstance(service, Workload)
         new = on_up.with_next_images(service, snapshot, context.config.node_name, warnings.append)
         if new is not service:
-            base = codec.unstructure(service)
-            writes[item.key] = Replace(item.key, codec.unstructure(new), base=base)
-    return writes
+            changed = new.metadata.annotations.items() - service.metadata.annotations.items()
+            records[item.key] = dict(changed)
+    return records
 
 
-def _add_next_images(preview: dict[str, Any], write: Replace) -> None:
+def _add_next_images(preview: dict[str, Any], records: dict[str, str]) -> None:
     """Make the preview of a service show the record with its new images."""
     after = preview["after"]
-    annotations = write.doc["metadata"]["annotations"]
+    annotations = {**(after["metadata"].get("annotations") or {}), **records}
     preview["after"] = {**after, "metadata": {**after["metadata"], "annotations": annotations}}
     if preview["before"]:
         preview["outcome"] = "configured"

@@ -6,9 +6,11 @@ import pytest
 
 from edgek.api import digests, offers
 from edgek.api.apps import Deployment
+from edgek.api.core import Namespace
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Unavailable
+from edgek.updates import pulled
 from tests.shell.server.test_roles import HOST_PATH, NATIVE, binding, cluster, doc, rule, workload
 
 pytestmark = pytest.mark.slow
@@ -82,3 +84,20 @@ async def test_a_pull_needs_the_rights_of_an_update():
         assert await it.code("vera", "POST", f"{PATH}/history?namespace=shop") == 403
         await it.put(service("db", **HOST_PATH))
         assert await it.code("ed", "POST", f"{pull}shop") == 403
+
+
+async def test_no_controller_sees_an_up_without_its_pulled_image():
+    async with cluster() as it:
+        await it.put(service("web"))
+        await web(it)
+        snapshot = it.world.cache.snapshot
+        shop = snapshot.get(Namespace, "", "shop")
+        await it.world.store.commit(pulled.record(shop, "app:1", OFFER.digest, "id", snapshot, 0))
+        seen = []
+        it.world.cache.observe(lambda new, _: seen.append(new))
+        body = {"items": [service("web", hostname="edited")], "takeImages": True}
+        assert await it.code("ed", "POST", f"{NATIVE}/apply", body) == 200
+        await it.put(service("web"))
+        await web(it)
+        wanted = [digests.of(new) for new in seen if isinstance(new, Deployment)]
+        assert wanted == [{"app:1": OFFER.digest}] * 2
