@@ -133,3 +133,25 @@ def test_a_failure_for_good_ends_the_wait_until_it_is_mended(host):
 
     project.write(app=app, my_db=shell(RUN, healthcheck={"test": "true", "interval": "1s"}))
     project.edgek("apply -f compose.yaml --wait")
+
+
+def test_down_spares_the_volumes_that_were_not_asked_for(host):
+    project = Project(host, "spared")
+    project.write(db=shell(RUN), app=shell(RUN, depends_on=["db"], volumes=["data:/data"]))
+    project.edgek("compose create")
+    project.edgek("compose down -v db")
+    project.edgek("get -n spared pvc/data")
+
+    project.edgek("compose create")
+    project.write(db=shell(RUN))
+    project.edgek("compose down -v --remove-orphans")
+    project.edgek("get -n spared pvc/data")
+
+    project.edgek("compose create")
+    project.write(db=shell(RUN, no_such_key=1))
+    assert "nothing was removed" in project.edgek("compose down -v", 1).stderr
+
+    other = Project(host, "unrelated")
+    other.write(web=shell(RUN))
+    other.edgek("compose -p spared down")
+    assert other.edgek("compose -p spared ps -aq").stdout == ""

@@ -61,13 +61,18 @@ def down(
     A named service goes with those that depend on it. Data and restore points stay.
     """
     present = services.listed(context)
-    project = _load(context)
+    project = _load(context, names)
+    if with_volumes and project is None and context.files and not _is_only_named(context):
+        message = "nothing was removed, because the files must tell which volumes are external"
+        raise Failure(message, "`edgek compose config -q` shows their errors; or leave out -v")
     going = _chosen(context, names, present, project)
+    # The dependents of a named service keep their volumes, and so do orphans.
+    owners = [s for s in going if not names or s.container in map(dns_name, names)]
     if project and (remove_orphans or context.is_on("COMPOSE_REMOVE_ORPHANS")):
         defined = set(map(dns_name, project.defined))
         going += [s for s in present if s.container not in defined and s not in going]
     staying = [service for service in present if service not in going]
-    claims = volumes.removable(context, project, going, whole=not names) if with_volumes else []
+    claims = volumes.removable(context, project, owners, whole=not names) if with_volumes else []
     claims = volumes.unused(claims, staying)
     delete_all(context.client, claims, dry_run=True)
     _remove(context, going, staying, timeout, with_one_offs=True)
@@ -107,7 +112,7 @@ def rm(context: Context, names: Sequence[str], force: bool, stop: bool, with_vol
     if not (force or context.dry_run or _is_confirmed()):
         return
     staying = [service for service in services.listed(context) if service.name not in listed]
-    claims = volumes.anonymous(context, _load(context), going) if with_volumes else []
+    claims = volumes.anonymous(context, _load(context, listed), going) if with_volumes else []
     _remove(context, going, staying, None, with_one_offs=False)
     volumes.trash(context, volumes.unused(claims, staying))
 
@@ -118,19 +123,24 @@ def _is_confirmed() -> bool:
     return bool(sys.stdin) and sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
-def _load(context: Context) -> Project | None:
+def _is_only_named(context: Context) -> bool:
+    """Return whether -p is given without -f, so that the files at hand may be another project's."""
+    return bool(context.given_name) and not context.given_files
+
+
+def _load(context: Context, names: Sequence[str]) -> Project | None:
     """Return the parsed project, or None if its files are broken or gone."""
     with suppress(Failure):
-        return one_project.load_to_remove(context.choice())
+        return one_project.load_to_remove(context.choice(names))
     if context.files:
-        warn("going by the project's name, because its files cannot be read")
+        warn("the project's files cannot be read")
     return None
 
 
 def _chosen(
     context: Context, names: Sequence[str], present: list[Service], project: Project | None
 ) -> list[Service]:
-    """Return the named services with their dependents, or else the file's active services."""
+    """Return the named services with their dependents, or the file's active services, or all."""
     if names:
         named = services.chosen(context, names)
         workloads = lifecycle.workloads_of(named)
@@ -139,7 +149,7 @@ def _chosen(
             raise Failure(message, f"name {owner} too")
         peers = lifecycle.workloads_of(present)
         return [s for s in present if depends_on_any(s.workload, workloads, peers)]
-    if project is None:
+    if project is None or _is_only_named(context):
         return list(present)
     active = set(map(dns_name, project.doc["services"]))
     workloads = lifecycle.workloads_of(s for s in present if s.container in active)
