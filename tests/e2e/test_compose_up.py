@@ -155,3 +155,24 @@ def test_down_spares_the_volumes_that_were_not_asked_for(host):
     other.write(web=shell(RUN))
     other.edgek("compose -p spared down")
     assert other.edgek("compose -p spared ps -aq").stdout == ""
+
+
+def test_only_no_deps_starts_a_service_whose_migration_has_failed(host):
+    project = Project(host, "unmigrated")
+    after = {"migrate": {"condition": "service_completed_successfully"}}
+    project.write(app=shell(RUN, depends_on=after), migrate=shell("exit 3"))
+    project.edgek("compose up -d", 1)
+    project.edgek("compose stop")
+    assert "app needs migrate" in project.edgek("compose start", 1).stderr
+    assert "app needs migrate" in project.edgek("compose start app", 1).stderr
+    project.edgek("compose up -d --no-deps app")
+
+
+def test_run_leaves_the_passwords_of_the_running_service(host):
+    project = Project(host, "passwords")
+    project.write(app=shell(RUN, environment={"PASSWORD": "old"}))
+    project.edgek("compose up -d")
+    project.write(app=shell(RUN, environment={"PASSWORD": "new"}))
+    assert "PASSWORD=new" in project.edgek("compose run --rm --entrypoint env app").stdout
+    project.edgek("compose restart")
+    assert "PASSWORD=old" in project.edgek("compose exec app env").stdout

@@ -66,8 +66,10 @@ def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int)
     _refuse_ended_jobs(chosen if names else ())
     _stop(context, [service for service in chosen if is_down(service) and service.pods], None)
     awaited = _start(context, chosen, with_dependencies=True)
-    if wait:
-        awaited += [service.name for service in chosen if not is_down(service)]
+    for service in chosen:
+        is_starting = any(container.state == "created" for container in service.containers)
+        if is_starting or (wait and not is_down(service)):
+            awaited.append(service.name)
     _wait_started(context, awaited, healthy=wait, timeout_s=wait_timeout)
 
 
@@ -98,7 +100,7 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
         raise Failure("interrupted", hint, code=INTERRUPTED) from None
     finally:
         signal.signal(signal.SIGHUP, on_hangup)
-    _wait_started(context, started)
+    _wait_started(context, started, no_deps=True)
 
 
 @click.command()
@@ -208,7 +210,12 @@ def _start(context: Context, chosen: Sequence[Service], *, with_dependencies: bo
 
 
 def _wait_started(
-    context: Context, names: Sequence[str], *, healthy: bool = False, timeout_s: int = 0
+    context: Context,
+    names: Sequence[str],
+    *,
+    healthy: bool = False,
+    no_deps: bool = False,
+    timeout_s: int = 0,
 ) -> None:
     """Wait for the services to start, and report each. Raises Failure."""
     from edgek.cli.compose import waiting
@@ -217,7 +224,8 @@ def _wait_started(
         for name in names:
             progress.report(context, name, "Started")
     elif names:
-        waiting.until_started(context, names, healthy=healthy, timeout_s=timeout_s)
+        wait = waiting.StartWait(context, names, healthy=names if healthy else (), no_deps=no_deps)
+        wait.run(timeout_s)
 
 
 def _refuse_ended_jobs(named: Sequence[Service]) -> None:

@@ -62,7 +62,7 @@ def migrates(job: Doc, workload: Doc) -> bool:
 
 def needed_by(docs: Sequence[Doc], chosen: Collection[str], data_for: Collection[str]) -> set[Key]:
     """Return the keys of the objects for the `chosen` containers and the others in their pods, of
-    what the containers in `data_for` mount or read, and of what the whole project shares."""
+    what the containers in `data_for` mount, and of what the whole project shares."""
     workloads = [doc for doc in docs if doc["kind"] in WORKLOADS]
     applied = [doc for doc in workloads if containers_of(doc) & {*chosen}]
     services = {name for doc in applied for name in containers_of(doc)}
@@ -71,7 +71,7 @@ def needed_by(docs: Sequence[Doc], chosen: Collection[str], data_for: Collection
 
     def is_needed(doc: Doc) -> bool:
         if service := service_of(doc):
-            return service in services or (service in data_for and doc["kind"] == "Secret")
+            return service in services
         if doc["kind"] == "VolumeReplica":
             return (CLAIM, doc["spec"]["claimName"]) not in only_of_others
         return key_of(doc) not in only_of_others

@@ -147,7 +147,9 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
     if given["no_start"] or context.dry_run:
         return
     healthy = bringing.names if given["wait"] else ()
-    wait = StartWait(context, bringing.names, healthy=healthy, running=running)
+    wait = StartWait(
+        context, bringing.names, healthy=healthy, running=running, no_deps=given["no_deps"]
+    )
     if given["wait"]:
         wait.run(given["wait_timeout"] or 0)
     elif given["detach"] or not shown:

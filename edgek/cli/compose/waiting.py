@@ -31,13 +31,6 @@ STEADY_S = 0.5  # Without a health check, even a program that exits at once is h
 SLOW_S = 10.0  # What a service has waited for this long is printed.
 
 
-def until_started(
-    context: Context, names: Sequence[str], *, healthy: bool = False, timeout_s: float = 0
-) -> None:
-    """Wait until the services have started, or are `healthy`. Raises Failure if one never will."""
-    StartWait(context, names, healthy=names if healthy else ()).run(timeout_s)
-
-
 def current(context: Context) -> list[Report]:
     """Fetch the agent's present report on each workload of the project."""
     with closing(_watch(context)) as stream:
@@ -80,12 +73,15 @@ class StartWait:
         *,
         healthy: Collection[str] = (),
         running: Collection[str] = (),
+        no_deps: bool = False,
     ) -> None:
         """Those in `healthy` must also become healthy, or complete if they are Jobs. Those in
-        `running` have started earlier."""
+        `running` have started earlier. With `no_deps`, they start even if a dependency that is not
+        among them is stopped or has failed."""
         self._context = context
         self._names = {dns_name(name): name for name in names}
         self._healthy = healthy
+        self._no_deps = no_deps
         self._printed = {f"{name} Started" for name in running}
         self._reports: dict[str, Report] = {}  # by the service's name in the file
         self._since: dict[str, float] = {}  # when each service reached its stage
@@ -115,7 +111,7 @@ class StartWait:
         # A service that waits in vain says more than its dependency alone.
         for name in sorted(self._reports, key=lambda it: not self._reports[it].start.dependency):
             start = self._reports[name].start
-            if start.dependency and start.dependency not in self._names:
+            if self._no_deps and start.dependency and start.dependency not in self._names:
                 self._skip_dependency(start)
             elif self._has_failed(name):
                 raise self._failure(name)
@@ -229,7 +225,7 @@ class StartWait:
     def _failure(self, name: str) -> Failure:
         """Return the error for a service, with the cause and the end of the log."""
         start = self._reports[name].start
-        culprit = self._names.get(start.dependency or start.container, name)
+        culprit = self._names.get(start.dependency or start.container, start.dependency or name)
         lines = [f"service {culprit} failed: {start.reason}"]
         if start.dependency:
             lines = [f"dependency failed to start: {name} needs {culprit}: {start.reason}"]

@@ -31,7 +31,7 @@ def service(name):
 def test_only_the_objects_of_the_chosen_services_are_applied():
     network = doc("NetworkPolicy", "default")
     docs = [network, *service("db"), *service("web"), *service("other")]
-    expected = [network, *service("db"), *service("web")[:-1]]
+    expected = [network, *service("db"), *service("web")[:2]]  # A one-off has its own Secret.
     assert selection.needed_by(docs, ["db"], ["web"]) == set(map(selection.key_of, expected))
 
 
