@@ -22,7 +22,7 @@ from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.restarts import CONFIG_HASH
 from edgek.api.updates import ROLLED_BACK, as_run, group_of, update_of, wanted
 from edgek.api.workload import Workload
-from edgek.behaviours.pod import EXITS_SUSPECT, all_ready_s, awaited_images, last_exit
+from edgek.behaviours.pod import all_ready_s, awaited_images, last_exit
 from edgek.behaviours.registry import settled
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.policies import is_lost
@@ -318,7 +318,6 @@ def _of_container(pod: Pod, status: ContainerStatus, snapshot: Snapshot, now: fl
     if end.started_at is None:
         remedy = "check its `command`, `entrypoint` and `volumes`"
         ended = ended._replace(stage=Stage.FAILED, reason=last_exit(status), remedy=remedy)
-        is_final |= COMPOSE_SERVICE in pod.metadata.labels and status.restart_count >= EXITS_SUSPECT
     elif end.facts.get("cause") == POST_START_ERROR:
         ended = ended._replace(stage=Stage.FAILED, reason=end.message or "", remedy=_CHECK_HOOK)
     elif end.reason == "OOMKilled":
@@ -333,7 +332,7 @@ def _not_started(pod: Pod, snapshot: Snapshot, now: float) -> Start:
     verdict = settled(pod, snapshot, now)
     waits = list(filter(None, (status.state.waiting for status in pod.status.container_statuses)))
     message = next((wait.message for wait in waits if wait.message), "")
-    lacks_port = _lacks_port(pod)
+    lacks_port = get_condition(pod.status.conditions, PORTS_FREE) is not None
     if not pod.spec.node_name:  # It may get the port or the memory of a pod that is stopping.
         is_on_its_way = any(_is_leaving(other, snapshot) for other in snapshot.list(Pod))
     elif lacks_port or pod.spec.node_name in snapshot.presence.away:
@@ -348,35 +347,13 @@ def _not_started(pod: Pod, snapshot: Snapshot, now: float) -> Start:
     if any(wait.reason in remedies.NO_IMAGE for wait in waits):
         reason = f"its image could not be pulled: {released_texts.split_hint(message)[0]}"
     remedy = verdict.remedy.replace(remedies.change(pod, snapshot), "edit the Compose file")
-    is_final = COMPOSE_SERVICE in pod.metadata.labels and (lacks_port or _lacks_image(pod))
-    return Start(Stage.FAILED, reason, remedy, is_final=is_final)
+    return Start(Stage.FAILED, reason, remedy)  # The image may yet come, or the port be freed.
 
 
 def _is_leaving(pod: Pod, snapshot: Snapshot) -> bool:
     """Return whether a reachable node is stopping the pod."""
     is_reachable = pod.spec.node_name not in snapshot.presence.away
     return podstate.is_deleting(pod) and not podstate.is_terminal(pod) and is_reachable
-
-
-def _lacks_port(pod: Pod) -> bool:
-    """Return whether a program of the host or another pod has a port that the pod publishes."""
-    scheduled = get_condition(pod.status.conditions, "PodScheduled")
-    if scheduled and not pod.spec.node_name:
-        return remedies.obstacles_of(scheduled) == ["Port"]
-    return get_condition(pod.status.conditions, PORTS_FREE) is not None
-
-
-def _lacks_image(pod: Pod) -> bool:
-    """Return whether the pod needs an image that no further pull will bring."""
-    for status in pod.status.container_statuses:
-        wait = status.state.waiting
-        if wait is None or wait.reason not in remedies.NO_IMAGE:
-            continue
-        is_pulled = wait.reason in ("ErrImagePull", "ImagePullBackOff")
-        is_local = status.image.startswith(remedies.LOCAL_IMAGE)
-        if is_local or not is_pulled or wait.fact("cause") == "UnknownManifest":
-            return True
-    return False
 
 
 def _blocked(pod: Pod, snapshot: Snapshot, now: float) -> Start | None:

@@ -90,4 +90,11 @@ def test_down_fails_while_the_host_is_unreachable(pair):
         done = project.compose("down", check=False)
         assert done.returncode == 1
         assert f"node {project.host.name} is unreachable" in done.stderr
+    text = (project.folder / "compose.yaml").read_text()
+    copy = project.other.projects_dir / "away"
+    copy.mkdir(exist_ok=True)
+    (copy / "compose.yaml").write_text(text)
+    done = project.other.run("edgek", "delete", "-f", str(copy), check=False)
+    assert done.returncode == 0
+    assert "is unreachable" in done.stderr
     cluster("mend", name=CLUSTER)

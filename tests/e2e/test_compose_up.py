@@ -176,3 +176,11 @@ def test_run_leaves_the_passwords_of_the_running_service(host):
     assert "PASSWORD=new" in project.edgek("compose run --rm --entrypoint env app").stdout
     project.edgek("compose restart")
     assert "PASSWORD=old" in project.edgek("compose exec app env").stdout
+
+
+def test_apply_waits_for_an_image_that_may_yet_come(host):
+    project = Project(host, "late")
+    project.write(app={"image": "localhost/late:1", "pull_policy": "never"})
+    output = project.edgek("apply -f compose.yaml --wait --timeout 12s", 1).stderr
+    assert "localhost/late:1" in output
+    assert "waiting will not help" not in output

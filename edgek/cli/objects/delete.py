@@ -102,7 +102,9 @@ def delete(
         body["dryRun"] = ["All"]
     ends_pods = wait and not dry_run and cascade != "orphan"
     going, missing = [], []
-    for target, where in _in_turn(client, wanted, timeout_s) if files and ends_pods else wanted:
+    for target, where in (
+        _in_deletion_order(client, wanted, timeout_s) if files and ends_pods else wanted
+    ):
         if files and target.kind.name == "Deployment":
             with suppress(Failure):  # The user may lack the right to read it.
                 warn_of_pull(client, client.get(target.kind.path(where, target.name)))
@@ -123,7 +125,7 @@ def delete(
         raise Failure("\n".join(missing), reason="NotFound")
 
 
-def _in_turn(client: Client, wanted: list[Chosen], timeout_s: float) -> Iterator[Chosen]:
+def _in_deletion_order(client: Client, wanted: list[Chosen], timeout_s: float) -> Iterator[Chosen]:
     """Yield each object when it is time to delete it. Raises Failure.
 
     What a Compose project's pods use comes after they have ended and its files are closed."""
@@ -133,7 +135,12 @@ def _in_turn(client: Client, wanted: list[Chosen], timeout_s: float) -> Iterator
     yield from (each for each in wanted if each not in last)
     deadline = Deadline(timeout_s)
     for name in names:
-        ending.wait_for_deleted(client, name, doomed[name], deadline)
+        try:
+            ending.wait_for_deleted(client, name, doomed[name], deadline)
+        except Failure as failure:
+            if failure.reason != ending.HOST_AWAY:
+                raise
+            warn(failure.message)  # Scripts delete a lost host's project to apply it elsewhere.
     yield from last
     for name in names:
         ending.wait_for_data(client, name, deadline)

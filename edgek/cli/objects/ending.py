@@ -15,24 +15,32 @@ from edgek.projects.membership import service_of
 from edgek.projects.stopping import has_ended
 
 RECHECK_S = 0.5
+HOST_AWAY = "HostAway"  # the reason of a Failure when only pods on unreachable hosts are left
 
 
 def wait_for_pods(
-    client: Client, namespace: str, fetch: Callable[[], list[Doc]], deadline: Deadline
+    client: Client,
+    namespace: str,
+    fetch: Callable[[], list[Doc]],
+    deadline: Deadline,
+    *,
+    fail_fast: bool = True,
 ) -> None:
     """Wait until all pods that `fetch` returns have ended.
 
-    Raises Failure at the deadline, or once only pods on unreachable hosts are left."""
+    Raises Failure at the deadline, or with `fail_fast` once only unreachable hosts have any."""
     while left := [pod for pod in fetch() if not has_ended(pod)]:
         name = left[0]["metadata"]["name"]
         if until(client, kinds.find("pods"), namespace, name, has_ended, Deadline(RECHECK_S)):
             continue
         title = service_of(left[0]) or f"pod/{name}"
         away = unreachable_hosts(client, namespace)
-        if all(pod["spec"].get("nodeName") in away for pod in left):
+        are_all_away = all(pod["spec"].get("nodeName") in away for pod in left)
+        if are_all_away and (fail_fast or not deadline.left_s):
             node = left[0]["spec"]["nodeName"]
             hint = f"it stops when {node} is back; if that is gone, run `edgek node remove {node}`"
-            raise Failure(f"{title} may still be running: node {node} is unreachable", hint)
+            message = f"{title} may still be running: node {node} is unreachable"
+            raise Failure(message, hint, reason=HOST_AWAY)
         if not deadline.left_s:
             failure = timed_out(f"pod/{name} to end")
             failure.hint = f"find out why: edgek why pod/{name} -n {namespace}"

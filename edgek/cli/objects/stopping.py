@@ -24,7 +24,7 @@ from edgek.cli.objects import ending
 from edgek.cli.output import formats as output
 from edgek.document import Doc, Document
 from edgek.projects import stopping
-from edgek.projects.membership import service_of
+from edgek.projects.membership import compose_project, service_of
 
 
 def _choice(command: Any) -> Any:
@@ -60,9 +60,10 @@ def stop(timeout_s: float, **opts: Any) -> None:
     """
     client, deadline = Client(), Deadline(timeout_s)
     workloads = [doc for doc in _asked(client, **opts) if not stopping.has_ended(doc)]
-    stop_workloads(client, workloads, deadline)
-    for namespace in sorted({workload["metadata"]["namespace"] for workload in workloads}):
-        ending.wait_for_data(client, namespace, deadline)
+    stop_workloads(client, workloads, deadline, fail_fast=False)
+    if opts["files"] or _is_whole_project(opts):
+        for project in sorted(set(map(compose_project, workloads)) - {""}):
+            ending.wait_for_data(client, project, deadline)
     for target in map(_target, workloads):
         output.write(f"{target} stopped\n")
     if _is_whole_project(opts):
@@ -96,12 +97,15 @@ def start(**opts: Any) -> None:
             output.write(f"{target} was turned off in another way; {hint}\n")
 
 
-def stop_workloads(client: Client, workloads: Sequence[Doc], deadline: Deadline) -> None:
-    """Stop the workloads, and wait until their pods have ended. Raises Failure."""
+def stop_workloads(
+    client: Client, workloads: Sequence[Doc], deadline: Deadline, *, fail_fast: bool = True
+) -> None:
+    """Stop the workloads, and wait for their pods as `ending.wait_for_pods` does."""
     _send_all(client, list(stopping.plan_stop(workloads)))
     for workload in workloads:
         namespace = workload["metadata"]["namespace"]
-        ending.wait_for_pods(client, namespace, partial(_pods_of, client, workload), deadline)
+        fetch = partial(_pods_of, client, workload)
+        ending.wait_for_pods(client, namespace, fetch, deadline, fail_fast=fail_fast)
 
 
 def start_workloads(
