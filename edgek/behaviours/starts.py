@@ -34,7 +34,7 @@ from edgek.updates import group_state, migrations, port_check, probation, rewind
 
 _CHECK_HOOK = "check its `post_start`"
 # By the condition of `depends_on`, the stages in which a dependency does not come to meet it.
-_IN_VAIN = {
+_BLOCKING_STAGES = {
     "started": (Stage.FAILED, Stage.STOPPED),
     "completed": (Stage.FAILED, Stage.STOPPED, Stage.UNHEALTHY),
     "healthy": (Stage.FAILED, Stage.STOPPED, Stage.UNHEALTHY, Stage.EXITED),
@@ -366,7 +366,7 @@ def _blocked(pod: Pod, snapshot: Snapshot, now: float) -> Start | None:
             continue
         peers = [_of_containers(it, snapshot, now) for it in services if other in _containers(it)]
         peer = _least_advanced(peers) if peers else Start(Stage.STOPPED)
-        if peer.stage in _IN_VAIN[goal]:
+        if peer.stage in _BLOCKING_STAGES[goal]:
             return peer._replace(
                 stage=Stage.FAILED,
                 reason=peer.reason or "it does not run",

@@ -20,8 +20,7 @@ from edgek.compose.draft import PROJECT, SERVICE
 from edgek.document import Doc
 from edgek.errors import BadRequest
 from edgek.mounts.expansion import literal
-
-RUN = "edgek.dev/compose-run"  # a label of the pod, with its service
+from edgek.projects.membership import ONE_OFF
 
 
 @frozen(kw_only=True)
@@ -96,7 +95,7 @@ def _pod_of(request: Request, workload: Doc) -> Doc:
     for probe in ("readinessProbe", "startupProbe"):
         container.pop(probe, None)
     namespace = workload["metadata"]["namespace"]
-    labels = {PROJECT: namespace, SERVICE: request.label, RUN: request.service}
+    labels = {PROJECT: namespace, SERVICE: request.label, ONE_OFF: request.service}
     metadata = {
         "name": request.name,
         "namespace": namespace,
@@ -108,7 +107,7 @@ def _pod_of(request: Request, workload: Doc) -> Doc:
 
 
 def _annotations(request: Request, of_service: Doc) -> Doc:
-    """Return the service's annotations that count for a one-off, under its container's name."""
+    """Return the service's annotations that apply to a one-off, under its container's name."""
     dropped = {CONFIG_HASH, options.RESTART, options.HEALTHCHECK}
     if request.no_deps:
         dropped.add(options.DEPENDS_ON)

@@ -56,7 +56,6 @@ class Project:
     builds: dict[str, dict[str, Any]] = field(factory=dict, repr=False)  # `build`, by service
     profiles: frozenset[str] = frozenset()  # all that its services name
     defined: frozenset[str] = frozenset()  # all services, also those of other profiles
-    settings: dict[str, str] = field(factory=dict, repr=False)  # the COMPOSE_ variables
 
     def error(self, path: str, message: str, hint: str = "") -> FieldError:
         """Return an error about a key of `doc`, with the key's file, line and column."""

@@ -110,7 +110,7 @@ def prepare(
             if volume.host_path is None:
                 path, read_only = _volume(pod, volume, objects, config, root)
                 sources[volume.name] = Source(path, read_only, host_path=False)
-            elif zone := system_files.stand_in(volume.host_path):
+            elif zone := system_files.generated_timezone(volume.host_path):
                 path = pod_dir(config, pod.metadata.uid or "") / "etc" / "timezone"
                 _make_private_dirs(path.parent)
                 _write_whole(path, zone)

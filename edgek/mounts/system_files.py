@@ -30,7 +30,7 @@ def is_left_out(source: HostPathVolumeSource) -> bool:
     return not source.type and source.path in _OPTIONAL and not os.path.exists(source.path)
 
 
-def stand_in(source: HostPathVolumeSource) -> bytes | None:
+def generated_timezone(source: HostPathVolumeSource) -> bytes | None:
     """Return the content for a mount of /etc/timezone, if this host has no such file."""
     if source.type or source.path != TIMEZONE or os.path.isfile(TIMEZONE):
         return None

@@ -1,6 +1,6 @@
 """Plans the steps that stop one container. `plan` decides which containers stop, and why.
 
-A container first waits for its dependents (`turns.py`), which uses none of its grace period.
+A container first waits for its dependents (`dependency_waits.py`), outside its grace period.
 The preStop hook then starts. The stop signal follows when the hook has finished and it is the
 container's turn, or when the grace period ends. SIGKILL follows when the grace period has ended,
 but no sooner than LAST_CHANCE_S after the stop signal.

@@ -64,6 +64,7 @@ from edgek.pods import adopt as adopting
 from edgek.pods import catching_up, lease
 from edgek.pods.actions import ActionRunner
 from edgek.pods.dependencies import Dependencies, addresses_of
+from edgek.pods.dependency_waits import StartWaits, StopWaits
 from edgek.pods.eviction.state import Eviction
 from edgek.pods.eviction.storage import wait_excess
 from edgek.pods.exit_watch import ExitWatcher
@@ -77,7 +78,6 @@ from edgek.pods.state import Context, PodState
 from edgek.pods.status import StatusInputs, health_condition, limits_condition, status
 from edgek.pods.status_writer import StatusWriter
 from edgek.pods.termination import STOP_MARGIN_S, grace_s
-from edgek.pods.turns import StartTurns, StopTurns
 from edgek.runtime.interface import Listed
 from edgek.runtime.model import (
     Action,
@@ -138,8 +138,8 @@ class PodWorker:
         self._fetch_scope = trio.CancelScope()
         self._peers: dict[tuple[str, str], frozenset[str]] = {}  # as `peers.Known`
         self._moved: dict[str, str] = {}  # running container -> which dependency has moved
-        self._start_turns = StartTurns(state)
-        self._stop_turns = StopTurns(state, self._is_held_here)
+        self._start_waits = StartWaits(state)
+        self._stop_waits = StopWaits(state, self._is_held_here)
         self._was_active = False
         self._was_wanted = False  # this agent saw the pod before its deletion began
         self._deleting_since: float | None = None
@@ -238,7 +238,7 @@ class PodWorker:
 
         They wait for their dependents until the monotonic time `signal_by` at the latest."""
         self._closing = message
-        self._stop_turns.latest = signal_by
+        self._stop_waits.latest = signal_by
         self.wake()
 
     async def wait_ended(self) -> None:
@@ -301,9 +301,9 @@ class PodWorker:
         now = trio.current_time()
         confirm_at = self._confirm_ends(now)
         inputs = self._with_lan(self._plan_inputs(now))
-        resume_at = self._take_turns(inputs)
+        resume_at = self._update_dependency_waits(inputs)
         inputs = evolve(
-            inputs, resumes_after=self._start_turns.awaited, stop_due=self._stop_turns.due
+            inputs, resumes_after=self._start_waits.awaited, stop_due=self._stop_waits.due
         )
         planned = plan(state.pod, state.observed, inputs, self._deps.backoff)
         wake_at = float("inf") if planned.wake_at is None else planned.wake_at
@@ -319,14 +319,14 @@ class PodWorker:
         self._publish(planned)
         return min(wake_at, resume_at)
 
-    def _take_turns(self, inputs: PlanInputs) -> float:
+    def _update_dependency_waits(self, inputs: PlanInputs) -> float:
         """Find which containers wait for others to resume or stop. Return when to look again."""
         snapshot = self._deps.snapshot
         if inputs.held or self._deleting_since is not None:
-            self._stop_turns.update(snapshot, inputs.now, may_wait=not self._must_stop_now())
+            self._stop_waits.update(snapshot, inputs.now, may_wait=not self._must_stop_now())
         else:
-            self._stop_turns.reset()
-        return self._start_turns.update(snapshot, inputs.now, is_held=bool(inputs.held))
+            self._stop_waits.reset()
+        return self._start_waits.update(snapshot, inputs.now, is_held=bool(inputs.held))
 
     def _must_stop_now(self) -> bool:
         """Return whether another node may be about to run the pod, so that its stop cannot wait."""
@@ -523,8 +523,8 @@ class PodWorker:
     @property
     def watches_others(self) -> bool:
         """Whether a change of another pod in the namespace can matter to this pod."""
-        awaits_turn = bool(self._start_turns.awaited) or self._stop_turns.is_waiting
-        return awaits_turn or self.awaits_others or self._follows_peers()
+        is_delayed = bool(self._start_waits.awaited) or self._stop_waits.is_waiting
+        return is_delayed or self.awaits_others or self._follows_peers()
 
     def _follows_peers(self) -> bool:
         pod = self.state.pod

@@ -6,7 +6,7 @@ from edgek.api.pruning import PROJECT
 from edgek.document import Document
 
 SERVICE = "edgek.dev/compose-service"  # as in `api/podspec/options.py`
-ONE_OFF = "edgek.dev/compose-run"
+ONE_OFF = "edgek.dev/compose-run"  # a label of the pods of `compose run`, with their service
 # These kinds are deleted after the pods, so that a service still finds its peers while it stops.
 USED_BY_PODS = ("Service", "Middleware", "ConfigMap", "NetworkPolicy", "WorkloadPolicy")
 

@@ -12,6 +12,7 @@
     /apis/edgek.dev/v1/{edit,drain}/...                 the dashboard's editor, and its drain
     /apis/edgek.dev/v1/rebalance                        one step of `edgek rebalance`
     /apis/edgek.dev/v1/updates[/check|/take]            the newer images of workloads
+    /apis/edgek.dev/v1/updates/{pull|history|next}      the images of `edgek compose`
     /apis/edgek.dev/v1/projects/...                     projects and their restore points
     /apis/edgek.dev/v1/processes/NS/POD/CONTAINER       the processes of a container
     /apis/edgek.dev/v1/data                             the places where workloads keep data

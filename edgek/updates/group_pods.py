@@ -44,7 +44,7 @@ def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> Hold:
     knows is never older than its own data."""
     if why := _why_project_stops(pod, top, snapshot):
         return Hold(why, stops=True)
-    if is_one_off(pod) and _is_going_back(pod.key.namespace, snapshot):
+    if is_one_off(pod) and _is_data_reverting(pod.key.namespace, snapshot):
         return Hold("its project's data is being put back", stops=True)
     if _would_spoil_point(pod, top, snapshot):
         return Hold("its project is being saved", stops=True)
@@ -85,7 +85,7 @@ def _why_project_stops(pod: Pod, top: Object, snapshot: Snapshot) -> str:
     return ""
 
 
-def _is_going_back(namespace: str, snapshot: Snapshot) -> bool:
+def _is_data_reverting(namespace: str, snapshot: Snapshot) -> bool:
     """Return whether a restore or a rollback is replacing some of the project's data.
 
     A one-off must end then even without a claim, since it may be migrating a peer's database."""

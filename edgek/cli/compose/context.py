@@ -13,7 +13,6 @@ from edgek.cli.failure import Failure
 from edgek.compose.names import dns_name, project_name
 
 if TYPE_CHECKING:
-    from edgek.cli.manifests.files import Loaded
     from edgek.cli.manifests.one_project import Choice
     from edgek.compose.project import Project
 
@@ -174,12 +173,6 @@ class Context:
         from edgek.cli.manifests import one_project
 
         return one_project.load(self.choice(services))
-
-    def stated(self, services: Sequence[str] = ()) -> list[Loaded]:
-        """Return the objects that the project's files translate to. Raises Failure."""
-        from edgek.cli.manifests import one_project
-
-        return one_project.stated(self.choice(services), self.load(services), dry_run=self.dry_run)
 
 
 def _env_files_by_variable() -> list[str]:

@@ -21,7 +21,7 @@ from edgek.cli.manifests import one_project, projects, trust
 from edgek.cli.objects import ending
 from edgek.cli.objects.delete import delete_all, warn_of_pull
 from edgek.compose.names import dns_name
-from edgek.projects.membership import USED_BY_PODS, service_of
+from edgek.projects.membership import ONE_OFF, SERVICE, USED_BY_PODS, service_of
 from edgek.projects.stopping import depends_on_any
 
 if TYPE_CHECKING:
@@ -186,25 +186,25 @@ def _remove(
     client = context.client
     namespace = context.namespace
     kept = {service.container for service in staying}
-    doomed = pods.labelled(client, namespace, services.SERVICE)
-    doomed = [{"kind": "Pod", **pod} for pod in doomed if service_of(pod) not in kept]
-    one_offs = [pod for pod in doomed if services.ONE_OFF in pod["metadata"]["labels"]]
+    deleted_pods = pods.labelled(client, namespace, SERVICE)
+    deleted_pods = [{"kind": "Pod", **pod} for pod in deleted_pods if service_of(pod) not in kept]
+    one_offs = [pod for pod in deleted_pods if ONE_OFF in pod["metadata"]["labels"]]
     if kept or (one_offs and not with_one_offs):
         kept.add("")  # Objects without a service are shared.
     objects = [doc for doc in projects.present(client, namespace) if service_of(doc) not in kept]
     if with_one_offs:
         objects = [*one_offs, *objects]
     else:
-        doomed = [pod for pod in doomed if pod not in one_offs]
+        deleted_pods = [pod for pod in deleted_pods if pod not in one_offs]
     delete_all(client, objects, dry_run=True)
     for workload in lifecycle.workloads_of(going):
         with suppress(Failure):  # The agent may be too old to have histories.
             warn_of_pull(client, workload)
     if not context.dry_run:
         trust.remember()  # The workloads will no longer tell what the project had.
-        deadline = lifecycle.allow_time(context, doomed, timeout)
+        deadline = lifecycle.allow_time(context, deleted_pods, timeout)
         delete_all(client, [doc for doc in objects if doc["kind"] not in USED_BY_PODS])
-        ending.wait_for_deleted(client, namespace, doomed, deadline)
+        ending.wait_for_deleted(client, namespace, deleted_pods, deadline)
         delete_all(client, [doc for doc in objects if doc["kind"] in USED_BY_PODS])
         ending.wait_for_data(client, namespace, Deadline(0))
     for service in lifecycle.dependents_first(going):

@@ -112,10 +112,10 @@ def kill(context: Context, names: Sequence[str], name: str) -> None:
     """Send SIGKILL or another signal. A service that it ends stays down until `start` or `up`."""
     if signal_number(name) is None:
         raise Failure(f"invalid signal: {name}", "give a name such as HUP, or a number")
-    kill_services(context, services.chosen(context, names), name)
+    _kill(context, services.chosen(context, names), name)
 
 
-def kill_services(context: Context, chosen: Sequence[Service], name: str = "SIGKILL") -> None:
+def _kill(context: Context, chosen: Sequence[Service], name: str) -> None:
     """Send a signal to the services and their one-off containers. After SIGKILL, wait for them."""
     is_fatal = signal_number(name) == signal.SIGKILL
     wanted = {service.name for service in chosen}

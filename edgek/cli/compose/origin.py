@@ -18,9 +18,9 @@ from edgek.cli.compose import locating
 from edgek.cli.failure import Failure
 from edgek.compose.names import dns_name, project_name
 from edgek.document import Doc
+from edgek.projects.membership import compose_project
 
 _RECORDS = "/api/v1/namespaces/kube-system/secrets/edgek-project-files-"
-_PROJECT = "edgek.dev/compose-project"
 _SOURCE = "edgek.dev/compose-source"  # as in `compose/host.py`
 
 
@@ -107,7 +107,7 @@ def _check_by_objects(implied: Implied, here: str) -> None:
     """Check a project without a record by its services and by the folders of its data."""
     namespace = dns_name(implied.name)
     workloads = _items(implied, "apis/apps/v1", "deployments")
-    own = [doc for doc in workloads if _PROJECT in doc["metadata"].get("labels", {})]
+    own = [doc for doc in workloads if compose_project(doc)]
     pods = [doc["spec"]["template"]["spec"] for doc in own]
     claims = _items(implied, "api/v1", "persistentvolumeclaims")
     paths = [doc["metadata"].get("annotations", {}).get(_SOURCE) for doc in claims]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 from urllib.parse import urlencode
 
@@ -14,6 +14,7 @@ from edgek.cli.client import kinds
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.failure import Failure, printable
+from edgek.compose import dependencies
 from edgek.compose.names import dns_name
 from edgek.document import Doc
 
@@ -83,17 +84,7 @@ def pull(
 def selected(project: Project, names: Sequence[str], *, with_dependencies: bool) -> list[str]:
     """Return the named services, or all active ones. Each comes after those that it depends on."""
     active = project.doc["services"]
-    seen = set[str]()
-    ordered = []
-
-    def add_after_dependencies(wanted: Iterable[str]) -> None:
-        for name in wanted:
-            if name in active and name not in seen:
-                seen.add(name)
-                add_after_dependencies(active[name].get("depends_on", ()))
-                ordered.append(name)
-
-    add_after_dependencies(names or active)
+    ordered = dependencies.with_dependencies(active, names or active)
     return [name for name in ordered if with_dependencies or not names or name in names]
 
 

@@ -96,12 +96,13 @@ def run(context: Context, /, service: str, **given: Any) -> None:
 
 def _prepare_project(context: Context, project: Project, service: str, given: Doc) -> None:
     """Start the service's dependencies, and provide its image, volumes and networks."""
-    from edgek.cli.compose.bringing_up import Plan
-    from edgek.cli.compose.up import bring_up
+    from edgek.cli.compose.applying import ApplyFlags, ServiceApply
+    from edgek.cli.compose.waiting import StartWait
 
     active = project.doc["services"]
-    needed = [name for name in active[service].get("depends_on", ()) if name in active]
-    plan = Plan(
+    depends_on = {} if given["no_deps"] else active[service].get("depends_on", {})
+    needed = [name for name in depends_on if name in active]
+    plan = ApplyFlags(
         remove_orphans=given["remove_orphans"],
         pull=None if given["pull"] == "policy" else given["pull"],
         build=given["build"] or None,
@@ -109,7 +110,10 @@ def _prepare_project(context: Context, project: Project, service: str, given: Do
         quiet_build=given["quiet_build"] or given["quiet"],
         agreed=given["yes"],
     )
-    bring_up(context, [] if given["no_deps"] else needed, data_for=[service], plan=plan)
+    chosen = ServiceApply(context, needed, plan, data_for=[service])
+    running = chosen.apply()
+    healthy = [name for name in needed if depends_on[name]["condition"] != "service_started"]
+    StartWait(context, chosen.names, healthy=healthy, running=running).run()
 
 
 def _request(

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from edgek.cli.compose.services import SERVICE
+from edgek.compose.dependencies import with_dependencies
 from edgek.document import Doc
+from edgek.projects.membership import service_of
 from edgek.projects.stopping import DEPENDS_ON
 
 WORKLOADS = ("Deployment", "Job")
@@ -18,15 +19,6 @@ _SOURCES = {  # by a volume's type, the kind that it mounts and the field with t
 Key = tuple[str, str]  # kind and name
 
 
-def with_dependencies(services: Doc, names: Iterable[str]) -> list[str]:
-    """Return the names, and those of all services that they depend on."""
-    chosen = list(dict.fromkeys(names))
-    for name in chosen:
-        needed = services[name].get("depends_on") or ()
-        chosen.extend(other for other in needed if other in services and other not in chosen)
-    return chosen
-
-
 def unneeded_images(services: Doc, names: Sequence[str]) -> set[str]:
     """Return the images whose VOLUMEs cannot affect the pods of the named services."""
     may_share_pods = [name for name in services if ":" in str(services[name].get("network_mode"))]
@@ -37,11 +29,6 @@ def unneeded_images(services: Doc, names: Sequence[str]) -> set[str]:
 
 def key_of(doc: Doc) -> Key:
     return doc["kind"], doc["metadata"]["name"]
-
-
-def service_of(doc: Doc) -> str:
-    """Return the service that alone has this object, as it is named in objects, or ""."""
-    return str((doc["metadata"].get("labels") or {}).get(SERVICE, ""))
 
 
 def containers_of(doc: Doc) -> set[str]:

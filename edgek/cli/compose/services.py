@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import click
 
+from edgek.api.pruning import PROJECT
 from edgek.cli.compose import locating
 from edgek.cli.compose.context import Context
 from edgek.cli.failure import Failure
@@ -18,11 +19,8 @@ from edgek.cli.options import F
 from edgek.compose.names import dns_name
 from edgek.document import Doc
 from edgek.projects import stopping
+from edgek.projects.membership import ONE_OFF, SERVICE
 
-PROJECT = "edgek.dev/compose-project"
-SERVICE = "edgek.dev/compose-service"
-ONE_OFF = "edgek.dev/compose-run"  # a label of the pods of `run`, with the service's container
-ONE_OFF_NAME = "edgek.dev/compose-run-name"  # their annotation with Docker's name
 ALIASES = "edgek.dev/aliases"  # as in `api/kinds/service.py`
 
 
@@ -171,7 +169,7 @@ def one_offs(context: Context) -> list[Container]:
     for pod in pods:
         label = pod["metadata"]["labels"][ONE_OFF]
         in_pod = pod["spec"]["containers"][0]["name"]
-        name = pod["metadata"].get("annotations", {}).get(ONE_OFF_NAME, pod["metadata"]["name"])
+        name = pod["metadata"]["name"]
         containers.append(Container(name, names.get(label, _Naming(label)).service, in_pod, pod))
     return containers
 

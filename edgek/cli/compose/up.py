@@ -1,4 +1,4 @@
-"""`edgek compose up` and `create`: their flags. `bringing_up.py` applies the services."""
+"""`edgek compose up` and `create`: their flags. `applying.py` applies the services."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from edgek.cli.failure import Failure
 from edgek.cli.options import F
 
 if TYPE_CHECKING:
-    from edgek.cli.compose.bringing_up import Bringing, Plan
+    from edgek.cli.compose.applying import ServiceApply
 
 _ABORTS = ("abort_on_container_exit", "abort_on_container_failure")
 _INCOMPATIBLE = (
@@ -29,28 +29,6 @@ _INCOMPATIBLE = (
     _ABORTS,
     *product(("detach", "wait"), (*_ABORTS, "exit_code_from", "attach", "attach_dependencies")),
 )
-
-
-def bring_up(
-    context: Context,
-    names: Sequence[str],
-    *,
-    data_for: Sequence[str] = (),
-    plan: Plan | None = None,
-) -> None:
-    """Start the named services with their dependencies, and create what the services in `data_for`
-    mount and read. Wait for the conditions in the `depends_on` of the latter. Raises Failure."""
-    from edgek.cli.compose.bringing_up import Bringing, Plan
-
-    bringing = Bringing(context, names, plan or Plan(), data_for)
-    running = bringing.apply()
-    healthy = [
-        dependency
-        for name in data_for
-        for dependency, how in bringing.project.doc["services"][name].get("depends_on", {}).items()
-        if how["condition"] != "service_started"
-    ]
-    StartWait(context, bringing.names, healthy=healthy, running=running).run()
 
 
 def _read_scale(_ctx: click.Context, _param: click.Parameter, given: list[str]) -> dict[str, int]:
@@ -140,15 +118,15 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
     version is ready. If it is undone, the exit code is 1. Without -d, the command prints the
     services' output, and Ctrl-C stops them.
     """
-    bringing = _read(context, names, given)
-    shown = _attached_services(bringing, given)
+    chosen = _read(context, names, given)
+    shown = _attached_services(chosen, given)
     began = time.time()
-    running = bringing.apply()
+    running = chosen.apply()
     if given["no_start"] or context.dry_run:
         return
-    healthy = bringing.names if given["wait"] else ()
+    healthy = chosen.names if given["wait"] else ()
     wait = StartWait(
-        context, bringing.names, healthy=healthy, running=running, no_deps=given["no_deps"]
+        context, chosen.names, healthy=healthy, running=running, no_deps=given["no_deps"]
     )
     if given["wait"]:
         wait.run(given["wait_timeout"] or 0)
@@ -163,7 +141,7 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
             colour=not given["no_color"],
             timestamps=given["timestamps"],
         )
-        attachment = Attachment(context, bringing.names, wait, ending)
+        attachment = Attachment(context, chosen.names, wait, ending)
         raise click.exceptions.Exit(attachment.run(shown, style, began))
 
 
@@ -175,14 +153,14 @@ def create(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
     _read(context, names, given | {"no_start": True}).apply()
 
 
-def _read(context: Context, names: Sequence[str], given: dict[str, Any]) -> Bringing:
+def _read(context: Context, names: Sequence[str], given: dict[str, Any]) -> ServiceApply:
     """Check the flags, and read the project. Raises Failure."""
-    from edgek.cli.compose.bringing_up import Bringing, Plan
+    from edgek.cli.compose.applying import ApplyFlags, ServiceApply
 
     for one, other in _INCOMPATIBLE:
         if given.get(one) and given.get(other):
             raise Failure(f"--{one} cannot be combined with --{other}".replace("_", "-"))
-    plan = Plan(**{flag: given[flag] for flag in Plan._fields if flag in given})
+    plan = ApplyFlags(**{flag: given[flag] for flag in ApplyFlags._fields if flag in given})
     plan = plan._replace(agreed=given["yes"], build=None)
     if given["no_build"]:
         plan = plan._replace(build=False)
@@ -190,13 +168,13 @@ def _read(context: Context, names: Sequence[str], given: dict[str, Any]) -> Brin
         plan = plan._replace(build=True)
     if plan.pull in ("policy", "build"):
         plan = plan._replace(pull=None)
-    return Bringing(context, names, plan)
+    return ServiceApply(context, names, plan)
 
 
-def _attached_services(bringing: Bringing, given: dict[str, Any]) -> list[str]:
+def _attached_services(chosen: ServiceApply, given: dict[str, Any]) -> list[str]:
     """Return the services whose output is printed. Raises Failure if a flag names another."""
     for name in filter(None, (*given["attach"], given["exit_code_from"])):
-        if name not in bringing.names:
+        if name not in chosen.names:
             raise Failure(f"no such service: {name}", "name one that this command starts")
-    default = bringing.names if given["attach_dependencies"] else bringing.named
+    default = chosen.names if given["attach_dependencies"] else chosen.named
     return [name for name in given["attach"] or default if name not in given["no_attach"]]

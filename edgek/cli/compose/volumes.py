@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
+from edgek.api.pruning import PROJECT
 from edgek.cli.client import kinds
 from edgek.cli.client.http import warn
 from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.services import PROJECT, Service
+from edgek.cli.compose.services import Service
 from edgek.cli.objects.delete import delete_all
 from edgek.compose.names import dns_name
 from edgek.document import Doc

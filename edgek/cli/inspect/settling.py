@@ -33,12 +33,12 @@ def wait_settled(
     level: Callable[[], None] = lambda: None,
     *,
     fail_fast: bool = False,
-    fail_if_in_vain: bool = False,
+    fail_if_final: bool = False,
 ) -> list[str]:
     """Return the lines of their warnings once the objects in `keys`, or all, have settled.
 
     `level` is called once the manifests folder is processed. Raises Failure with the causes at the
-    timeout, and with `fail_fast` as soon as something is Unsettled. With `fail_if_in_vain`, it
+    timeout, and with `fail_fast` as soon as something is Unsettled. With `fail_if_final`, it
     also does so as soon as one of `keys` is rolled back or has failed for good."""
     live, shows = Live(), options.on_terminal(sys.stderr)
     causes: list[Entry] = []
@@ -53,8 +53,8 @@ def wait_settled(
                 level()
             status = json.loads(line)
             state, causes = _verdict(status, keys)
-            if keys and fail_if_in_vain and _awaited_in_vain(status, keys):
-                _fail_if_in_vain(keys, grace)
+            if keys and fail_if_final and _final_failures(status, keys):
+                _raise_final_failure(keys, grace)
             if state == "Settled":
                 return cause_lines([cause for cause in causes if cause["state"] == "Warning"])
             if fail_fast and state == "Unsettled":
@@ -87,7 +87,7 @@ def _print_new_problems(causes: list[Entry], printed: set[str]) -> None:
             sys.stderr.writelines(f"{line}\n" for line in cause_lines([cause]))
 
 
-def _awaited_in_vain(status: Entry, keys: set[Key]) -> list[Entry]:
+def _final_failures(status: Entry, keys: set[Key]) -> list[Entry]:
     """Return the entries of the workloads in `keys` that are rolled back or have failed for good,
     or else those of the claims with lost writes once nothing else is left to wait for."""
     waiting = [e for e in status["unsettled"] if (e["kind"], e["namespace"], e["name"]) in keys]
@@ -96,13 +96,13 @@ def _awaited_in_vain(status: Entry, keys: set[Key]) -> list[Entry]:
     return rolled_back or [entry for entry in others or waiting if entry.get("failedForGood")]
 
 
-def _fail_if_in_vain(keys: set[Key], grace: Deadline) -> None:
-    """Raise Failure if something is awaited in vain once the apply has had time to retry it."""
+def _raise_final_failure(keys: set[Key], grace: Deadline) -> None:
+    """Raise Failure if a final failure remains once the apply has had time to retry it."""
     time.sleep(grace.left_s)
     client = Client()
     status = client.get(PATH.partition("?")[0])
     client.close()
-    for entry in _awaited_in_vain(status, keys):
+    for entry in _final_failures(status, keys):
         if entry.get("rolledBack"):
             raise Failure(f"{named(entry)}: {entry['reason']}", entry.get("remedy", ""))
         lines = cause_lines(_verdict(status, keys)[1])

@@ -79,5 +79,5 @@ def apply(
         from edgek.cli.inspect.settling import wait_settled
 
         keys = {(done["kind"], done["namespace"], done["name"]) for done in outcomes}
-        warnings = wait_settled(client, timeout_s, keys, fail_if_in_vain=True)
+        warnings = wait_settled(client, timeout_s, keys, fail_if_final=True)
         sys.stderr.writelines(f"{line}\n" for line in ("Settled", *warnings))

@@ -101,9 +101,8 @@ class Request:
         if not how.get("dryRun") and self._has_project:
             from edgek.cli.manifests import compose
 
-            body["projectFiles"] = list(
-                compose.records().values()
-            )  # An older agent ignores the key.
+            # An older agent ignores this key.
+            body["projectFiles"] = list(compose.records().values())
         data = json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
         headers = {"content-type": "application/json", "accept": "application/json"}
         answer = self._client.send("POST", PATH, data, headers)

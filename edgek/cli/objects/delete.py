@@ -130,13 +130,13 @@ def _in_deletion_order(client: Client, wanted: list[Chosen], timeout_s: float) -
 
     What a Compose project's pods use comes after they have ended and its files are closed."""
     names = click.get_current_context().meta.get("edgek.deleted_projects", ())
-    doomed = {name: pods.labelled(client, name, SERVICE) for name in names}
+    deleted = {name: pods.labelled(client, name, SERVICE) for name in names}
     last = [(it, where) for it, where in wanted if where in names and it.kind.name in USED_BY_PODS]
     yield from (each for each in wanted if each not in last)
     deadline = Deadline(timeout_s)
     for name in names:
         try:
-            ending.wait_for_deleted(client, name, doomed[name], deadline)
+            ending.wait_for_deleted(client, name, deleted[name], deadline)
         except Failure as failure:
             if failure.reason != ending.HOST_AWAY:
                 raise

@@ -47,9 +47,11 @@ def wait_for_pods(
             raise failure
 
 
-def wait_for_deleted(client: Client, namespace: str, doomed: list[Doc], deadline: Deadline) -> None:
+def wait_for_deleted(
+    client: Client, namespace: str, deleted: list[Doc], deadline: Deadline
+) -> None:
     """Wait until these pods have ended, and any later pods that their owners have made."""
-    uids = set().union(*map(_with_owners, doomed))
+    uids = set().union(*map(_with_owners, deleted))
 
     def fetch() -> list[Doc]:
         return [pod for pod in pods.labelled(client, namespace, "") if _with_owners(pod) & uids]

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from edgek.api.files.places import FileSpot
 from edgek.api.machinery.fields import did_you_mean
 from edgek.classes import evolve, frozen
-from edgek.compose.names import Purpose
+from edgek.compose.names import Purpose, project_name
 from edgek.compose.project import Project, Tree
 from edgek.compose.reading import builds, paths, volumes_from
 from edgek.compose.reading.inputs import Inputs
@@ -119,7 +119,6 @@ def load(
         options=options,
         environment={variable: variables[variable] for variable in given.used},
         defined=frozenset(defined),
-        settings={key: loader.known[key] for key in loader.known if key.startswith("COMPOSE_")},
     )
 
 
@@ -181,7 +180,7 @@ def _merged(
     name = name or known.get("COMPOSE_PROJECT_NAME", "")
     name = name or substitute(str(written[-1]) if written else "", known, root, Report())
     name = name or default_name or posixpath.basename(posixpath.abspath(folder))
-    name = re.sub("[^a-z0-9_-]", "", name.lower()).lstrip("_-")
+    name = project_name(name)
     known["COMPOSE_PROJECT_NAME"] = name
     root.data = merger.merged(parsed, Scope(".", known))
     services = dict(root.entries("services"))

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from copy import deepcopy
 from typing import Any
 
+from edgek.compose.dependencies import with_dependencies
 from edgek.compose.project import Project
 from edgek.document import Doc
 
@@ -15,7 +16,8 @@ _SECTIONS = ("networks", "volumes", "secrets", "configs")
 def of(project: Project, names: Sequence[str], *, is_interpolated: bool) -> Doc:
     """Return Compose's model of the named services and their dependencies, or of all services."""
     doc = deepcopy(project.doc)
-    services = _with_dependencies(doc.get("services", {}), names)
+    defined = doc.get("services", {})
+    services = {name: defined[name] for name in with_dependencies(defined, names or defined)}
     model: Doc = {"name": project.name, "services": {}}
     for name, service in sorted(services.items()):
         if is_interpolated:
@@ -30,16 +32,6 @@ def of(project: Project, names: Sequence[str], *, is_interpolated: bool) -> Doc:
                 model.setdefault(section, {})[key] = {"name": default_name, **resource}
     model |= {key: value for key, value in doc.items() if key.startswith("x-")}
     return dict(_escaped(model)) if is_interpolated else model
-
-
-def _with_dependencies(services: Doc, names: Sequence[str]) -> Doc:
-    """Return the named services and all that they depend on. No names stand for all."""
-    chosen = list(names or services)
-    for name in chosen:
-        chosen += [
-            other for other in services.get(name, {}).get("depends_on", ()) if other not in chosen
-        ]
-    return {name: services[name] for name in chosen if name in services}
 
 
 def _used(service: Doc, section: str) -> list[str]:

@@ -49,7 +49,7 @@ def make(node_name: str) -> Controller:
 def reconcile_pod(pod: Pod, snapshot: Snapshot) -> Result:
     if _is_orphan(pod, snapshot):
         return Result(_remove(pod))
-    if _is_spent(pod):
+    if _is_removable_one_off(pod):
         return Result((Delete(pod.key, uid=pod.metadata.uid),))
     if not podstate.is_deleting(pod) or pod.spec.node_name:
         return DONE
@@ -76,7 +76,7 @@ def _remove(pod: Pod) -> tuple[Write, ...]:
     return disrupt(pod, "DeletionByPodGC", Delete(pod.key, uid=pod.metadata.uid))
 
 
-def _is_spent(pod: Pod) -> bool:
+def _is_removable_one_off(pod: Pod) -> bool:
     """Return whether it is a one-off pod that has ended and is not to be kept.
 
     One that its node has refused stays for its client, which reads the cause and deletes it."""
@@ -103,7 +103,7 @@ def is_live(node: Node, snapshot: Snapshot) -> bool:
 
 def _keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     is_unbound = podstate.is_deleting(pod) and not pod.spec.node_name
-    if is_unbound or _is_orphan(pod, snapshot) or _is_spent(pod):
+    if is_unbound or _is_orphan(pod, snapshot) or _is_removable_one_off(pod):
         yield pod.key
     elif pod.spec.node_name:
         node = snapshot.get(Node, "", pod.spec.node_name)

@@ -115,7 +115,7 @@ async def _fetch_here(context: Context, request: Request, service: ObjectKey) ->
 def _host_of(context: Context, service: ObjectKey, named: str) -> str:
     """Return the node that the file names, or that has the service's pod or the project's data.
 
-    This node stands in for one that is unknown or too old, which later copies the image."""
+    If that node is unknown or too old, return this one, from which the image is later copied."""
     snapshot = context.cache.snapshot
     project = Project(service.namespace, snapshot)
     workload = snapshot.get(Deployment, service.namespace, service.name)

@@ -199,8 +199,8 @@ async def test_rewound_claims_are_one_cause():
             await commit(it, *losses.report(claim, loss))
         status = (await it.ask("", "GET", f"{NATIVE}/status")).json()
         applied = {("PersistentVolumeClaim", "shop", "a")}
-        assert settling._awaited_in_vain(status, applied), "`apply --wait` would wait in vain"
-        assert not settling._awaited_in_vain(status, {*applied, ("Deployment", "shop", "web")})
+        assert settling._final_failures(status, applied), "`apply --wait` would wait in vain"
+        assert not settling._final_failures(status, {*applied, ("Deployment", "shop", "web")})
         causes = status["causes"]
         (cause,) = (cause for cause in causes if cause["kind"] == "PersistentVolumeClaim")
         assert "`edgek project dismiss shop`" in cause["remedy"]
@@ -302,7 +302,7 @@ async def test_nobody_waits_for_a_loss_that_only_a_person_dismisses():
         (claim,) = it.world.cache.snapshot.list(PersistentVolumeClaim)
         await commit(it, *losses.report(claim, losses.Loss("its host died", 60, 120)))
         status = (await it.ask("ed", "GET", f"{NATIVE}/status")).json()
-        assert settling._awaited_in_vain(status, {("PersistentVolumeClaim", "shop", "a")})
+        assert settling._final_failures(status, {("PersistentVolumeClaim", "shop", "a")})
 
 
 async def test_the_starts_of_another_project_are_hidden():

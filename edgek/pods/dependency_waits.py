@@ -16,7 +16,7 @@ from edgek.pods.state import PodState
 RESUME_WAIT_S = 300.0  # After this long, a container that has run before starts without its peers.
 
 
-class StartTurns:
+class StartWaits:
     """Delays the containers that resume after a reboot or a hold, until their dependencies run."""
 
     def __init__(self, state: PodState) -> None:
@@ -44,7 +44,7 @@ class StartTurns:
         return limit if self.awaited else inf
 
 
-class StopTurns:
+class StopWaits:
     """Delays the stop of each container until those that depend on it have ended."""
 
     def __init__(self, state: PodState, is_held: Callable[[Pod], bool]) -> None:

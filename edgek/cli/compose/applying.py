@@ -14,7 +14,7 @@ from edgek.cli.client import kinds, point_question
 from edgek.cli.client.http import warn
 from edgek.cli.compose import build, grants, progress, selection, services, waiting
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.selection import containers_of, key_of, service_of
+from edgek.cli.compose.selection import containers_of, key_of
 from edgek.cli.failure import Failure
 from edgek.cli.manifests import compose, one_project, projects, trust
 from edgek.cli.manifests.files import Loaded
@@ -22,14 +22,16 @@ from edgek.cli.objects import apply_request, pruning, renames
 from edgek.cli.objects.rollout import RESTARTED
 from edgek.cli.output.prerequisites import lack_lines
 from edgek.compose import changes
+from edgek.compose.dependencies import with_dependencies
 from edgek.compose.names import dns_name
 from edgek.compose.project import Project
 from edgek.document import Doc
 from edgek.projects import stopping
+from edgek.projects.membership import service_of
 from edgek.projects.start_report import Report, Stage
 
 
-class Plan(NamedTuple):
+class ApplyFlags(NamedTuple):
     """The flags of `up` and `create` that decide what is applied."""
 
     no_deps: bool = False
@@ -47,17 +49,21 @@ class Plan(NamedTuple):
     agreed: bool = False
 
 
-class Bringing:
+class ServiceApply:
     """One apply of the named services. Its methods raise Failure."""
 
     def __init__(
-        self, context: Context, names: Sequence[str], plan: Plan, data_for: Sequence[str] = ()
+        self,
+        context: Context,
+        names: Sequence[str],
+        flags: ApplyFlags,
+        data_for: Sequence[str] = (),
     ) -> None:
         """Read the project, and choose its services. Without any name, all are chosen.
 
-        The services in `data_for` get what they mount and read, but no workload."""
+        The services in `data_for` get what they mount, but no workload."""
         self._context = context
-        self._plan = plan
+        self._flags = flags
         self._data_for = data_for
         self._choice = context.choice([*names, *data_for])
         self.project: Project = one_project.load(self._choice)
@@ -66,10 +72,10 @@ class Bringing:
             raise Failure(message, "choose one with -p")
         active = self.project.doc["services"]
         self.named = list(names if names or data_for else active)
-        self.names = self.named if plan.no_deps else selection.with_dependencies(active, self.named)
+        self.names = self.named if flags.no_deps else with_dependencies(active, self.named)
         self._before: dict[str, Report] = {}  # by container
         self._names_in_file: dict[str, str] = {}  # likewise, if there are orphans
-        for name in plan.scale:
+        for name in flags.scale:
             if name not in active:
                 raise Failure(f"no such service: {name}")
 
@@ -97,7 +103,7 @@ class Bringing:
         changed = {name for it in previews if _recreates(it) for name in containers_of(it["after"])}
         ended_jobs = self._ended_jobs(previews)
         if not context.dry_run:
-            self._make_way(leftovers, changed)
+            self._stop_before_apply(leftovers, changed)
             self._prune(ended_jobs, previews)
         outcomes = request.send(dryRun=context.dry_run)["items"]
         self._prune(leftovers, previews)
@@ -112,17 +118,17 @@ class Bringing:
     def _prepare_host(self) -> list[Loaded]:
         """Provide the services' images and grants, and return all objects of the project."""
         context = self._context
-        plan = self._plan
+        flags = self._flags
         names = [*self.names, *self._data_for]
         if not context.dry_run:
             build.provide_images(
                 context,
                 self.project,
                 names,
-                pull=plan.pull,
-                build=plan.build,
-                quiet_pull=plan.quiet_pull,
-                quiet_build=plan.quiet_build,
+                pull=flags.pull,
+                build=flags.build,
+                quiet_pull=flags.quiet_pull,
+                quiet_build=flags.quiet_build,
             )
         unneeded = selection.unneeded_images(self.project.doc["services"], names)
         compose.unneeded_images().update(unneeded)
@@ -130,12 +136,12 @@ class Bringing:
         stated = translate()
         context.client.close()  # The agent drops a connection that is idle during a long pull.
         docs = [it.doc for it in self._choose(stated)]
-        return translate() if grants.offer(context, docs, agreed=plan.agreed) else stated
+        return translate() if grants.offer(context, docs, agreed=flags.agreed) else stated
 
     def _choose(self, stated: Sequence[Loaded]) -> list[Loaded]:
         """Return the objects to apply."""
         chosen = _in_objects(self.names)
-        if self._plan.no_recreate:
+        if self._flags.no_recreate:
             chosen -= self._before.keys()
         keys = selection.needed_by([it.doc for it in stated], chosen, _in_objects(self._data_for))
         return [it for it in stated if key_of(it.doc) in keys]
@@ -150,7 +156,7 @@ class Bringing:
         if stored and not is_job and containers_of(workload) & self._forced():
             annotations = spec["template"]["metadata"].setdefault("annotations", {})
             annotations[RESTARTED] = datetime.now(UTC).isoformat()
-        stays_stopped = self._plan.no_start and (stored is None or stopping.is_stopped(stored))
+        stays_stopped = self._flags.no_start and (stored is None or stopping.is_stopped(stored))
         if stays_stopped or not replicas:
             spec |= {"suspend": True} if is_job else {"replicas": 0}
         if stays_stopped:
@@ -158,7 +164,7 @@ class Bringing:
 
     def _scale_of(self, workload: Doc, default: int) -> int:
         """Return the number of replicas that --scale gives a workload, or else the default."""
-        for name, replicas in self._plan.scale.items():
+        for name, replicas in self._flags.scale.items():
             if dns_name(name) not in containers_of(workload):
                 continue
             if dns_name(name) != service_of(workload):
@@ -171,8 +177,8 @@ class Bringing:
 
     def _forced(self) -> set[str]:
         """Return the containers to recreate even if nothing of them has changed."""
-        forced = set(self.named) if self._plan.force_recreate else set()
-        if self._plan.always_recreate_deps:
+        forced = set(self.named) if self._flags.force_recreate else set()
+        if self._flags.always_recreate_deps:
             forced |= set(self.names) - set(self.named)
         return _in_objects(forced)
 
@@ -197,7 +203,7 @@ class Bringing:
         if orphans:
             self._names_in_file = {it.container: it.name for it in services.listed(context)}
         prunable = {name for it in previews for name in containers_of(it["after"])}
-        if self._plan.remove_orphans or context.is_on("COMPOSE_REMOVE_ORPHANS"):
+        if self._flags.remove_orphans or context.is_on("COMPOSE_REMOVE_ORPHANS"):
             prunable |= set(map(service_of, orphans))
         elif orphans:
             self._check_orphans(orphans, previews)
@@ -218,22 +224,22 @@ class Bringing:
         """Return the Jobs to run again. Those of an open or undone update belong to that update,
         and one that begins now runs its own migrations."""
         has_update = any(report.phase or report.undone for report in self._before.values())
-        if has_update or self._plan.no_start:
+        if has_update or self._flags.no_start:
             return []
         updated = [it["after"] for it in previews if _takes_image(it)]
         jobs = (it["before"] for it in previews if it["kind"] == "Job" and it["before"])
         ended = filter(stopping.has_ended, jobs)
         return [job for job in ended if not any(selection.migrates(job, it) for it in updated)]
 
-    def _make_way(self, leftovers: Sequence[Doc], changed: Collection[str]) -> None:
+    def _stop_before_apply(self, leftovers: Sequence[Doc], changed: Collection[str]) -> None:
         """Stop the orphans that are removed, since a new service may get their data or ports.
 
         A service that has failed in a pod that runs on is stopped too, so that it starts again. The
         pods that will be replaced get the grace period of --timeout."""
-        plan = self._plan
-        timeout = plan.timeout
+        flags = self._flags
+        timeout = flags.timeout
         to_stop = {service_of(doc) for doc in leftovers if self._is_orphan(doc)}
-        for report in () if plan.no_start or plan.no_recreate else self._before.values():
+        for report in () if flags.no_start or flags.no_recreate else self._before.values():
             has_failed = report.start.is_final and report.start.stage == Stage.UNHEALTHY
             pod_runs = len(report.containers) > 1 and not report.idle_pods
             if has_failed and pod_runs and report.start.container in _in_objects(self.names):
@@ -262,14 +268,14 @@ class Bringing:
     def _start_unchanged(self, changed: Collection[str], present: Sequence[Doc]) -> None:
         """Replace the pods that have exited or could not start, and start or scale the services
         that --no-recreate has kept out of the apply."""
-        if self._plan.no_start:
+        if self._flags.no_start:
             return
         context = self._context
         unchanged = _in_objects(self.names).intersection(self._before).difference(changed)
         reports = (self._before[name] for name in unchanged)
         for pod in {pod for it in reports if it.kind != "Job" for pod in it.idle_pods}:
             waiting.change_pod(context, pod, "DELETE")
-        for workload in present if self._plan.no_recreate else ():
+        for workload in present if self._flags.no_recreate else ():
             if containers_of(workload) & unchanged:
                 self._resume(workload)
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from edgek.api.podspec.options import DEPENDS_ON
-from edgek.pods.turns import RESUME_WAIT_S
+from edgek.pods.dependency_waits import RESUME_WAIT_S
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.task import Storage
 from tests.shell.runtime.test_shutdown import WORDS, running
