@@ -98,3 +98,17 @@ async def test_a_problem_keeps_the_time_at_which_it_began(node, autojump_clock, 
         path.with_name("aside").rename(path)
         await trio.sleep(65)
         assert rig.report().problem_since is None
+
+
+@pytest.mark.slow
+async def test_a_pod_does_not_wait_for_the_checks_of_other_folders(node, autojump_clock, tmp_path):
+    async with node() as rig:
+        for name in ("slow-1", "slow-2", "slow-3", "data"):
+            (tmp_path / name).mkdir()
+            rig.claim(name, hostPath={"path": str(tmp_path / name)})
+        await rig.until(lambda: len(rig.board.volumes) == 4)
+        rig.root.dead = str(tmp_path / "slow")
+        await rig.until(lambda: rig.root.hanging)
+        rig.user()
+        await rig.until_phase("web", "Running")
+        assert not any(report.problem for report in rig.board.volumes), "a check timed out first"
