@@ -126,11 +126,37 @@ def test_root_is_refused_where_the_pod_forbids_it(host, shop):
 def test_programs_outlive_their_clients(shop):
     script = "echo up; until test -e /data/go; do sleep 1; done; echo on; echo done >> /data/log"
     shop.compose("exec -d my_app", script)
-    with shop.start("run --rm my_app", script) as client:
+    for verb in ("run --rm", "exec"):
+        with shop.start(f"{verb} my_app", script) as client:
+            assert client.stdout.readline() == b"up\n"
+            client.kill()
+    shop.compose("exec my_app touch /data/log /data/go")
+    until(lambda: shop.log() == ["done"] * 3 and not shop.one_offs(), shop.host)
+
+
+def test_a_lost_exec_has_no_input_and_may_write_any_amount(shop):
+    shop.compose("exec my_app mkdir -m 777 /lost")
+    script = "echo up; cat && seq 99999 && seq 99999 >&2 && touch /lost/done"
+    with shop.start("exec -u 33 my_app", script) as client:
         assert client.stdout.readline() == b"up\n"
         client.kill()
-    shop.compose("exec my_app touch /data/log /data/go")
-    until(lambda: shop.log() == ["done", "done"] and not shop.one_offs(), shop.host)
+    until(lambda: shop.compose("exec my_app ls /lost") == b"done\n", shop.host)
+
+
+@pytest.mark.parametrize("program", ["sh", "cat | sh"], ids=["keys", "lines"])
+def test_a_lost_shell_finishes_its_command_and_drops_a_half_typed_one(shop, program):
+    folder = shop.compose("exec my_app mktemp -d -p /").decode().strip()
+    ours, theirs = os.openpty()
+    argv = [*shop.host.prefix, "edgek", "compose", "exec", "-w", folder, "my_app", "sh", "-c"]
+    argv.append(f"{program}; touch exited")
+    with subprocess.Popen(argv, cwd=shop.folder, stdin=theirs, stdout=theirs) as client:
+        os.close(theirs)
+        os.write(ours, b"echo $((400+56)); sleep 2; seq 99999 && touch done\ntouch half")
+        with open(ours, "rb") as screen:
+            assert any(b"456" in line for line in screen)
+            client.kill()
+    until(lambda: b"exited" in shop.compose(f"exec my_app ls {folder}"), shop.host)
+    assert shop.compose(f"exec my_app ls {folder}").split() == [b"done", b"exited"]
 
 
 def test_an_interrupt_reaches_the_program(shop):

@@ -67,6 +67,7 @@ def program_of(given: dict[str, Any]) -> Program:
         workdir=given["workdir"],
         env=given["env"],
         detach=given["detach"],
+        keep_running=True,
     )
 
 

@@ -60,6 +60,7 @@ class Program(NamedTuple):
     workdir: str = ""
     env: Sequence[str] = ()  # as given to --env
     detach: bool = False
+    keep_running: bool = False  # when this client is lost
 
     def overrides(self) -> list[tuple[str, str]]:
         """Return the query parameters that Kubernetes and older agents do not have."""
@@ -69,10 +70,11 @@ class Program(NamedTuple):
         return [(name, value) for name, value in query if value]
 
     def query(self) -> list[tuple[str, str]]:
-        """Return the query of the exec. An agent that would ignore a part finds no command."""
+        """Return the query of the exec. An agent that lacks the overrides finds no command."""
         query = self.overrides()
         key = "program" if query else "command"
         query += [(key, word) for word in self.argv]
+        query += [("keepRunning", "true")] if self.keep_running else []
         query += [("stdin", "true")] if self.stdin else []
         return [*query, ("stdout", "true"), ("tty" if self.tty else "stderr", "true")]
 

@@ -8,7 +8,8 @@ first process.
         done = await zygote.run(pid, ["nginx", "-t"], timeout_s=1.0)
         async with await zygote.start(pid, ["sh"], stdin=True, tty=True) as shell: ...
 
-Cancelling a call or leaving a session kills the command and the other processes of its session.
+Cancelling a call or leaving a session kills the command and the other processes of its session,
+unless its `Overrides` say otherwise.
 Every call may raise NotFound (the container has exited), RuntimeFailed, or Unavailable (the helper
 cannot be reached or has died, so the command may or may not have run).
 """

@@ -109,6 +109,7 @@ def exec_request(
         "pid_file": pid_file,
         "console_socket": console_socket,
         "detach": overrides.detach,
+        "keep_running": overrides.keep_running,
     }
 
 

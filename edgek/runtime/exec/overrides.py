@@ -29,6 +29,7 @@ class Overrides:
     directory: str = ""
     variables: tuple[str, ...] = field(default=(), repr=False)  # NAME=VALUE
     detach: bool = False  # The command outlives its session, and has no streams.
+    keep_running: bool = False  # It outlives its session, and has streams until then.
     expands: bool = False  # $(NAME) in the command and `variables` is the container's variable.
     non_root: bool = False  # `user` may not be root.
     groups: tuple[int, ...] = ()  # those that the pod gives to every user

@@ -5,7 +5,8 @@ request it forks a supervisor, which runs one program through nsenter(1) and rep
 
 A request is a packet of five descriptors: a reply socket, a memfd with the marshalled request (see
 `main`), and the program's stdin, stdout and stderr. The supervisor answers STARTED and then EXITED,
-or FAILED. When the agent closes the reply socket, or dies, the supervisor kills the program.
+or FAILED. When the agent closes the reply socket, or dies, the supervisor kills the program,
+unless the request says otherwise.
 
 The helper lives as long as the agent. It imports `posix`, `_signal` and `_socket` because `os`,
 `signal` and `socket` would cost a megabyte more.
@@ -32,6 +33,8 @@ MESSAGE_BYTES_MAX = 2048
 START_TIMEOUT_S = 30  # A runtime needs milliseconds, unless the host is overloaded.
 PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 ESRCH, EIO = 3, 5
+_QUIET_S = 0.5  # A program that has been silent for this long may be waiting for input.
+_END_OF_INPUT = b"\x15\x04"  # Ctrl-U, so that no shell runs a half-typed line, and Ctrl-D
 _PR_SET_CHILD_SUBREAPER = 36
 _MSG_CMSG_CLOEXEC = 0x40000000
 _NSENTER_OPTIONS = {"user": "--user", "net": "--net", "mnt": "--mount"}
@@ -49,6 +52,7 @@ def main() -> None:
     pid_file         where the runtime writes that process's pid
     console_socket   where the runtime sends that process's terminal, if it has one
     detach           whether the program goes on when the reply socket is closed
+    keep_running     likewise, for a program with streams, which the supervisor then takes over
     """
     control = _socket.socket(fileno=int(sys.argv[1]))
     control.setblocking(True)
@@ -80,7 +84,10 @@ def _supervise(reply: _socket.socket, request_fd: int, stdio: list[int]) -> None
     # When the agent dies, systemd stops this unit. The program must still be killed then.
     _signal.pthread_sigmask(_signal.SIG_BLOCK, [_signal.SIGTERM])
     request = marshal.loads(posix.pread(request_fd, posix.fstat(request_fd).st_size, 0))
+    keeps_running = request.get("keep_running")
     try:
+        # This comes first, because the runtime gives the pipes to the program's user.
+        outputs = [_reading_end(fd) for fd in stdio[1:] if keeps_running]
         if "process" in request:
             pid, terminal = _spawn_detached(request, stdio)
         else:
@@ -101,8 +108,51 @@ def _supervise(reply: _socket.socket, request_fd: int, stdio: list[int]) -> None
     if request.get("detach"):
         _signal.pthread_sigmask(_signal.SIG_UNBLOCK, [_signal.SIGTERM])
     elif reply.fileno() in select.select([pidfd, reply.fileno()], [], [])[0]:
-        kill_sessions(pid, session)
+        if keeps_running:
+            _drain(pidfd, terminal or outputs)
+        else:
+            kill_sessions(pid, session)
     reply.send(REPLY.pack(EXITED, _wait(pid)))
+
+
+def _reading_end(pipe: int) -> int:
+    """Open another reading end of a pipe, so that its writer gets no SIGPIPE."""
+    return posix.open(f"/proc/self/fd/{pipe}", posix.O_RDONLY | posix.O_NONBLOCK)
+
+
+def _drain(pidfd: int, outputs: list[int]) -> None:
+    """Discard a program's output until it exits, and end the input of its terminal."""
+    reader = None
+    for fd in outputs:
+        posix.set_blocking(fd, False)
+    while True:
+        ready = select.select([pidfd, *outputs], [], [], _QUIET_S)[0]
+        if pidfd in ready:
+            return
+        for fd in tuple(outputs):
+            try:
+                if not ready and posix.isatty(fd):
+                    reader = _end_input(fd, reader)
+                elif fd in ready and not posix.read(fd, 1 << 16):
+                    outputs.remove(fd)
+            except BlockingIOError:
+                continue
+            except OSError:  # No process has the terminal open any more.
+                outputs.remove(fd)
+
+
+def _end_input(terminal: int, last_reader: int | None) -> int | None:
+    """Type the end of input, since a hangup would also end a program that is at work.
+
+    Return the process group that reads single keys, if any. It gets them only once, because they
+    mean something else to an editor."""
+    import termios
+
+    local_modes = termios.tcgetattr(terminal)[3]
+    reader = None if local_modes & termios.ICANON else posix.tcgetpgrp(terminal)
+    if reader is None or reader != last_reader:
+        posix.write(terminal, _END_OF_INPUT)
+    return reader
 
 
 def _spawn(request: dict[str, Any], fds: list[int]) -> int:

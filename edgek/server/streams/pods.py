@@ -6,6 +6,7 @@ the channel that the next byte names. `remote_command.py` translates SPDY to the
 
 An exec may also have the parameters `user`, `workingDir`, `env` and `detach`. A client that uses
 them sends `program` in place of `command`, so that an agent which would ignore them runs nothing.
+With `keepRunning`, which an older agent may ignore, the program goes on when its client is lost.
 
 A log can also be read over WebSocket. Kubernetes' subprotocols carry only its bytes. The dashboard
 uses log.edgek.dev, with the channels 1 and 3, because a browser cannot read why a handshake failed.
@@ -31,7 +32,7 @@ from edgek.api.pod import Pod
 from edgek.classes import evolve, frozen
 from edgek.errors import BadRequest, EdgekError
 from edgek.printers.ages import seconds_of
-from edgek.runtime.exec.overrides import NONE, Overrides, rules_of
+from edgek.runtime.exec.overrides import Overrides, rules_of
 from edgek.server import statuses
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import TEXT, Answer, Query, Request, Send, Socket, Stream, Upgrade
@@ -135,7 +136,7 @@ async def exec_(context: Context, route: Route, request: Request) -> Answer:
             stdout=options.stdout,
             stderr=options.stderr,
             tty=options.tty,
-            overrides=_overrides(context, query, pod, container) if query.all("program") else NONE,
+            overrides=_overrides(context, query, pod, container),
         )
 
     return _session(context, request, pod, options, start)
@@ -143,6 +144,9 @@ async def exec_(context: Context, route: Route, request: Request) -> Answer:
 
 def _overrides(context: Context, query: Query, pod: Pod, container: str) -> Overrides:
     """Return what an exec asks for beyond its command, with the pod's rules for its users."""
+    keep_running = query.flag("keepRunning")
+    if not query.all("program"):
+        return Overrides(keep_running=keep_running)
     spec = next(c for c in pod.spec.every_container if c.name == container)
     rules = rules_of(pod.spec, spec)
     namespace = context.cache.snapshot.get(Namespace, "", pod.key.namespace)
@@ -152,6 +156,7 @@ def _overrides(context: Context, query: Query, pod: Pod, container: str) -> Over
         directory=query.get("workingDir"),
         variables=tuple(query.all("env")),
         detach=query.flag("detach"),
+        keep_running=keep_running,
         non_root=rules.non_root or is_restricted,
         groups=rules.groups,
     )
@@ -219,7 +224,7 @@ async def run_exec(session: ExecSession, socket: Socket, first: int, *, closes: 
         async def pump_in() -> None:
             while (message := await socket.receive()) is not None:
                 await _take(session, message, closes=closes)
-            nursery.cancel_scope.cancel()  # the client left: leaving the session ends the process
+            nursery.cancel_scope.cancel()  # the client left
 
         nursery.start_soon(pump_in)
         try:
