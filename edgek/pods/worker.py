@@ -44,7 +44,13 @@ from edgek.api.meta import Condition, ObjectMeta, StrMap, get_condition, set_con
 from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
 from edgek.api.podspec import references
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, restart_rule
-from edgek.api.podspec.state import AWAITS_POINT, IMAGE_UNDONE, NO_POINT, has_docker_names
+from edgek.api.podspec.state import (
+    AWAITS_POINT,
+    IMAGE_UNDONE,
+    NO_POINT,
+    has_docker_names,
+    least_grace_s,
+)
 from edgek.api.workload import NEXT_IMAGES, Workload
 from edgek.controllers.policies import (
     CUT_OFF,
@@ -435,14 +441,22 @@ class PodWorker:
                 self._was_wanted = True
             elif self._deleting_since is None:
                 self._deleting_since = self._deletion_began(found)
-            if self._deleting_since is not None and self._deleting_since < self._asked_grace_until:
-                meta = evolve(found.metadata, deletion_grace_period_seconds=self._asked_grace_s)
+            other_s = self._other_grace_s(found)
+            if other_s is not None:
+                meta = evolve(found.metadata, deletion_grace_period_seconds=other_s)
                 state.pod = evolve(state.pod, metadata=meta)
         elif self.left or self._deps.store.tombstoned(state.uid):
             state.gone = True
             self._quarantine(False)
         else:
             self._quarantine(True)
+
+    def _other_grace_s(self, pod: Pod) -> int | None:
+        """Return the grace period that counts in place of that of the pod's deletion, if any."""
+        if self._deleting_since is not None and self._deleting_since < self._asked_grace_until:
+            return self._asked_grace_s
+        is_least = pod.metadata.deletion_grace_period_seconds == least_grace_s(pod.metadata.labels)
+        return 0 if is_least and pod.spec.termination_grace_period_seconds == 0 else None
 
     def _is_elsewhere(self, pod: Pod) -> bool:
         node = pod.spec.node_name

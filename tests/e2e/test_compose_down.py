@@ -59,7 +59,15 @@ def test_delete_returns_with_closed_files_and_the_trash_gives_them_back(pair):
     project.host.edgek("delete", "-f", str(project.folder))
     closed = ["opens", "opens", "app", "db"]
     assert project.log() == closed
-    lines = project.compose("down", "-v").stderr.splitlines()
+    assert "nothing was removed" in project.compose("down", "-v", input="", check=False).stderr
+    file = project.folder / "external.yaml"
+    file.write_text("volumes: {data: {external: true, name: till_data}}")
+    project.up()
+    files = ("-f", "compose.yaml", "-f", file.name)
+    project.host.edgek("compose", *files, "down", "-v", cwd=project.folder)
+    closed *= 2
+    assert project.log() == closed
+    lines = project.compose("down", "-v", input="y").stderr.splitlines()
     project.up()
     assert project.log() == ["opens", "opens"]
     project.compose("stop", "-t", "0")
@@ -84,7 +92,7 @@ def test_a_killed_service_stays_down_until_up(pair):
 
 
 def test_down_fails_while_the_host_is_unreachable(pair):
-    project = Project(pair, "away")
+    project = Project(pair, "away", grace="0s")
     cluster("cut", project.host.name, name=CLUSTER)
     for _ in range(2):
         done = project.compose("down", check=False)

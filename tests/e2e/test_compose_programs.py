@@ -143,7 +143,7 @@ def test_a_lost_exec_has_no_input_and_may_write_any_amount(shop):
     until(lambda: shop.compose("exec my_app ls /lost") == b"done\n", shop.host)
 
 
-@pytest.mark.parametrize("program", ["sh", "cat | sh"], ids=["keys", "lines"])
+@pytest.mark.parametrize("program", ["sh", "sh /dev/tty"], ids=["keys", "lines"])
 def test_a_lost_shell_finishes_its_command_and_drops_a_half_typed_one(shop, program):
     folder = shop.compose("exec my_app mktemp -d -p /").decode().strip()
     ours, theirs = os.openpty()

@@ -103,4 +103,6 @@ def test_apply_then_grant(boot):
     said = as_pi(f"edgek compose down; sudo rm -r data; edgek compose up -d; {write}", "notes")
     assert "/home/pi/notes/data was missing, so it starts empty" in said
     add = "sed -i 's|volumes: .|&/tmp/ungranted:/more, |' compose.yaml"
-    assert "Going on without them" in as_pi(f"{add}; edgek compose up -d", "notes")
+    said = as_pi(f"{add}; edgek compose up -d", "notes")
+    assert "Going on without them" in said
+    assert said.count("sudo edgek host folder /tmp/ungranted") == 1

@@ -5,6 +5,8 @@ Source: Kubernetes' pkg/api/v1/pod and pkg/controller.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from edgek.api.kinds.pod import ContainerStatus, Pod
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, get_condition
@@ -32,6 +34,13 @@ def is_terminal(pod: Pod) -> bool:
 def is_one_off(pod: Pod) -> bool:
     """Return whether the pod runs once for a client, as that of `edgek compose run` does."""
     return ONE_OFF in pod.metadata.annotations and pod.metadata.controller_ref() is None
+
+
+def least_grace_s(labels: Mapping[str, str]) -> int:
+    """Return the shortest grace period that a pod's own spec can give to its deletion.
+
+    With 0, a pod is gone before its containers are, so nothing could wait for a Compose service."""
+    return 1 if COMPOSE_SERVICE in labels else 0
 
 
 def is_evicted(pod: Pod) -> bool:

@@ -112,6 +112,7 @@ class ServiceApply:
             self._start_unchanged(changed, present)
             sys.stderr.writelines(f"{it}\n" for it in renames.after(context.client, outcomes))
         lacks = request.with_grants(preview.get("lacks", []))
+        lacks = [lack for lack in lacks if lack["command"] not in context.shown_grants]
         sys.stderr.writelines(f"{line}\n" for line in lack_lines(lacks))
         return self._report(changed)
 

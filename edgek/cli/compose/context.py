@@ -29,6 +29,7 @@ class Context:
         self.dry_run = bool(flags.get("dry_run"))
         self.ansi: str = flags.get("ansi") or "auto"
         self.is_quiet = flags.get("progress") == "quiet"
+        self.shown_grants: set[str] = set()  # their commands, so that none is printed twice
 
     @cached_property
     def client(self) -> Client:

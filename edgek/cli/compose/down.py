@@ -21,6 +21,7 @@ from edgek.cli.manifests import one_project, projects, trust
 from edgek.cli.objects import ending
 from edgek.cli.objects.delete import delete_all, warn_of_pull
 from edgek.compose.names import dns_name
+from edgek.document import Doc
 from edgek.projects.membership import ONE_OFF, SERVICE, USED_BY_PODS, service_of
 from edgek.projects.stopping import depends_on_any
 
@@ -75,6 +76,8 @@ def down(
     claims = volumes.removable(context, project, owners, whole=not names) if with_volumes else []
     claims = volumes.unused(claims, staying)
     delete_all(context.client, claims, dry_run=True)
+    if claims and project is None and not context.dry_run:
+        _confirm_volumes(claims)
     _remove(context, going, staying, timeout, with_one_offs=True)
     volumes.trash(context, claims)
     if rmi:
@@ -115,6 +118,15 @@ def rm(context: Context, names: Sequence[str], force: bool, stop: bool, with_vol
     claims = volumes.anonymous(context, _load(context, listed), going) if with_volumes else []
     _remove(context, going, staying, None, with_one_offs=False)
     volumes.trash(context, volumes.unused(claims, staying))
+
+
+def _confirm_volumes(claims: Sequence[Doc]) -> None:
+    """Ask before removing volumes that an unread file may call external. Raises Failure."""
+    names = ", ".join(claim["metadata"]["name"] for claim in claims)
+    warn(f"without the Compose file, -v removes these volumes even if they are external: {names}")
+    if not _is_confirmed():
+        hint = "leave out -v, name a readable file with -f, or put `echo y |` before the command"
+        raise Failure("nothing was removed", hint)
 
 
 def _is_confirmed() -> bool:

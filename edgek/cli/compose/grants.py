@@ -48,6 +48,7 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool) -> bool:
         _say(f"The project {context.name} needs these grants on this host:")
         for command in grants:
             _say(f"  {command}")
+        context.shown_grants.update(grants)
     if context.dry_run:
         return False
     gives = bool(grants) and (agreed or _confirm("Give them now?"))

@@ -116,8 +116,10 @@ def _volumes(context: Context, project: Project | None) -> list[Doc]:
     def is_volume(claim: Doc) -> bool:
         if FOLDER in claim["metadata"].get("annotations", {}):
             return False
-        if _name(claim) in declared:
-            return not declared[_name(claim)].get("external")
+        docker_name = dns_name(f"{context.name}_{_name(claim)}")
+        for name in (_name(claim), docker_name):
+            if name in declared:
+                return not declared[name].get("external")
         return _name(claim).partition("-")[0] not in ("bind", "folder")
 
     return list(filter(is_volume, _own(context, CLAIM)))

@@ -13,7 +13,7 @@ import attrs
 from edgek.api.codec import unstructure, unstructure_part
 from edgek.api.meta import Object, OwnerReference
 from edgek.api.pod import Pod
-from edgek.api.podspec.state import is_terminal
+from edgek.api.podspec.state import is_terminal, least_grace_s
 from edgek.store.api import Create, Delete, PutStatus, Replace, Revision, Write
 
 POD_GRACE_S = 30  # Kubernetes' default
@@ -61,7 +61,7 @@ def pod_grace_s(pod: Pod) -> int:
     if not pod.spec.node_name or is_terminal(pod):
         return 0
     grace = pod.spec.termination_grace_period_seconds
-    return POD_GRACE_S if grace is None else grace
+    return POD_GRACE_S if grace is None else max(grace, least_grace_s(pod.metadata.labels))
 
 
 def revision(obj: Object) -> Revision | None:

@@ -12,6 +12,7 @@ from edgek.admission import gate
 from edgek.admission.reserved import is_ensured
 from edgek.api.machinery import times, unknown_fields
 from edgek.api.meta import ObjectKey
+from edgek.api.podspec.state import least_grace_s
 from edgek.api.registry import Kind
 from edgek.classes import frozen
 from edgek.controllers.lifecycle.gc import FOREGROUND, ORPHAN
@@ -315,7 +316,8 @@ def grace_of(doc: Document, asked_s: int | None) -> int:
     if asked_s is not None:
         return asked_s
     stated = spec.get("terminationGracePeriodSeconds")
-    return _GRACE_DEFAULT_S if stated is None else int(stated)
+    least_s = least_grace_s(doc["metadata"].get("labels") or {})
+    return _GRACE_DEFAULT_S if stated is None else max(int(stated), least_s)
 
 
 async def known_fields(

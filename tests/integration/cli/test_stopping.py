@@ -139,5 +139,7 @@ async def test_down_removes_only_the_volumes_that_the_file_owns(edgek, folder):
     await edgek("compose", "down", "-v")
     assert claims() == kept
     (folder / "compose.yaml").unlink()
-    await edgek("compose", "-p", "blog", "down", "-v")
+    assert "renamed, shared" in await edgek("compose", "-p", "blog", "down", "-v", code=1)
+    assert claims() == kept
+    await edgek("compose", "-p", "blog", "down", "-v", stdin=b"y\n")
     assert claims() == {"folder-data", "bind-data"}

@@ -7,7 +7,8 @@ from signal import SIGKILL, SIGTERM
 import pytest
 import trio
 
-from edgek.api.podspec.options import DEPENDS_ON
+from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON
+from edgek.controllers.runtime.writes import delete
 from edgek.pods.dependency_waits import RESUME_WAIT_S
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.task import Storage
@@ -70,6 +71,18 @@ async def test_a_dependent_that_stays_delays_nothing(tmp_path, autojump_clock):
         rig.delete("db", GRACE_S)
         await trio.sleep(1)
         assert signals(rig) == [SIGTERM]
+
+
+async def test_a_service_without_grace_keeps_its_pod_until_it_is_killed(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        doc = pod_document("db", terminationGracePeriodSeconds=0)
+        doc["metadata"]["labels"] = {COMPOSE_SERVICE: "db"}
+        rig.create(doc)
+        await rig.until_phase("db", "Running")
+        rig.store.commit_now([delete(rig.pod("db"))])
+        await rig.until(lambda: rig.pod("db") is None)
+        assert not running(rig)
+        assert signals(rig) == [SIGKILL]
 
 
 async def test_a_promotion_ends_the_wait(tmp_path, autojump_clock, monkeypatch):
