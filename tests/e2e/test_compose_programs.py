@@ -184,6 +184,13 @@ def test_copies_follow_the_same_rules_whether_or_not_the_service_runs(shop):
         assert os.readlink(copy / "link") == "a"
 
 
+def test_a_copy_that_a_restart_would_discard_gets_a_warning(shop):
+    shop.compose("cp compose.yaml my_app:/data")
+    assert b"in no volume" not in shop.errors
+    shop.compose("cp compose.yaml my_app:/etc")
+    assert b"in no volume" in shop.errors
+
+
 def test_a_failed_update_also_undoes_the_migration_and_stops_one_offs(host):
     blog = Project(host, "blog")
     blog.compose("run --rm my_app", "echo $MARK >> /data/log")

@@ -86,6 +86,20 @@ def test_an_edited_tag_is_an_update_and_stays_undone(host):
     project.edgek("compose up -d")
 
 
+def test_a_mistyped_tag_changes_nothing_of_a_project_that_is_down(host):
+    project = Project(host, "mis_typed")
+    app = project.load("1", "one", RUN)
+    project.write(app=app)
+    project.edgek("compose up -d")
+    project.write(app={**app, "image": "localhost/mis_typed:99"})
+    for verb in ("stop", "down"):
+        project.edgek(f"compose {verb}")
+        assert "pull localhost/mis_typed:99 for app" in project.edgek("compose up -d", 1).stderr
+    project.write(app=app)
+    assert "rewound" not in project.edgek("compose up -d").stderr
+    assert not json.loads(project.edgek("project history mis_typed -o json").stdout)["items"]
+
+
 def test_an_undone_import_with_a_migration_fails_only_once(host):
     project = Project(host, "moved")
     app = project.load("latest", "one", RUN)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from edgek.cli.client.http import Client
 from edgek.cli.client.kinds import Kind
@@ -48,8 +48,7 @@ def until(
             f"?watch=true&fieldSelector=metadata.name%3D{name}&resourceVersion={since}"
             f"&timeoutSeconds={int(min(deadline.left_s, 3600.0)) + 1}"
         )
-        for line in client.stream(kind.path(namespace) + query).lines():
-            event = json.loads(line)
+        for event in _events(client, kind.path(namespace) + query, deadline):
             if event["type"] == "ERROR":
                 break  # The watch fell behind, so list again.
             if test(None if event["type"] == "DELETED" else event["object"]):
@@ -58,6 +57,17 @@ def until(
             if deadline.left_s <= 0:
                 client.close()
                 return False
+
+
+def _events(client: Client, path: str, deadline: Deadline) -> Iterator[Doc]:
+    """Yield the events of a watch that times out after the deadline. Raises Failure.
+
+    The agent cuts the connection if that happens while it sends an event, which is no error."""
+    try:
+        yield from map(json.loads, client.stream(path).lines())
+    except Failure as failure:
+        if failure.reason != "Disconnected" or deadline.left_s > 0:
+            raise
 
 
 def _now(client: Client, kind: Kind, namespace: str, name: str) -> tuple[Doc | None, str]:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from edgek.api import records
 from edgek.cli.client import kinds, point_question
 from edgek.cli.client.http import warn
-from edgek.cli.compose import build, grants, progress, selection, services, waiting
+from edgek.cli.compose import build, grants, progress, pull, selection, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.selection import containers_of, key_of
 from edgek.cli.failure import Failure
@@ -85,6 +85,8 @@ class ServiceApply:
         stated = self._prepare_host()
         reports = waiting.current(context)
         self._before = {name: report for report in reports for name in report.containers}
+        if not context.dry_run:
+            self._require_images()
         present = list(projects.present(context.client, context.namespace))
         loaded = projects.without_namespaces(context.client, self._choose(stated))
         validate = partial(one_project.validate, stated)
@@ -138,6 +140,19 @@ class ServiceApply:
         context.client.close()  # The agent drops a connection that is idle during a long pull.
         docs = [it.doc for it in self._choose(stated)]
         return translate() if grants.offer(context, docs, agreed=flags.agreed) else stated
+
+    def _require_images(self) -> None:
+        """Raise Failure if a service that is down or stopped cannot get its image.
+
+        A running one keeps its pod until the new image is there. This one would begin an update,
+        and correcting a mistyped tag would then rewind the project's data."""
+        host = compose.surveyed()[self._context.namespace]
+        for name in self.names:
+            before = self._before.get(dns_name(name))
+            is_down = before is None or before.start.stage in (Stage.STOPPED, Stage.EXITED)
+            image = self.project.doc["services"][name]["image"]
+            if is_down and host.volumes_of(image, False) is None:  # It is not on this host.
+                pull.require(self._context, self.project, name)
 
     def _choose(self, stated: Sequence[Loaded]) -> list[Loaded]:
         """Return the objects to apply."""

@@ -102,7 +102,7 @@ def provide_images(
     """Pull and build what `up`, `create` or `run` needs for these services. Raises Failure.
 
     `pull` replaces each `pull_policy`. `build` is True for --build, and False for --no-build. A
-    missing image that cannot be built is left to its pod, which pulls it."""
+    missing image that cannot be built is pulled later."""
     active = project.doc["services"]
     chosen = pulling.selected(project, names, with_dependencies=False)
     built_images = {active[name]["image"] for name in chosen if name in project.built}
@@ -157,10 +157,12 @@ def build_services(
         return
     tool = _builder()
     context.client.request("POST", f"{pulling.PATH}/history?namespace={context.namespace}")
+    context.client.close()  # The agent would drop it during a long build.
     for name in names:
         progress.report(context, name, "Building")
         _run_builder(tool, project, name, sources[name], settings)
     for image in dict.fromkeys(_image_of(project, name) for name in names):
+        progress.report(context, image, "Importing", kind="Image")
         push_from(tool, image)
     for name in names:
         progress.report(context, name, "Built")

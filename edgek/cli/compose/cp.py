@@ -18,6 +18,7 @@ import click
 
 from edgek import released_texts
 from edgek.cli import options
+from edgek.cli.client.http import warn
 from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.exec import index_option
@@ -100,6 +101,8 @@ def cp(context: Context, source: str, target: str, index: int, follow_link: bool
             _upload(tools, copy)
         else:
             _download(tools, copy)
+    if running and copy.is_upload and not _is_mounted(running[0], copy.inside):
+        warn(f"{copy.inside} is in no volume, so `stop` or `restart` discards the copy")
     if copy.local != STREAM:
         progress.report(context, service.name, f"Copied {shlex.quote(source)}")
 
@@ -115,6 +118,13 @@ def _parse(source: str, target: str, follows_link: bool) -> _Copy:
         raise Failure(f"expected a path after {service}:")
     local = source if is_upload else target
     return _Copy(service, posixpath.join("/", path), local, is_upload, follows_link)
+
+
+def _is_mounted(container: services.Container, path: str) -> bool:
+    """Return whether a path is in one of the container's mounts."""
+    normal = PurePosixPath(posixpath.normpath(path))
+    mounts = container.spec.get("volumeMounts", ())
+    return any(normal.is_relative_to(mount["mountPath"]) for mount in mounts)
 
 
 def _names_service(text: str) -> bool:

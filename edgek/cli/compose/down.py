@@ -77,7 +77,7 @@ def down(
     claims = volumes.unused(claims, staying)
     delete_all(context.client, claims, dry_run=True)
     if claims and project is None and not context.dry_run:
-        _confirm_volumes(claims)
+        _confirm_volumes(context, claims)
     _remove(context, going, staying, timeout, with_one_offs=True)
     volumes.trash(context, claims)
     if rmi:
@@ -112,7 +112,7 @@ def rm(context: Context, names: Sequence[str], force: bool, stop: bool, with_vol
         lifecycle.stop_services(context, going)
     listed = [service.name for service in going]
     click.echo(f"Going to remove {', '.join(listed)}")
-    if not (force or context.dry_run or _is_confirmed()):
+    if not (force or context.dry_run or _is_confirmed(context)):
         return
     staying = [service for service in services.listed(context) if service.name not in listed]
     claims = volumes.anonymous(context, _load(context, listed), going) if with_volumes else []
@@ -120,17 +120,18 @@ def rm(context: Context, names: Sequence[str], force: bool, stop: bool, with_vol
     volumes.trash(context, volumes.unused(claims, staying))
 
 
-def _confirm_volumes(claims: Sequence[Doc]) -> None:
+def _confirm_volumes(context: Context, claims: Sequence[Doc]) -> None:
     """Ask before removing volumes that an unread file may call external. Raises Failure."""
     names = ", ".join(claim["metadata"]["name"] for claim in claims)
     warn(f"without the Compose file, -v removes these volumes even if they are external: {names}")
-    if not _is_confirmed():
+    if not _is_confirmed(context):
         hint = "leave out -v, name a readable file with -f, or put `echo y |` before the command"
         raise Failure("nothing was removed", hint)
 
 
-def _is_confirmed() -> bool:
+def _is_confirmed(context: Context) -> bool:
     """Ask whether to go on. As in Docker, the answer may be piped in, and none means no."""
+    context.client.close()  # The agent would drop it while a person thinks.
     click.echo("Are you sure? [y/N] ", nl=False, err=True)
     return bool(sys.stdin) and sys.stdin.readline().strip().lower() in ("y", "yes")
 
@@ -216,7 +217,11 @@ def _remove(
         trust.remember()  # The workloads will no longer tell what the project had.
         deadline = lifecycle.allow_time(context, deleted_pods, timeout)
         delete_all(client, [doc for doc in objects if doc["kind"] not in USED_BY_PODS])
-        ending.wait_for_deleted(client, namespace, deleted_pods, deadline)
+        try:
+            ending.wait_for_deleted(client, namespace, deleted_pods, deadline)
+        except Failure as failure:
+            failure.hint = f"{failure.hint}; then repeat this command".removeprefix("; then ")
+            raise
         delete_all(client, [doc for doc in objects if doc["kind"] in USED_BY_PODS])
         ending.wait_for_data(client, namespace, Deadline(0))
     for service in lifecycle.dependents_first(going):

@@ -80,6 +80,7 @@ def ps(
     if not (names or orphans):
         names = tuple(context.load().doc["services"])
     containers = _containers(context, names, with_one_offs=everything or bool(wanted))
+    services.warn_of_unreachable(context)
     if wanted or not everything:
         containers = [it for it in containers if it.state in (wanted or _ALIVE)]
     if quiet:
@@ -121,6 +122,8 @@ def _project_row(context: Context, namespace: str, everything: bool) -> Doc:
     project = Context({"project_name": namespace})
     project.client = context.client
     states = Counter(container.state for container in _containers(project, ()))
+    if states:
+        services.warn_of_unreachable(project)
     counted = [state for state in sorted(states) if everything or state in _ALIVE]
     record = origin.recorded(context.client, namespace)
     return {

@@ -104,6 +104,17 @@ def fetch(
         progress.report(context, name, _STATES.get(state, state))
 
 
+def require(context: Context, project: Project, name: str) -> None:
+    """Fetch a service's image if it is missing. Raises Failure.
+
+    If the agent is too old for that, or the user may not pull, it is left to the pod."""
+    try:
+        fetch(context, project, name, always=False, quiet=True)
+    except Failure as failure:
+        if failure.reason == FAILED:
+            raise
+
+
 def is_present(context: Context, project: Project, name: str) -> bool:
     """Return whether the service can get its image without a registry. Raises Failure."""
     return bool(_ask_agent(context, project, name, "Never")["state"] != "Missing")

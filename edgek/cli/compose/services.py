@@ -12,6 +12,7 @@ from typing import NamedTuple
 import click
 
 from edgek.api.pruning import PROJECT
+from edgek.cli.client.http import warn
 from edgek.cli.compose import locating
 from edgek.cli.compose.context import Context
 from edgek.cli.failure import Failure
@@ -157,8 +158,18 @@ def running(context: Context, name: str, index: int | None = None) -> Container:
     """Fetch a running container of one service. Raises Failure."""
     for service in listed(context):
         if service.container == dns_name(name):
+            if all(container.state != "running" for container in service.containers):
+                warn_of_unreachable(context)
             return service.running(index)
     raise Failure(f'service "{name}" is not running')
+
+
+def warn_of_unreachable(context: Context) -> None:
+    """Warn of each host whose containers may no longer be in the state that it last reported."""
+    from edgek.cli.objects.ending import unreachable_hosts
+
+    for node in unreachable_hosts(context.client, context.namespace):
+        warn(f"node {node} is unreachable, so the state of {context.name} there is out of date")
 
 
 def one_offs(context: Context) -> list[Container]:

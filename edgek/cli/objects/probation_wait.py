@@ -76,9 +76,9 @@ class ProbationWait:
         if _has_keyboard():
             _say("Press a to accept the update, e to extend its deadline, or u to undo it.")
         else:
-            _say(
-                f"To decide yourself: edgek rollout accept|extend|undo {target.at(self._namespace)}"
-            )
+            _say("To decide yourself, run one of these:")
+            for verb in ("accept", "extend", "undo"):
+                _say(f"  edgek rollout {verb} {target.at(self._namespace)}")
 
     def _decide(self, key: bytes, target: Target, doc: Doc) -> None:
         """Carry out what the key asks for, or print why not. An undo ends the wait with Failure."""

@@ -13,6 +13,7 @@ from edgek.cli.client.http import Client
 from edgek.cli.cluster import common as cluster
 from edgek.cli.output import formats as output
 from edgek.cli.projects import agent, common, local_time, naming
+from edgek.cli.volumes.places import warn_of_silent
 from edgek.document import Doc
 from edgek.printers.ages import human
 from edgek.util.humanize import binary_size
@@ -102,8 +103,7 @@ def history(name: str | None, namespace: str | None, form: str) -> None:
     project = naming.project(client, name, namespace)
     answer = agent.history(client, project)
     listing = agent.get_if_allowed(client, "volumes/snapshots", project)
-    for silent in listing.get("silent", ()):
-        click.echo(f"Warning: node {silent['node']} is left out: {silent['message']}", err=True)
+    warn_of_silent(listing)
     for note in sorted({item["note"] for item in listing.get("items", ()) if "note" in item}):
         click.echo(f"Warning: {note}", err=True)
     claims_of = {point["name"]: point["claims"] for point in answer["items"]}

@@ -8,6 +8,7 @@ import click
 
 from edgek.cli.client import complete
 from edgek.cli.failure import Failure
+from edgek.document import Doc
 from edgek.util.humanize import binary_size
 
 BASE = "/apis/edgek.dev/v1/volumes"
@@ -57,3 +58,10 @@ def one_line(name: str) -> str:
     return "".join(
         c if c.isprintable() else repr(c)[1:-1] for c in text.decode(errors="backslashreplace")
     )
+
+
+def warn_of_silent(listing: Doc) -> None:
+    """Name the nodes that are missing from a listing of data, so that nobody takes it for lost."""
+    for silent in listing.get("silent", ()):
+        click.echo(f"Warning: node {silent['node']} is left out: {silent['message']}", err=True)
+        click.echo("  It may have data that is not listed here; try again later.", err=True)

@@ -15,7 +15,7 @@ from edgek.cli.failure import Failure
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import snapshots
-from edgek.cli.volumes.places import Place, one_line
+from edgek.cli.volumes.places import Place, one_line, warn_of_silent
 
 Item = dict[str, Any]
 EMPTY, BACKUP = "empty", "backup"
@@ -58,8 +58,7 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     listing = _listing(place, is_backup or not source)
     for problem in listing.get("unread", ()):
         sys.stderr.write(f"Warning: {one_line(problem)}\n")
-    for silent in listing["silent"]:
-        sys.stderr.write(f"Warning: node {silent['node']} is left out: {silent['message']}\n")
+    warn_of_silent(listing)
     asks = form == "text" and options.on_terminal(sys.stdin) and options.on_terminal()
     if not source and form != "text":
         cluster.show(listing, form)
@@ -177,7 +176,8 @@ def _choose(listing: Item, source: str, node: str) -> Item:
         shown = found or listing["items"]
         names = ", ".join(one_line(f"{i['id']} on {i['node']}{_whose(i)}") for i in shown)
         what = "several copies match" if found else "no copy matches"
-        raise Failure(f"{what} {one_line(source)}", f"the claim has: {names or 'none'}")
+        owner = "the nodes that answered have" if listing["silent"] else "the claim has"
+        raise Failure(f"{what} {one_line(source)}", f"{owner}: {names or 'none'}")
     if why := _why_unusable(found[0]):
         raise Failure(f"the copy {found[0]['id']} is unusable: {why}")
     return dict(found[0])

@@ -82,8 +82,7 @@ def snapshots(claim: str, namespace: str, everywhere: bool, form: str) -> None:
     """List the snapshots of a claim or a namespace."""
     everything = Place("claim", "" if everywhere else namespace, "", "")
     listing = _listing(parse_claim(claim, namespace) if claim else everything)
-    for silent in listing["silent"]:
-        sys.stderr.write(f"Warning: node {silent['node']} is left out: {silent['message']}\n")
+    places.warn_of_silent(listing)
     if form != "text":
         cluster.show(listing, form)
         return

@@ -195,8 +195,7 @@ def _newest(entries: list[Entry]) -> Entry:
 
 def _listing(client: Client) -> dict[str, Any]:
     listing = client.get(f"{places.BASE}/trash")
-    for silent in listing["silent"]:
-        sys.stderr.write(f"Warning: node {silent['node']} is left out: {silent['message']}\n")
+    places.warn_of_silent(listing)
     return listing
 
 

@@ -138,3 +138,12 @@ def test_a_failed_versions_data_is_marked(posted, monkeypatch, capsys, answer, r
     run(["volume", "recover", "data", "--from", "replica-0"])
     assert "members keep the old version" in capsys.readouterr().err
     assert len(posted) == recovered
+
+
+def test_a_copy_on_a_silent_node_is_not_called_lost(monkeypatch, capsys):
+    listing = {"items": ITEMS, "silent": [{"node": "busy", "message": "it did not answer"}]}
+    monkeypatch.setattr(recover, "_listing", lambda *_: listing)
+    assert run(["volume", "recover", "data", "--from", "trash"]) == 1
+    errors = capsys.readouterr().err
+    assert "try again" in errors
+    assert "the claim has" not in errors
