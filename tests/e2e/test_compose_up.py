@@ -40,7 +40,7 @@ class Project:
         (self.folder / "compose.yaml").write_text(text)
 
     def edgek(self, command: str, code: int = 0) -> subprocess.CompletedProcess[str]:
-        done = self.host.run("edgek", *command.split(), cwd=self.folder, check=False)
+        done = self.host.run("edgek", *command.split(), cwd=self.folder, input="", check=False)
         print(f"$ {command}\n{done.stdout}{done.stderr}")
         assert done.returncode == code, done.stderr
         return done
@@ -161,12 +161,14 @@ def test_down_spares_the_volumes_that_were_not_asked_for(host):
     project.edgek("compose down -v --remove-orphans")
     project.edgek("get -n spared pvc/data")
 
+    project.write(db=shell(RUN, volumes=["data:/data"]))
     project.edgek("compose create")
     project.write(db=shell(RUN, no_such_key=1))
     assert "nothing was removed" in project.edgek("compose down -v", 1).stderr
 
     other = Project(host, "unrelated")
     other.write(web=shell(RUN))
+    assert "nothing was removed" in other.edgek("compose -p spared down -v", 1).stderr
     other.edgek("compose -p spared down")
     assert other.edgek("compose -p spared ps -aq").stdout == ""
 

@@ -63,9 +63,6 @@ def down(
     """
     present = services.listed(context)
     project = _load(context, names)
-    if with_volumes and project is None and context.files and not _is_only_named(context):
-        message = "nothing was removed, because the files must tell which volumes are external"
-        raise Failure(message, "`edgek compose config -q` shows their errors; or leave out -v")
     going = _chosen(context, names, present, project)
     # The dependents of a named service keep their volumes, and so do orphans.
     owners = [s for s in going if not names or s.container in map(dns_name, names)]
@@ -76,7 +73,7 @@ def down(
     claims = volumes.removable(context, project, owners, whole=not names) if with_volumes else []
     claims = volumes.unused(claims, staying)
     delete_all(context.client, claims, dry_run=True)
-    if claims and project is None and not context.dry_run:
+    if claims and not context.dry_run and not _has_own_files(context, project, present):
         _confirm_volumes(context, claims)
     _remove(context, going, staying, timeout, with_one_offs=True)
     volumes.trash(context, claims)
@@ -139,6 +136,14 @@ def _is_confirmed(context: Context) -> bool:
 def _is_only_named(context: Context) -> bool:
     """Return whether -p is given without -f, so that the files at hand may be another project's."""
     return bool(context.given_name) and not context.given_files
+
+
+def _has_own_files(context: Context, project: Project | None, present: Sequence[Service]) -> bool:
+    """Return whether the project's files were read. With -p alone, they must have its services."""
+    if project is None:
+        return False
+    created = {service.container for service in present}
+    return not _is_only_named(context) or created.issubset(map(dns_name, project.defined))
 
 
 def _load(context: Context, names: Sequence[str]) -> Project | None:
