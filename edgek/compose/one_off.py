@@ -20,7 +20,6 @@ from edgek.compose.draft import PROJECT, SERVICE
 from edgek.document import Doc
 from edgek.errors import BadRequest
 from edgek.mounts.expansion import literal
-from edgek.projects.membership import ONE_OFF
 
 
 @frozen(kw_only=True)
@@ -95,7 +94,7 @@ def _pod_of(request: Request, workload: Doc) -> Doc:
     for probe in ("readinessProbe", "startupProbe"):
         container.pop(probe, None)
     namespace = workload["metadata"]["namespace"]
-    labels = {PROJECT: namespace, SERVICE: request.label, ONE_OFF: request.service}
+    labels = {PROJECT: namespace, SERVICE: request.label, options.COMPOSE_RUN: request.service}
     metadata = {
         "name": request.name,
         "namespace": namespace,

@@ -27,6 +27,7 @@ ULIMITS = "edgek.dev/ulimits"
 USERS = "edgek.dev/users"
 COMPOSE_PROJECT = "edgek.dev/compose-project"  # a label of all objects of a Compose project
 COMPOSE_SERVICE = "edgek.dev/compose-service"  # a label; such a pod expects VOLUMEs to be kept
+COMPOSE_RUN = "edgek.dev/compose-run"  # a label of the pod of `compose run`, with its service
 # On a project's workload, one on each line: the folders whose grants it lacked when it was applied.
 COMPOSE_UNGRANTED = "edgek.dev/compose-ungranted"
 
