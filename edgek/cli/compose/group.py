@@ -20,34 +20,35 @@ from edgek.cli.root import with_plain_flags
 class Verb(NamedTuple):
     place: str  # MODULE:COMMAND in this package
     summary: str
-    takes_dry_run: bool = False  # It changes nothing, or it follows `Context.dry_run`.
 
 
 VERBS = {
-    "up": Verb("up:up", "Create or update services, and start them", takes_dry_run=True),
-    "create": Verb("up:create", "Create services without starting them", takes_dry_run=True),
-    "down": Verb("down:down", "Stop and remove services, keeping their data", takes_dry_run=True),
-    "rm": Verb("down:rm", "Remove stopped services", takes_dry_run=True),
-    "start": Verb("lifecycle:start", "Start services", takes_dry_run=True),
-    "stop": Verb("lifecycle:stop", "Stop services", takes_dry_run=True),
-    "restart": Verb("lifecycle:restart", "Restart services", takes_dry_run=True),
-    "kill": Verb("lifecycle:kill", "Stop services at once", takes_dry_run=True),
-    "wait": Verb("exits:wait", "Wait until services have ended"),
-    "exec": Verb("exec:exec_", "Run a program in a running service"),
-    "run": Verb("run:run", "Run a program in a new container of a service"),
-    "cp": Verb("cp:cp", "Copy files into or out of a service"),
-    "pull": Verb("pull:pull", "Fetch the images for the next `up`", takes_dry_run=True),
-    "build": Verb("build:build", "Build images with your Podman or Docker", takes_dry_run=True),
-    "config": Verb("config:config", "Print the project as it is read", takes_dry_run=True),
-    "ps": Verb("listing:ps", "List the project's containers", takes_dry_run=True),
-    "ls": Verb("listing:ls", "List the Compose projects", takes_dry_run=True),
-    "port": Verb("listing:port", "Print where a port is published", takes_dry_run=True),
-    "images": Verb("listing:images", "List the images of the containers", takes_dry_run=True),
-    "logs": Verb("logs:logs", "Print the output of services", takes_dry_run=True),
-    "top": Verb("usage:top", "List the processes of services", takes_dry_run=True),
-    "stats": Verb("usage:stats", "Show the CPU and memory use of services", takes_dry_run=True),
-    "version": Verb("listing:version", "Show the version", takes_dry_run=True),
+    "up": Verb("starting.up:up", "Create or update services, and start them"),
+    "create": Verb("starting.up:create", "Create services without starting them"),
+    "down": Verb("stopping.down:down", "Stop and remove services, keeping their data"),
+    "rm": Verb("stopping.down:rm", "Remove stopped services"),
+    "start": Verb("stopping.lifecycle:start", "Start services"),
+    "stop": Verb("stopping.lifecycle:stop", "Stop services"),
+    "restart": Verb("stopping.lifecycle:restart", "Restart services"),
+    "kill": Verb("stopping.lifecycle:kill", "Stop services at once"),
+    "wait": Verb("starting.exits:wait", "Wait until services have ended"),
+    "exec": Verb("programs.exec:exec_", "Run a program in a running service"),
+    "run": Verb("programs.run:run", "Run a program in a new container of a service"),
+    "cp": Verb("programs.cp:cp", "Copy files into or out of a service"),
+    "pull": Verb("images.pull:pull", "Fetch the images for the next `up`"),
+    "build": Verb("images.build:build", "Build images with your Podman or Docker"),
+    "config": Verb("inspect.config:config", "Print the project as it is read"),
+    "ps": Verb("inspect.listing:ps", "List the project's containers"),
+    "ls": Verb("inspect.listing:ls", "List the Compose projects"),
+    "port": Verb("inspect.listing:port", "Print where a port is published"),
+    "images": Verb("inspect.listing:images", "List the images of the containers"),
+    "logs": Verb("inspect.logs:logs", "Print the output of services"),
+    "top": Verb("inspect.usage:top", "List the processes of services"),
+    "stats": Verb("inspect.usage:stats", "Show the CPU and memory use of services"),
+    "version": Verb("inspect.listing:version", "Show the version"),
 }
+# Every other verb changes nothing, or follows `Context.dry_run`.
+_WITHOUT_DRY_RUN = ("wait", "exec", "run", "cp")
 # What to use in place of Compose's other verbs
 _ELSEWHERE = {
     "attach": "use `edgek attach -n PROJECT deploy/SERVICE`, or `edgek compose logs -f`",
@@ -124,7 +125,7 @@ def _note_dry_run(ctx: click.Context, _param: click.Parameter, given: bool) -> N
     if ctx.resilient_parsing:
         return
     ctx.obj.dry_run |= given
-    if ctx.obj.dry_run and not VERBS[str(ctx.info_name)].takes_dry_run:
+    if ctx.obj.dry_run and ctx.info_name in _WITHOUT_DRY_RUN:
         hint = "`edgek plan -f FOLDER` shows what the project's files would change"
         raise Failure(f"`{ctx.info_name}` has no --dry-run", hint)
 

@@ -8,9 +8,10 @@ import pytest
 import trio
 
 from edgek.api import project_record
-from edgek.cli.compose import logs, services, tables
+from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.group import compose
+from edgek.cli.compose.inspect import logs, tables
 from edgek.cli.failure import Failure
 from edgek.store.api import Delete
 from tests.integration.cli.test_sources import folder as folder

@@ -15,9 +15,10 @@ import click
 
 from edgek.cli import options
 from edgek.cli.client import kinds
-from edgek.cli.compose import flags, grants
+from edgek.cli.compose import flags
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.exec import ServiceCommand, program_of, program_options
+from edgek.cli.compose.programs.exec import ServiceCommand, program_of, program_options
+from edgek.cli.compose.starting import grants
 from edgek.cli.containers.exec import Program, variables
 from edgek.cli.failure import Failure
 from edgek.compose.names import dns_name
@@ -73,7 +74,8 @@ def run(context: Context, /, service: str, **given: Any) -> None:
     The container has the service's volumes and networks and the image that `up` would use, but gets
     none of its traffic. It goes on if this command is lost, and never runs twice.
     """
-    from edgek.cli.compose import one_off_pod, pull
+    from edgek.cli.compose.images import pull
+    from edgek.cli.compose.programs import one_off_pod
     from edgek.cli.manifests import one_project
     from edgek.compose import one_off
     from edgek.errors import BadRequest
@@ -96,8 +98,8 @@ def run(context: Context, /, service: str, **given: Any) -> None:
 
 def _prepare_project(context: Context, project: Project, service: str, given: Doc) -> None:
     """Start the service's dependencies, and provide its image, volumes and networks."""
-    from edgek.cli.compose.applying import ApplyFlags, ServiceApply
-    from edgek.cli.compose.waiting import StartWait
+    from edgek.cli.compose.starting.applying import ApplyFlags, ServiceApply
+    from edgek.cli.compose.starting.waiting import StartWait
 
     active = project.doc["services"]
     depends_on = {} if given["no_deps"] else active[service].get("depends_on", {})

@@ -14,8 +14,8 @@ import click
 
 from edgek.cli import options
 from edgek.cli.compose import flags, progress, services
-from edgek.cli.compose import pull as pulling
 from edgek.cli.compose.context import Context
+from edgek.cli.compose.images import pull as pulling
 from edgek.cli.failure import Failure
 
 if TYPE_CHECKING:

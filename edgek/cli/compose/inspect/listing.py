@@ -12,8 +12,9 @@ import click
 
 from edgek import __version__
 from edgek.cli.client.http import warn
-from edgek.cli.compose import describing, origin, services, tables
+from edgek.cli.compose import origin, services
 from edgek.cli.compose.context import Context
+from edgek.cli.compose.inspect import describing, tables
 from edgek.cli.compose.services import Container
 from edgek.cli.failure import Failure
 from edgek.compose.names import dns_name

@@ -21,8 +21,8 @@ from edgek.cli import options
 from edgek.cli.client.http import warn
 from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.exec import index_option
 from edgek.cli.compose.flags import harmless, refused
+from edgek.cli.compose.programs.exec import index_option
 from edgek.cli.containers.cp import NOT_FOUND, Place, Remote, receive
 from edgek.cli.failure import Failure
 from edgek.cli.volumes import files as volume_files

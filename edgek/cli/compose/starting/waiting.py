@@ -14,8 +14,9 @@ import click
 from edgek.cli.client import kinds, watching
 from edgek.cli.client.http import Client, warn
 from edgek.cli.client.targets import Target
-from edgek.cli.compose import logs, progress, services
+from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
+from edgek.cli.compose.inspect import logs
 from edgek.cli.failure import Failure, printable
 from edgek.compose.names import dns_name
 from edgek.document import Doc

@@ -13,9 +13,10 @@ import click
 from edgek.cli.client import kinds, pods
 from edgek.cli.client.http import warn
 from edgek.cli.client.watching import Deadline
-from edgek.cli.compose import flags, lifecycle, progress, services, volumes
+from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
+from edgek.cli.compose.stopping import lifecycle, volumes
 from edgek.cli.failure import Failure
 from edgek.cli.manifests import one_project, projects, trust
 from edgek.cli.objects import ending

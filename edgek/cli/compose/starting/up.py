@@ -11,14 +11,16 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from edgek.cli import options
-from edgek.cli.compose import flags, grants, logs, services
+from edgek.cli.compose import flags, services
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.waiting import StartWait
+from edgek.cli.compose.inspect import logs
+from edgek.cli.compose.starting import grants
+from edgek.cli.compose.starting.waiting import StartWait
 from edgek.cli.failure import Failure
 from edgek.cli.options import F
 
 if TYPE_CHECKING:
-    from edgek.cli.compose.applying import ServiceApply
+    from edgek.cli.compose.starting.applying import ServiceApply
 
 _ABORTS = ("abort_on_container_exit", "abort_on_container_failure")
 _INCOMPATIBLE = (
@@ -133,7 +135,7 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
     elif given["detach"] or not shown:
         wait.run()
     else:
-        from edgek.cli.compose.attached import Attachment, Ending
+        from edgek.cli.compose.starting.attached import Attachment, Ending
 
         ending = Ending(*(given[flag] for flag in Ending._fields))
         style = logs.Style(
@@ -155,7 +157,7 @@ def create(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
 
 def _read(context: Context, names: Sequence[str], given: dict[str, Any]) -> ServiceApply:
     """Check the flags, and read the project. Raises Failure."""
-    from edgek.cli.compose.applying import ApplyFlags, ServiceApply
+    from edgek.cli.compose.starting.applying import ApplyFlags, ServiceApply
 
     for one, other in _INCOMPATIBLE:
         if given.get(one) and given.get(other):

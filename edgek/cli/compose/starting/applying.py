@@ -12,9 +12,11 @@ from typing import NamedTuple
 from edgek.api import records
 from edgek.cli.client import kinds, point_question
 from edgek.cli.client.http import warn
-from edgek.cli.compose import build, grants, progress, pull, selection, services, waiting
+from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.selection import containers_of, key_of
+from edgek.cli.compose.images import build, pull
+from edgek.cli.compose.starting import grants, selection, waiting
+from edgek.cli.compose.starting.selection import containers_of, key_of
 from edgek.cli.failure import Failure
 from edgek.cli.manifests import compose, one_project, projects, trust
 from edgek.cli.manifests.files import Loaded
@@ -262,7 +264,7 @@ class ServiceApply:
                 to_stop.add(report.name)
         if not to_stop and timeout is None:
             return
-        from edgek.cli.compose import lifecycle
+        from edgek.cli.compose.stopping import lifecycle
 
         listed = services.listed(self._context)
         if stopped := [it for it in listed if service_of(it.workload) in to_stop]:

@@ -218,7 +218,7 @@ def _wait_started(
     timeout_s: int = 0,
 ) -> None:
     """Wait for the services to start, and report each. Raises Failure."""
-    from edgek.cli.compose import waiting
+    from edgek.cli.compose.starting import waiting
 
     if context.dry_run:
         for name in names:

@@ -16,7 +16,7 @@ from edgek.cli.client.http import Client
 from edgek.cli.client.websocket import WebSocket
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.waiting import CONFIRM_S, MERGE, SLOW_S
+from edgek.cli.compose.starting.waiting import CONFIRM_S, MERGE, SLOW_S
 from edgek.cli.containers.exec import Printer, Program, open_in, pump, raw_terminal, resizes
 from edgek.cli.failure import Failure, printable
 from edgek.compose.one_off import OneOff

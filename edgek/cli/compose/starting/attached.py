@@ -8,8 +8,11 @@ from typing import NamedTuple
 
 import click
 
-from edgek.cli.compose import exits, lifecycle, logs, progress, services, waiting
+from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import Context
+from edgek.cli.compose.inspect import logs
+from edgek.cli.compose.starting import exits, waiting
+from edgek.cli.compose.stopping import lifecycle
 from edgek.cli.failure import INTERRUPTED
 from edgek.compose.names import dns_name
 from edgek.projects.start_report import Stage, Start

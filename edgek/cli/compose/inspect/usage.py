@@ -10,8 +10,9 @@ import click
 
 from edgek.cli import options
 from edgek.cli.client.http import warn
-from edgek.cli.compose import describing, services, tables
+from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
+from edgek.cli.compose.inspect import describing, tables
 from edgek.cli.compose.services import Container
 from edgek.cli.failure import Failure
 from edgek.cli.inspect.top import ROOT, quantity

@@ -1,0 +1,1 @@
+"""`pull` and `build`: provide the images for the next `up`."""

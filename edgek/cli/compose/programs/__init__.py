@@ -1,0 +1,1 @@
+"""`exec`, `run` and `cp`: run programs in the containers of services."""

@@ -1,0 +1,1 @@
+"""`up`, `create` and `wait`: apply services, and wait for them."""
