@@ -74,7 +74,7 @@ def undelete(claim: str, entry: str, name: str, node: str, namespace: str) -> No
     ]
     if not found:
         raise Failure(
-            f"the trash has no such volume of the claim {place.namespace}/{place.name}",
+            f"found no such volume of the claim {place.namespace}/{place.name} in the trash",
             "`edgek volume trash` lists it; `edgek volume status` shows retained volumes",
         )
     # A volume is orphaned for a moment before it reaches the trash, and stays so if it is retained.
