@@ -18,7 +18,7 @@ from edgek.api.kinds.restorepoint import (
     RestorePoint,
 )
 from edgek.api.machinery import times
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import Object, ObjectKey
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
@@ -118,6 +118,13 @@ def stays_undone(service: Workload, snapshot: Snapshot) -> bool:
         return False
     asked = evolve(service, metadata=evolve(service.metadata, annotations=records))
     return probation.is_current(update, asked)
+
+
+def rewinds(applied: Iterable[Object], snapshot: Snapshot) -> dict[str, str]:
+    """Return the point to which the data goes back, by the name of each service that causes it."""
+    services = (obj for obj in applied if isinstance(obj, Workload))
+    points = {service.key.name: _point_rewound_to(service, snapshot) for service in services}
+    return {name: point for name, point in points.items() if point}
 
 
 def _point_rewound_to(service: Workload, snapshot: Snapshot) -> str:

@@ -100,6 +100,21 @@ def test_a_mistyped_tag_changes_nothing_of_a_project_that_is_down(host):
     assert not json.loads(project.edgek("project history mis_typed -o json").stdout)["items"]
 
 
+def test_the_old_tag_rewinds_a_project_that_is_down_only_if_agreed(host):
+    project = Project(host, "by-hand")
+    old = project.load("1", "one", RUN)
+    for app in (old, project.load("2", "two", RUN)):
+        project.write(app=app)
+        project.edgek("compose up -d")
+    project.write(app=old)
+    for verb in ("stop", "down"):
+        project.edgek(f"compose {verb}")
+        assert "would rewind" in project.edgek("compose up -d", 1).stderr
+    assert "two" in project.edgek("volume cat by-hand/data:versions").stdout
+    project.edgek("compose up -d --yes")
+    assert project.versions() == {"one"}
+
+
 def test_an_undone_import_with_a_migration_fails_only_once(host):
     project = Project(host, "moved")
     app = project.load("latest", "one", RUN)
