@@ -156,6 +156,11 @@ def _resumed(entry: WorkloadVersion, own: ProjectHistory, snapshot: Snapshot) ->
 
 
 def _same_attempt(entry: WorkloadVersion, update: Update) -> Group | None:
-    """Return the entry's record of its group, if that is of the same attempt as `update`."""
+    """Return the entry's record of its group, if that is of the same attempt as `update`.
+
+    An attempt that began while this service was down can have the number of its last one."""
     theirs = updates.merged(entry.records)
-    return theirs.group if theirs and theirs.number == update.number else None
+    if not (theirs and theirs.group and update.group):
+        return None
+    is_same = theirs.number == update.number and theirs.group.snapshot == update.group.snapshot
+    return theirs.group if is_same else None
