@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from edgek.cli.client.websocket import WebSocket
 
 STDIN, STDOUT, STDERR, ERROR, RESIZE, CLOSE = 0, 1, 2, 3, 4, 255
+VARIABLES = 254  # a channel that Kubernetes does not have
 READ_BYTES = 32_768
 _CRASHES = (signal.SIGKILL, signal.SIGSEGV, signal.SIGABRT, signal.SIGBUS, signal.SIGILL)
 
@@ -65,7 +66,7 @@ class Program(NamedTuple):
     def overrides(self) -> list[tuple[str, str]]:
         """Return the query parameters that Kubernetes and older agents do not have."""
         query = [("user", self.user), ("workingDir", self.workdir)]
-        query += [("env", f"{name}={value}") for name, value in variables(self.env).items()]
+        query += [("envFollows", "true")] if variables(self.env) else []
         query += [("detach", "true")] if self.detach else []
         return [(name, value) for name, value in query if value]
 
@@ -153,6 +154,9 @@ def run_program(client: Client, namespace: str, pod: str, container: str, progra
     """Run a program on this process's streams, and return its exit code. Raises Failure."""
     try:
         socket = open_in(client, namespace, pod, container, "exec", program.query())
+        if values := variables(program.env):
+            entries = b"\0".join(os.fsencode(f"{name}={value}") for name, value in values.items())
+            socket.post(bytes([VARIABLES]) + entries)
         with raw_terminal(program.tty and program.stdin), resizes(program.tty) as resized:
             code = pump(socket, stdin=program.stdin, resized=resized)
     except Failure as failure:

@@ -4,8 +4,10 @@ exec and attach use WebSocket with the subprotocol v5 or v4.channel.k8s.io. The 
 message is its channel: 0 stdin, 1 stdout, 2 stderr, 3 the final Status, 4 resize. In v5, 255 closes
 the channel that the next byte names. `remote_command.py` translates SPDY to these messages.
 
-An exec may also have the parameters `user`, `workingDir`, `env` and `detach`. A client that uses
-them sends `program` in place of `command`, so that an agent which would ignore them runs nothing.
+An exec may also have the parameters `user`, `workingDir`, `envFollows` and `detach`. With them, a
+client sends `program` in place of `command`, so that an agent which would ignore them runs nothing.
+With `envFollows`, the client's first message is on channel 254, and has NAME=VALUE entries with a
+zero byte between them. They are in neither the URL nor a header, because proxies log those.
 With `keepRunning`, which an older agent may ignore, the program goes on when its client is lost.
 
 A log can also be read over WebSocket. Kubernetes' subprotocols carry only its bytes. The dashboard
@@ -44,6 +46,8 @@ from edgek.store.api import Document
 SUBPROTOCOLS = ("v5.channel.k8s.io", "v4.channel.k8s.io")
 LOG_PROTOCOLS = ("log.edgek.dev", "binary.k8s.io", "base64.binary.k8s.io", "")
 STDIN, STDOUT, STDERR, ERROR, RESIZE, CLOSE = 0, 1, 2, 3, 4, 255
+VARIABLES = 254
+VARIABLES_TIMEOUT_S = 30.0
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
 
@@ -127,7 +131,10 @@ async def exec_(context: Context, route: Route, request: Request) -> Answer:
         raise BadRequest("exec in pod: no command given")
     options = Streams.of(query)
 
-    async def start() -> ExecSession:
+    async def start(socket: Socket) -> ExecSession:
+        overrides = _overrides(context, query, pod, container)
+        if query.flag("envFollows"):
+            overrides = evolve(overrides, variables=await _receive_variables(socket))
         return await context.pod_io.exec(
             pod,
             container,
@@ -136,10 +143,22 @@ async def exec_(context: Context, route: Route, request: Request) -> Answer:
             stdout=options.stdout,
             stderr=options.stderr,
             tty=options.tty,
-            overrides=_overrides(context, query, pod, container),
+            overrides=overrides,
         )
 
     return _session(context, request, pod, options, start)
+
+
+async def _receive_variables(socket: Socket) -> tuple[str, ...]:
+    """Return the NAME=VALUE entries in the client's first message. Raises BadRequest."""
+    with trio.move_on_after(VARIABLES_TIMEOUT_S):
+        message = await socket.receive()
+        if message and message[0] == VARIABLES:
+            try:
+                return tuple(message[1:].decode().split("\0"))
+            except UnicodeDecodeError:
+                raise BadRequest("exec in pod: a variable is not valid UTF-8") from None
+    raise BadRequest("exec in pod: with envFollows, the first message must have the variables")
 
 
 def _overrides(context: Context, query: Query, pod: Pod, container: str) -> Overrides:
@@ -154,7 +173,6 @@ def _overrides(context: Context, query: Query, pod: Pod, container: str) -> Over
     return Overrides(
         user=query.get("user"),
         directory=query.get("workingDir"),
-        variables=tuple(query.all("env")),
         detach=query.flag("detach"),
         keep_running=keep_running,
         non_root=rules.non_root or is_restricted,
@@ -167,7 +185,7 @@ async def attach(context: Context, route: Route, request: Request) -> Answer:
     pod, container = _pod_and_container(fetch(context, route), request.query)
     options = Streams.of(request.query)
 
-    async def start() -> ExecSession:
+    async def start(_socket: Socket) -> ExecSession:
         return await context.pod_io.attach(pod, container, stdin=options.stdin)
 
     return _session(context, request, pod, options, start)
@@ -178,16 +196,17 @@ def _session(
     request: Request,
     pod: Pod,
     options: Streams,
-    start: Callable[[], Awaitable[ExecSession]],
+    start: Callable[[Socket], Awaitable[ExecSession]],
 ) -> Answer:
     is_spdy = request.header("upgrade").lower() == "spdy/3.1"
     subprotocol = SUBPROTOCOLS[0] if is_spdy else subprotocol_of(request)
 
     async def serve(socket: Socket) -> None:
         try:
-            session = await start()
+            session = await start(socket)
         except EdgekError as error:
-            await socket.send(bytes([ERROR]) + orjson.dumps(statuses.of_error(error)))
+            with suppress(trio.BrokenResourceError):  # The client may have left.
+                await socket.send(bytes([ERROR]) + orjson.dumps(statuses.of_error(error)))
             return
         first = STDOUT if options.stdout else STDERR if options.stderr else ERROR
         await run_exec(session, socket, first, closes=subprotocol == SUBPROTOCOLS[0])
