@@ -161,10 +161,10 @@ def _ask_agent(context: Context, project: Project, name: str, policy: str) -> Do
 
 
 def _create_namespace(context: Context) -> None:
-    """Create the Namespace of a project that has never been up, since it remembers the pulls."""
-    from edgek.api.podspec.options import COMPOSE_PROJECT
+    """Create the Namespace of a project that has never been up, since it remembers the pulls.
 
-    metadata = {"name": context.namespace, "labels": {COMPOSE_PROJECT: context.namespace}}
+    It does not get the project's label, which would tell `up` that the project has been applied."""
+    metadata = {"name": context.namespace}
     body = json.dumps({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
     try:
         context.client.request("POST", kinds.find("Namespace").path(""), body.encode())

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import click
 
 from edgek.cli.client import kinds
+from edgek.cli.compose import origin
 from edgek.cli.failure import Failure, printable
 
 if TYPE_CHECKING:
@@ -77,9 +78,15 @@ def _confirm(question: str) -> bool:
 
 
 def _is_new(context: Context) -> bool:
-    """Return whether the project has never been applied."""
-    from edgek.api.pruning import PROJECT
+    """Return whether the project has never been applied.
 
+    Its Namespace has the label only if an apply has created it, and not `pull` or a person."""
+    from edgek.api.pruning import PROJECT
+    from edgek.cli.manifests import compose
+
+    host = compose.surveyed()[context.namespace]
+    if host.services or host.claims or origin.recorded(context.client, context.namespace).files:
+        return False
     try:
         namespace = context.client.get(kinds.find("Namespace").path("", context.namespace))
     except Failure as failure:
