@@ -102,6 +102,7 @@ STUCK_WAITING = frozenset(
         "RunContainerError",
         "ContainerCannotRun",
         podstate.NO_POINT,
+        podstate.OVERTAKEN,
         podstate.IMAGE_UNDONE,
     )
 )

@@ -9,8 +9,9 @@ from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePo
 from edgek.api.point_requests import open_requests
 from edgek.behaviours.base import Behaviour
 from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve
 from edgek.document import Document
-from edgek.explain.settled import SETTLING, UNSETTLED, Settled, at_rest
+from edgek.explain.settled import SETTLING, UNSETTLED, Caution, Settled, at_rest
 from edgek.printers.describe import Reader, created
 from edgek.printers.describe_pods import Page, times_of
 from edgek.printers.tables import AGE, NAME, NONE, Column, at
@@ -19,6 +20,20 @@ from edgek.util.humanize import binary_size
 
 
 def _history_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settled:
+    """Return the verdict on the requests, with a warning for each service that is overtaken."""
+    verdict = _request_state(own, snapshot, now)
+    if not history.overtaken(own):
+        return verdict
+    from edgek.updates import overtaken
+
+    warnings = (
+        Caution(overtaken.problem(mark), overtaken.remedy(mark, own.key.namespace, snapshot))
+        for mark in overtaken.pending(own, snapshot)
+    )
+    return evolve(verdict, warnings=(*verdict.warnings, *warnings))
+
+
+def _request_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settled:
     """Return the verdict on the oldest open request for a snapshot or a restore."""
     requests = open_requests(own)
     if not requests:

@@ -153,7 +153,7 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
     state = container.state.waiting or ContainerStateWaiting()
     reason, message = state.reason, state.message or ""
     edit, namespace = change(pod, snapshot), pod.key.namespace
-    if reason in (podstate.NO_POINT, podstate.IMAGE_UNDONE):
+    if reason in (podstate.NO_POINT, podstate.IMAGE_UNDONE, podstate.OVERTAKEN):
         return Settled(UNSETTLED, remedy=state.fact("remedy"))
     if reason in NO_IMAGE:
         specs = (*pod.spec.init_containers, *pod.spec.containers)

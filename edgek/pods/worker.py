@@ -45,9 +45,11 @@ from edgek.api.pod import LIMITS_ENFORCED, Pod, PodStatus
 from edgek.api.podspec import references
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, restart_rule
 from edgek.api.podspec.state import (
+    AWAITS_CLIENT,
     AWAITS_POINT,
     IMAGE_UNDONE,
     NO_POINT,
+    OVERTAKEN,
     has_docker_names,
     least_grace_s,
 )
@@ -109,6 +111,7 @@ log = logging.getLogger(__name__)
 # down.
 CLOCK_GRAIN_S = 2.0
 ASKED_GRACE_LASTS_S = 60.0  # A deletion that begins later has the pod's own grace period again.
+CLIENT_WAIT_S = 60.0  # A client attaches to its one-off pod as soon as that can start.
 
 
 class PodWorker:
@@ -152,6 +155,7 @@ class PodWorker:
         self._drained_at: float | None = None  # when Services stopped routing to it
         self._asked_grace_s = 0  # It counts for a deletion that begins before the next time.
         self._asked_grace_until = float("-inf")
+        self._client_due_at = float("inf")  # when a one-off pod stops waiting for its client
         self._done = False
         self._closing = ""  # why its containers are being stopped for a host shutdown
         self._woken = trio.Event()
@@ -186,7 +190,7 @@ class PodWorker:
     def retry_held_images(self) -> None:
         """Ask again at once whether the pod's images may start on its project's data."""
         for target, waiting in tuple(self.state.blocked.items()):
-            if waiting.reason in (AWAITS_POINT, NO_POINT, IMAGE_UNDONE):
+            if waiting.reason in (AWAITS_POINT, NO_POINT, IMAGE_UNDONE, OVERTAKEN):
                 self.state.blocked[target] = evolve(waiting, retry_at=trio.current_time())
                 self.wake()
 
@@ -323,7 +327,22 @@ class PodWorker:
         if self.devices.blocked:
             wake_at = min(wake_at, now + RECHECK_S)
         self._publish(planned)
-        return min(wake_at, resume_at)
+        return min(wake_at, resume_at, self._delete_if_abandoned(planned, now))
+
+    def _delete_if_abandoned(self, planned: Plan, now: float) -> float:
+        """Delete a one-off pod whose client does not come. Return when to look again."""
+        if not any(waiting.reason == AWAITS_CLIENT for waiting in planned.waiting.values()):
+            self._client_due_at = float("inf")
+        elif now < self._client_due_at:
+            self._client_due_at = min(self._client_due_at, now + CLIENT_WAIT_S)
+        else:
+            self._client_due_at = now + CLIENT_WAIT_S
+            self._background(self._delete)
+        return self._client_due_at
+
+    async def _delete(self) -> None:
+        with suppress(EdgekError):  # If the pod still waits, a later pass tries again.
+            await self._deps.store.commit([Delete(self.state.key, uid=self.state.uid)])
 
     def _update_dependency_waits(self, inputs: PlanInputs) -> float:
         """Find which containers wait for others to resume or stop. Return when to look again."""

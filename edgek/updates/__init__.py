@@ -80,6 +80,7 @@ services.py          a Compose service's good template, also after it is created
 versions.py          captures a point's versions and puts them back
 saved_files.py       a point's copy of the project's own files
 undone.py            keeps undone images off the data
+overtaken.py         keeps an old image off data on which its successor has run
 waiting_edits.py     lets other edits pass an update that waits
 restored_by_hand.py  follows a person who restores single claims
 """

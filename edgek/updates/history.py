@@ -15,12 +15,12 @@ from edgek.api import digests, records
 from edgek.api.digests import Digests
 from edgek.api.groups import PROBATION, Group
 from edgek.api.kinds.restorepoint import HISTORY, ImageVersion, ProjectHistory, WorkloadVersion
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import PodTemplateSpec
 from edgek.api.updates import OFF, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
-from edgek.classes import asdict, fields_dict
+from edgek.classes import asdict, fields_dict, frozen
 from edgek.controllers import policies
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
@@ -30,8 +30,29 @@ from edgek.store.api import Write
 NO_REWIND = f"{records.PREFIX}no-rewind"
 STARTED = f"{records.PREFIX}started-"  # followed by a hash of the image's name
 UNDONE = f"{records.PREFIX}undone-"  # followed by a hash of the image
+OVERTAKEN = f"{records.PREFIX}overtaken-"  # followed by a hash of the service's name
 
 takes_points = policies.takes_points
+
+
+@frozen(kw_only=True)
+class Overtaken:
+    """Says that a service's next image has run on the data before the service was updated."""
+
+    service: str
+    old: ImageVersion
+    new: ImageVersion
+    point: str = ""  # the restore point from before that, if one was taken
+
+    @property
+    def key(self) -> str:
+        """The name of its annotation."""
+        return OVERTAKEN + short_hash(self.service, length=12)
+
+    def text(self) -> str:
+        """Return the value of its annotation."""
+        images = {"old": asdict(self.old), "new": asdict(self.new)}
+        return orjson.dumps({"service": self.service, "point": self.point, **images}).decode()
 
 
 def of(namespace: str, snapshot: Snapshot) -> ProjectHistory | None:
@@ -130,6 +151,21 @@ def undone(history: ProjectHistory) -> list[ImageVersion]:
     return list(_marked(history, UNDONE).values())
 
 
+def overtaken(holder: Object) -> list[Overtaken]:
+    """Return the marks of overtaken services that a history or a restore point has."""
+    annotations = sorted(holder.metadata.annotations.items())
+    docs = (orjson.loads(text) for key, text in annotations if key.startswith(OVERTAKEN))
+    return [
+        Overtaken(
+            service=doc["service"],
+            old=_image(doc["old"]),
+            new=_image(doc["new"]),
+            point=doc["point"],
+        )
+        for doc in docs
+    ]
+
+
 def has_run(history: ProjectHistory, image: ImageVersion) -> bool:
     """Return whether the image has run on the present data."""
     good = (each for entry in history.spec.workloads for each in entry.images)
@@ -208,6 +244,11 @@ def _text(image: ImageVersion) -> str:
 @lru_cache(128)
 def _read(text: str) -> ImageVersion:
     """Return the image in the value of an annotation."""
-    known = ((k, v) for k, v in orjson.loads(text).items() if k in fields_dict(ImageVersion))
+    return _image(orjson.loads(text))
+
+
+def _image(doc: dict[str, Any]) -> ImageVersion:
+    """Return the image with the known ones of these fields."""
+    known = ((k, v) for k, v in doc.items() if k in fields_dict(ImageVersion))
     fields: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in known}
     return ImageVersion(**fields)

@@ -20,7 +20,15 @@ from edgek.classes import evolve
 from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import edit
 from edgek.projects.project import compose_name, updatable
-from edgek.updates import history, restored_by_hand, saved_config, saved_files, services, versions
+from edgek.updates import (
+    history,
+    overtaken,
+    restored_by_hand,
+    saved_config,
+    saved_files,
+    services,
+    versions,
+)
 
 # `delete -f` deletes the services one by one. The remaining ones may pass their probation in
 # between, which therefore counts only after this long.
@@ -50,6 +58,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
     spec = evolve(own.spec, workloads=tuple(entry for _, entry in sorted(entries.items())))
     writes += edit(own, evolve(own, spec=spec), expected=True)
     writes += restored_by_hand.forget_if_outdated(own, snapshot)
+    writes += overtaken.forget_finished(own, snapshot)
     writes += saved_config.remove_orphans(own, snapshot)
     return Result(tuple(writes), requeue_after_s=wait_s)
 

@@ -28,10 +28,10 @@ from edgek.updates import (
     coverage,
     groups,
     history,
+    overtaken,
     point_requests,
     project_attempts,
     pulled,
-    versions,
 )
 
 ASK_AGAIN_S = 60.0  # after a point was refused
@@ -82,23 +82,34 @@ def decide(
             message=f'the image "{image.image}" was undone, and stays off the data',
             remedy=f"name another image; `edgek project history {namespace}` shows what ran",
         )
+    for held in overtaken.pending(project, snapshot):
+        if history.is_same(image, held.old):
+            remedy = overtaken.remedy(held, namespace, snapshot)
+            return Decision(
+                reason=podstate.OVERTAKEN, message=overtaken.problem(held), remedy=remedy
+            )
     start = Decision(writes=history.record_start(project, image))
-    if ImageVersion(image=image.image) in history.started(project):
-        return start  # A new project's first start. Unrecorded, it would let the next image pass.
-    if history.is_among(image, _known_to_data(project, snapshot)):
-        return _unless_overtaken(image, project, snapshot)
-    if _has_point(pod, image, project, snapshot, now):
-        return start
+    mark = overtaken.caused_by(pod, image, project, snapshot)
+    if mark is None:
+        if ImageVersion(image=image.image) in history.started(project):
+            return start  # A new project's first start. Unrecorded, it would let any image pass.
+        if history.is_among(image, _known_to_data(project, snapshot)):
+            return Decision()
     covered = coverage.of(namespace, snapshot)
     if not covered.claims:
         return start
+    point = _point_for(pod, image, project, snapshot, now)
+    marking = overtaken.record(project, mark, point or "") if mark else ()
+    if point is not None:
+        return Decision(writes=start.writes + marking)
     goes_ahead = _is_edited_file(image, project, snapshot)
     if covered.unanswered() and not goes_ahead:
         lack = covered.unanswered()[0]
         leave_out = f"edgek data -n {namespace} --leave-out {quote(lack.name)}"
         problem = f"it would lack {lack.sentence()}"
         return _wait(image, problem, f"to go on without that, run `{leave_out}`")
-    return _await_point(pod, image, project, snapshot, now, goes_ahead=goes_ahead)
+    decision = _await_point(pod, image, project, snapshot, now, goes_ahead=goes_ahead)
+    return decision if decision.reason else evolve(decision, writes=decision.writes + marking)
 
 
 def stand_in(image: ImageVersion, project: ProjectHistory, *, is_job: bool) -> ImageVersion | None:
@@ -145,57 +156,36 @@ def _known_to_data(project: ProjectHistory, snapshot: Snapshot) -> list[ImageVer
     return [image for image in _identified(project) if not is_only_pulled(image)]
 
 
-def _unless_overtaken(image: ImageVersion, project: ProjectHistory, snapshot: Snapshot) -> Decision:
-    """Let an image that has run start again, unless a one-off container has run its pulled
-    successor and no service has taken that yet. The successor may have migrated the data."""
-    namespace = project.key.namespace
-    last = next((other for other in history.started(project) if other.image == image.image), image)
-    if history.is_same(last, image) or not pulled.latest(namespace, image.image, snapshot):
-        return Decision()
-    services = versions.present(namespace, snapshot).values()
-    if any(history.is_among(last, service.images) for service in services):
-        return Decision()
-    for request in requests_of(project):
-        if request.outcome == DONE and history.is_among(last, request.next_images):
-            restore = f"edgek project restore {namespace} {request.point}"
-            return Decision(
-                reason=podstate.NO_POINT,
-                message=f'a newer image of "{image.image}" has run on the data',
-                remedy=f"finish the update with `edgek compose up -d`, or go back with `{restore}`",
-            )
-    return Decision()
-
-
-def _has_point(
+def _point_for(
     pod: Pod, image: ImageVersion, project: ProjectHistory, snapshot: Snapshot, now: float
-) -> bool:
-    """Return whether a point was taken for this image, or for others that came with it."""
+) -> str | None:
+    """Return the name of the point taken for this image or for others that came with it."""
     namespace = pod.key.namespace
-    if _is_in_update(image, namespace, snapshot):
-        return True
+    if update := _update_with(image, namespace, snapshot):
+        return update.group.snapshot
     for request in requests_of(project):
         if request.outcome != DONE or not request.next_images:
             continue
         if request.id == _request_id(pod, image):
-            return True
+            return request.point
         point = snapshot.get(RestorePoint, namespace, request.point)
         created = pod.metadata.creation_timestamp
         if point and point.spec.taken_at and created and not groups.has_run(pod):
             is_fresh = now - times.to_epoch(point.spec.taken_at) < SHARED_S
             if is_fresh and created < point.spec.taken_at:
-                return True
-    return False
+                return request.point
+    return None
 
 
-def _is_in_update(image: ImageVersion, namespace: str, snapshot: Snapshot) -> bool:
-    """Return whether an update on probation brings this image, for a member or an awaited Job."""
+def _update_with(image: ImageVersion, namespace: str, snapshot: Snapshot) -> groups.Attempt | None:
+    """Return the update on probation that brings this image for a member or an awaited Job."""
     for attempt in project_attempts.open_updates(namespace, snapshot):
         templates = [part.new for part in attempt.changed()]
         templates += (job.template() for job in attempt.jobs(snapshot))
         names = {c.image for template in templates for c in template.spec.every_container}
         if attempt.group.phase == PROBATION and image.image in names:
-            return True
-    return False
+            return attempt
+    return None
 
 
 def _is_edited_file(image: ImageVersion, project: ProjectHistory, snapshot: Snapshot) -> bool:

@@ -15,8 +15,14 @@ def point_before(points: Sequence[RestorePoint], snapshot: Snapshot) -> RestoreP
     """Return that point, of a project's points in the order of their age.
 
     A restore is no such change. A point before an added service or a one-off container counts only
-    if no workload has ever changed its image."""
-    taken = [point for point in points if point.spec.reason == BEFORE_UPDATE]
+    if no workload has ever changed its image. A change begins when its first new image runs."""
+    names = {point.key.name for point in points}
+    taken = [
+        point
+        for point in points
+        if point.spec.reason == BEFORE_UPDATE
+        and not any(mark.point in names for mark in history.overtaken(point))
+    ]
     before_images = [point for point in taken if point.spec.next_images]
     for point in reversed(before_images):
         if _precedes_replacement(point, points, snapshot):
@@ -31,6 +37,9 @@ def _precedes_replacement(
     namespace = point.key.namespace
     own = history.of(namespace, snapshot)
     if own and any(history.is_undone(own, image) for image in point.spec.next_images):
+        return True
+    holders = (*points, own) if own else points
+    if any(mark.point == point.key.name for it in holders for mark in history.overtaken(it)):
         return True
     keys = {version.key_in(namespace) for version in point.spec.workloads}
     known = [version for other in points for version in other.spec.workloads]

@@ -13,7 +13,15 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.runtime.writes import create
 from edgek.store.api import Write
-from edgek.updates import coverage, groups, history, probation, project_attempts, versions
+from edgek.updates import (
+    coverage,
+    groups,
+    history,
+    overtaken,
+    probation,
+    project_attempts,
+    versions,
+)
 from edgek.updates.groups import Attempt
 
 GAPS = f"{records.PREFIX}gaps"  # on a point: the `Group.gaps` of its data, one in each line
@@ -55,10 +63,14 @@ def write(
         next_images=tuple(next_images),
         lacks=coverage.of(namespace, snapshot).lack_names([claim.name for claim in claims]),
     )
-    meta = ObjectMeta(name=name, namespace=namespace)
+    own = history.of(namespace, snapshot)
+    annotations = (
+        {mark.key: mark.text() for mark in overtaken.pending(own, snapshot)} if own else {}
+    )
     last = project_attempts.last(namespace, snapshot)
     if last and last.group.gaps:
-        meta = evolve(meta, annotations={GAPS: "\n".join(last.group.gaps)})
+        annotations[GAPS] = "\n".join(last.group.gaps)
+    meta = ObjectMeta(name=name, namespace=namespace, annotations=annotations)
     return create(RestorePoint(metadata=meta, spec=spec)), *captured.writes
 
 
@@ -74,22 +86,39 @@ def new_images(attempt: Attempt) -> list[ImageVersion]:
 
 
 def taken_for(attempt: Attempt, snapshot: Snapshot, now: float) -> RestorePoint | None:
-    """Return the point that a node has just asked for to start one of the update's images.
+    """Return the recent point after which a new image has started ahead of the update.
 
     That image may have migrated the data since, so the update must go back to that point."""
     last = project_attempts.last(attempt.namespace, snapshot)
     if last is None or (last.group.purpose, last.group.phase) != (SNAPSHOT, PASSED):
         return None
-    point = snapshot.get(RestorePoint, attempt.namespace, last.group.snapshot)
-    if point is None or abs(now - last.since) > REUSE_S:
+    point = _before_first_run(attempt, snapshot)
+    if point is None:
+        point = snapshot.get(RestorePoint, attempt.namespace, last.group.snapshot)
+        awaited = point.spec.next_images if point else ()
+        if not any(history.is_among(image, awaited) for image in new_images(attempt)):
+            return None
+    if point is None:
         return None
-    if not any(history.is_among(image, point.spec.next_images) for image in new_images(attempt)):
+    ended = last.since if point.key.name == last.group.snapshot else taken_at(point)
+    if abs(now - ended) > REUSE_S:
         return None
     ran = {version.key_in(attempt.namespace): version.template for version in point.spec.workloads}
     if not all(probation.is_same(p.good, ran.get(p.workload.key, p.good)) for p in attempt.parts):
         return None
     volumes = attempt.volumes(snapshot).values()
-    return point if all(groups.is_saved(volume, last.group) for volume in volumes) else None
+    group = evolve(last.group, snapshot=point.key.name)
+    return point if all(groups.is_saved(volume, group) for volume in volumes) else None
+
+
+def _before_first_run(attempt: Attempt, snapshot: Snapshot) -> RestorePoint | None:
+    """Return the point from before the first of the update's changed services was overtaken."""
+    own = history.of(attempt.namespace, snapshot)
+    marks = overtaken.pending(own, snapshot) if own else ()
+    changed = {name for part in attempt.changed() for name in groups.containers(part.good.spec)}
+    names = (mark.point for mark in marks if mark.service in changed)
+    points = (snapshot.get(RestorePoint, attempt.namespace, name) for name in names)
+    return min(filter(None, points), key=taken_at, default=None)
 
 
 def taken_at(point: RestorePoint) -> float:

@@ -29,6 +29,7 @@ from edgek.store.api import Write
 from edgek.updates import group_waits, project_attempts
 from edgek.updates.group_waits import Wait
 from edgek.updates.groups import Attempt
+from edgek.updates.history import overtaken
 from edgek.updates.leader_choice import leading_node
 
 ENDED_MAX = 8  # requests whose outcome can still be read
@@ -102,9 +103,12 @@ def state_of(namespace: str, id: str, snapshot: Snapshot) -> RequestState | None
 
 
 def points_in_use(namespace: str, snapshot: Snapshot) -> set[str]:
-    """Return the names of the points that an open request or attempt takes or may go back to."""
+    """Return the names of the points that an open request or attempt takes or may go back to.
+
+    That includes an update which a one-off container has begun."""
     history = snapshot.get(ProjectHistory, namespace, HISTORY)
     names = {request.target for request in open_requests(history)} if history else set()
+    names.update(mark.point for mark in (overtaken(history) if history else ()))
     own = project_attempts.under_way(namespace, snapshot)
     for attempt in filter(None, (own, *project_attempts.open_updates(namespace, snapshot))):
         names |= {attempt.group.snapshot, attempt.group.target}

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from edgek.document import Doc, Document
-from edgek.updates.history import STARTED, UNDONE
+from edgek.updates.history import OVERTAKEN, STARTED, UNDONE
 
 
 def of(history: Document) -> Doc:
     """Return the history with what it knows of images, and without its requests and attempts."""
     meta = history["metadata"]
     annotations = meta.get("annotations") or {}
-    kept = {key: text for key, text in annotations.items() if key.startswith((STARTED, UNDONE))}
+    kept = {
+        key: text
+        for key, text in annotations.items()
+        if key.startswith((OVERTAKEN, STARTED, UNDONE))
+    }
     return {**history, "metadata": {**meta, "annotations": kept}}

@@ -18,7 +18,15 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import frozen
 from edgek.controllers.storage import move_checks
 from edgek.controllers.workloads import snapshots
-from edgek.updates import coverage, group_waits, groups, probation, project_attempts
+from edgek.updates import (
+    coverage,
+    group_waits,
+    groups,
+    history,
+    overtaken,
+    probation,
+    project_attempts,
+)
 from edgek.updates.group_waits import Wait
 
 _LEFT_OUT = "is left out, so earlier versions run on its present data"
@@ -63,6 +71,7 @@ def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
     known = {*(claim.name for claim in point.spec.claims), *point.spec.lacks}
     added = (claim.name for claim in covered.claims if claim.name not in known)
     notes += (f"the claim {name} is not in the point, and keeps its present data" for name in added)
+    notes += (f"at this point, {overtaken.problem(mark)}" for mark in history.overtaken(point))
     refusal = next(_refusals(namespace, rewound, snapshot), Wait("", ""))
     return Plan(
         claims=tuple(claim.name for claim in rewound),

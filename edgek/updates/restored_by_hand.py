@@ -17,7 +17,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.projects.project import updatable
 from edgek.store.api import Write
-from edgek.updates import history, probation, services, versions
+from edgek.updates import history, overtaken, probation, services, versions
 
 MARK = f"{records.PREFIX}restored-by-hand"  # on a history: the name of the restore point
 
@@ -26,8 +26,11 @@ def note(point: ObjectKey, snapshot: Snapshot) -> tuple[Write, ...]:
     """Return the write which notes that a claim gets its snapshot of this name, if that is part
     of a restore point."""
     own = history.of(point.namespace, snapshot)
-    name = point.name if snapshot.find(point) else None
-    return edit(own, with_annotations(own, {MARK: name})) if own else ()
+    if own is None:
+        return ()
+    restored = snapshot.get(RestorePoint, point.namespace, point.name)
+    noted = edit(own, with_annotations(own, {MARK: point.name if restored else None}))
+    return noted + overtaken.put_back(own, restored) if restored else noted
 
 
 def goes_back(workload: Workload, snapshot: Snapshot) -> bool:

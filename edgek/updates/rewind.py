@@ -21,7 +21,15 @@ from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.store.api import Write
-from edgek.updates import groups, history, migrations, new_points, project_attempts, versions
+from edgek.updates import (
+    groups,
+    history,
+    migrations,
+    new_points,
+    overtaken,
+    project_attempts,
+    versions,
+)
 from edgek.updates.group_leader import AHEAD, Leader
 from edgek.updates.groups import Attempt, Part
 
@@ -45,6 +53,7 @@ def begin(
     restore = evolve(restore, group=evolve(restore.group, gaps=gaps))
     writes = [
         *project_attempts.enter(own, restore, REVERTING, now, me),
+        *overtaken.put_back(own, point),
         *_report_losses(restore, lost, snapshot),
     ]
     if failed := _failed_update(restore, snapshot):

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 
 from edgek.api import digests
 from edgek.api.groups import PROBATION
-from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
+from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory, RestorePoint
 from edgek.api.machinery import times
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec import state as podstate
@@ -21,7 +21,7 @@ from edgek.controllers.policies import CUT_OFF, policy_for
 from edgek.store.api import Write
 from edgek.updates import groups, probation
 from edgek.updates.groups import Attempt, Part
-from edgek.updates.history import NO_REWIND, forbid_rewind, is_edited_file
+from edgek.updates.history import NO_REWIND, forbid_rewind, is_edited_file, overtaken
 
 LATE_S = 1800.0  # This long after the deadline and the probation, nothing rewinds any more.
 KILLED = (130, 137, 143)  # the exit codes after SIGINT, SIGKILL and SIGTERM
@@ -61,6 +61,9 @@ def why_off(attempt: Attempt, snapshot: Snapshot, now: float) -> str:
         return f"no restore point from before the update has {', '.join(attempt.group.lacks)}"
     if history is None or not attempt.group.claims:
         return ""
+    before = snapshot.get(RestorePoint, attempt.namespace, attempt.group.snapshot)
+    if before and overtaken(before):
+        return "a new image had already run on the data before the update's restore point"
     point, _, reason = history.metadata.annotations.get(NO_REWIND, "").partition(" ")
     if reason and point == attempt.group.snapshot:
         return reason

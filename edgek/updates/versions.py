@@ -247,6 +247,7 @@ def _rewound(
 ) -> ProjectHistory:
     """Return the history of data that has gone back to the point."""
     images = [image for version in point.spec.workloads for image in version.images]
+    images += (mark.new for mark in history.overtaken(point))
     later = [image for image in history.started(old) if not history.is_among(image, images)]
     new = history.without(old, history.STARTED, later)
     new = history.with_started(new, (image for image in images if image.ids))

@@ -20,6 +20,7 @@ AWAITS = "WaitingForDependency"  # waiting reason: another container must come f
 AWAITS_CLIENT = "WaitingForClient"  # waiting reason: a one-off pod starts when it is attached
 AWAITS_POINT = "WaitingForRestorePoint"  # waiting reason: its image is new to the project's data
 NO_POINT = "NoRestorePoint"  # waiting reason: the same, and the point cannot be taken
+OVERTAKEN = "ImageOvertaken"  # waiting reason: its next image has already run on the data
 IMAGE_UNDONE = "ImageUndone"  # waiting reason: a rollback or a restore has undone its image
 COMPLETED = "PodCompleted"  # the reason why a pod whose containers have succeeded is not ready
 # The waiting reasons that are no errors.

@@ -3,9 +3,11 @@
 from pathlib import Path
 
 import pytest
+import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.behaviours.registry import settled
+from edgek.pods.worker import CLIENT_WAIT_S
 from edgek.runtime.model import Image
 from edgek.store.api import Create, Delete, PutStatus
 from tests.support.podman_rig import IMAGE, pod_document, running_rig
@@ -121,3 +123,20 @@ async def test_a_warning_names_the_volumes_of_an_image_that_are_not_kept(tmp_pat
         assert message in [warning.text for warning in warnings]
         modes = [p.get("image_volume_mode") for p in rig.runtime.payloads.values() if "pod" in p]
         assert modes == [None, "ignore"]
+
+
+async def test_a_one_off_that_no_client_starts_is_removed(tmp_path, autojump_clock):
+    key = ObjectKey("Pod", "default", "web")
+    async with running_rig(tmp_path) as rig:
+        doc = marked(pod_document("web"), one_off="keep", depends_on="main:db=started")
+        doc["spec"]["restartPolicy"] = "Never"
+        rig.create(doc)
+        await trio.sleep(2 * CLIENT_WAIT_S)  # Its client does not attach before its turn.
+        db = ObjectKey("Pod", "default", "db")
+        rig.store.commit_now([Create(db, pod_document("db", container={"name": "db"}))])
+        status = {"name": "db", "state": {"running": {}}}
+        rig.store.commit_now([PutStatus(db, {"containerStatuses": [status]})])
+        await trio.sleep(CLIENT_WAIT_S / 2)
+        assert rig.status("web").container_statuses[0].state.waiting.reason == "WaitingForClient"
+        await trio.sleep(CLIENT_WAIT_S)
+        await rig.until(lambda: rig.cache.snapshot.find(key) is None)
