@@ -26,7 +26,7 @@ from edgek.classes import evolve
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.projects.project import Project
 from edgek.store.api import Write
-from edgek.updates import history, probation
+from edgek.updates import history, imports, probation, pulled
 
 
 class Named(NamedTuple):
@@ -95,9 +95,20 @@ def retry(workload: Workload, snapshot: Snapshot, me: str) -> tuple[Write, ...]:
             if failed := dict(_failed_digests(new)):
                 new = digests.taken(new, failed, me)
         asked = history.images_in(wanted(new), digests.record_of(new))
+        asked += tuple(_next_images(new, snapshot))
         released = history.without(released, history.UNDONE, asked)
         writes += edit(member, new, expected=True)
     return *edit(own, released), *writes
+
+
+def _next_images(workload: Workload, snapshot: Snapshot) -> Iterator[ImageVersion]:
+    """Yield the pulled and built images that the next `up` would take. A restore may have undone
+    them after a mere `compose run`, of which the workload has no record."""
+    for name in digests.keys_of(workload.template()):
+        if image := pulled.latest(workload.key.namespace, name, snapshot):
+            yield image
+        for image_id in imports.newest(name, snapshot).values():
+            yield imports.version_of(name, image_id)
 
 
 def _is_retried(workload: Workload) -> bool:

@@ -55,6 +55,17 @@ def test_an_undone_pull_stays_undone_through_an_edit_until_the_printed_retry():
     assert (site.take(), site.digest()) == ([], MOVED)
 
 
+def test_a_retry_releases_a_pull_that_was_undone_before_any_up():
+    site = Pulling()
+    site.pull(MOVED)
+    own = history.of("default", site.snapshot)
+    image = pulled.latest("default", "web:1", site.snapshot)
+    site.commit(*edit(own, history.with_undone(own, [image])))
+    assert "rollout retry" in site.take()[0]
+    site.retry()
+    assert (site.take(), site.digest()) == ([], MOVED)
+
+
 def test_a_pull_that_an_update_has_overtaken_is_no_downgrade():
     site = Pulling()
     site.pull(MOVED)
