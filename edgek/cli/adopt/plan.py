@@ -26,6 +26,7 @@ from edgek.cli.manifests.compose import local_node
 from edgek.cli.manifests.survey import folder_arguments
 from edgek.compose.draft import Site, dns_name
 from edgek.compose.host import FILE, SPECIAL, Host, Ungranted
+from edgek.compose.reading import keys
 from edgek.compose.translate import translate
 from edgek.document import Doc
 from edgek.errors import FieldError, Invalid
@@ -234,7 +235,7 @@ def _find_grants(plan: Plan) -> list[Doc]:
     from edgek.install.grants import ledger  # It loads only on Linux.
 
     host = cluster.host(plan.record.namespace)
-    warnings = [*plan.source.project.warnings]
+    warnings = [it for it in plan.source.project.warnings if it.hint != keys.BUILD.hint]
     ungranted = Ungranted()
     lacks = cluster.apply(plan.objects(host, ungranted=ungranted), dryRun=True, plan=True)["lacks"]
     needed = list(ungranted.lacking)

@@ -104,8 +104,10 @@ def _read(
     differences += (f"{each}: it is not in the files" for each in {*running} - {*defined, *without})
     folder = os.path.dirname(files[0])
     request = selection.Request(find.compose_files_in(folder), env_files, folder)
-    flags = {
-        "-f": [folder] if files == selection.files_for(request, Tree(), variables) else files,
+    has_usual_files = files == selection.files_for(request, Tree(), variables)
+    folder_flag = "-f" if left_out else "--project-directory"
+    flags = {folder_flag: [folder]} if has_usual_files else {"-f": files}
+    flags |= {
         "-p": [] if name == usual else [name],
         "--profile": profiles,
         "--without": left_out,
@@ -116,5 +118,7 @@ def _read(
         f"{key}={shlex.quote(variables[key])}" if key in _OF_LOGIN else f'{key}="${key}"'
         for key in sorted(project.variables)
     )
-    command = " ".join(("sudo", *given, "edgek apply", shlex.join(words)))
+    # Only `apply` has --without.
+    arguments = ["apply", *words] if left_out else ["compose", *words, "up", "-d"]
+    command = " ".join(("sudo", *given, "edgek", shlex.join(arguments)))
     return Source(project, kept, left_out, list(dict.fromkeys(differences)), command)

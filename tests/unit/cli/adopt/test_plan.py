@@ -171,7 +171,8 @@ def test_the_printed_command_has_the_variables_that_the_files_use(site, monkeypa
     monkeypatch.setenv("TOKEN", "hunter2")
     site.runs("web", Env=["TOKEN=hunter2", f"AT={home}"])
     made = site.plan("services: {web: {image: app, environment: [TOKEN, AT=$HOME]}}")
-    assert made.source.command == f'sudo HOME={home} TOKEN="$TOKEN" edgek apply -f {site.folder}'
+    up = f"edgek compose --project-directory {site.folder} up -d"
+    assert made.source.command == f'sudo HOME={home} TOKEN="$TOKEN" {up}'
 
 
 def test_a_pulled_image_keeps_its_tag_and_is_imported_under_its_digest(site):
