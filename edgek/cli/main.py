@@ -23,7 +23,13 @@ def main() -> NoReturn:
 
 
 def _run(arguments: list[str]) -> int:
-    if "_EDGEK_COMPLETE" not in os.environ:
+    if "_EDGEK_COMPLETE" in os.environ:
+        from click.shell_completion import add_completion_class
+
+        from edgek.cli.host.completion import Bash
+
+        add_completion_class(Bash)
+    else:
         if arguments in ([], ["--help"], ["-h"]):
             from edgek.cli.verbs import overview
 

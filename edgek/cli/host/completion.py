@@ -2,9 +2,30 @@
 
 from __future__ import annotations
 
+import os
+
 import click
+from click.shell_completion import BashComplete, get_completion_class
 
 from edgek.cli import options
+
+_WORD_BREAKS = ("=", ":")
+
+
+class Bash(BashComplete):
+    """Completes for bash, which passes `A=b` as three words and does not expand `~`."""
+
+    def get_completion_args(self) -> tuple[list[str], str]:
+        pieces, incomplete = super().get_completion_args()
+        words: list[str] = []
+        previous = ""
+        for piece in pieces:
+            if words and (piece in _WORD_BREAKS or previous in _WORD_BREAKS):
+                words[-1] += piece
+            else:
+                words.append(os.path.expanduser(piece))
+            previous = piece
+        return words, incomplete
 
 
 @click.command(
@@ -18,8 +39,6 @@ edgek completion fish > ~/.config/fish/completions/edgek.fish
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
     """Print the completion script of a shell."""
-    from click.shell_completion import get_completion_class
-
     from edgek.cli.root import edgek
 
     cls = get_completion_class(shell)
