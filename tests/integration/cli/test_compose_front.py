@@ -11,8 +11,11 @@ from edgek.api import project_record
 from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.group import compose
+from edgek.cli.compose.images import pull
 from edgek.cli.compose.inspect import logs, tables
+from edgek.cli.compose.starting import grants
 from edgek.cli.failure import Failure
+from edgek.cli.manifests import survey
 from edgek.store.api import Delete
 from tests.integration.cli.test_sources import folder as folder
 from tests.integration.cli.test_verbs import Edgek
@@ -44,6 +47,20 @@ async def refusal_in(directory, **flags):
     with pytest.raises(Failure) as refusal:
         await services_in(directory, **flags)
     return str(refusal.value)
+
+
+async def test_a_project_is_new_after_a_pull_and_until_an_apply(edgek, folder, monkeypatch):
+    (folder / "compose.yaml").write_text("services: {web: {image: web}}")
+    context = Context({"project_name": "blog"})
+    monkeypatch.setattr(
+        "edgek.cli.manifests.compose.surveyed",
+        lambda: {"blog": survey.host(context.client, "", "blog", pulls=False)},
+    )
+    with closing(context.client):
+        await trio.to_thread.run_sync(pull._create_namespace, context)
+        assert await trio.to_thread.run_sync(grants._is_new, context)
+        await edgek("apply", "-f", ".")
+        assert not await trio.to_thread.run_sync(grants._is_new, context)
 
 
 async def test_only_the_folder_of_a_project_implies_it(edgek, folder):

@@ -16,6 +16,7 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
+from edgek.cli.containers.exec import Program
 from edgek.filedrop import task as filedrop
 from edgek.replication.foreign import Adopt
 from edgek.store.api import Apply, Create, Delete, PutEvent, PutStatus
@@ -449,6 +450,13 @@ async def test_exec_passes_bytes_and_the_exit_code(edgek):
     assert await edgek("exec", "deploy/web", "--", "echo", "by", "name") == "by name\n"
 
 
+async def test_the_variables_of_exec_are_not_in_its_url(edgek):
+    given = ("PASSWORD=sesame &é", "EMPTY=")
+    assert "sesame" not in str(Program(["env"], env=given).query())
+    await edgek("exec", "-e", given[0], "-e", given[1], "pod", "--", "echo")
+    assert edgek.world.pod_io.asked[-1]["overrides"].variables == given
+
+
 async def test_exec_with_a_terminal_sends_its_size_and_puts_it_back(edgek):
     def on_a_terminal():
         master, slave = pty.openpty()
@@ -761,6 +769,7 @@ async def test_completion(edgek):
     assert await complete("edgek get pods po") == {"pod"}
     assert await complete("edgek describe pod/p") == {"pod/pod"}
     assert await complete("edgek logs p") == {"pod"}
+    assert await complete("edgek exec -e A = b -u 1 : 1 p") == {"pod"}, "as bash splits it"
     assert await complete("edgek logs -n ") == {"default"}
     assert await complete("edgek explain deploy.spec.re") == {
         "deploy.spec.replicas", "deploy.spec.revisionHistoryLimit",
