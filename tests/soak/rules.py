@@ -37,17 +37,22 @@ class Violation:
 def writes_are_kept(
     writes: Collection[Write], data: Data, reported: Iterable[Span], copy_taken: float
 ) -> Iterator[Violation]:
-    """Rule 1: an acknowledged write is in the live data, or in a span that edgek has reported.
-
-    A span that begins before the copy in use was taken excuses nothing."""
-    spans = [span for span in reported if span.since >= copy_taken - ROUNDING_S]
-    missing = (write for write in writes if write.number not in data.rows)
-    lost = frozenset(w.number for w in missing if not any(_is_in(w, span) for span in spans))
+    """Rule 1: an acknowledged write is in the live data, or in a span that edgek has reported."""
+    missing = frozenset(write.number for write in writes) - data.rows
+    lost = missing - excused(writes, reported, copy_taken)
     if lost:
         yield Violation(1, "lost", "acknowledged writes are gone, and no report covers them", lost)
     damaged = frozenset(write.number for write in writes) & data.damaged
     if damaged:
         yield Violation(1, "damaged", "acknowledged writes are damaged", damaged)
+
+
+def excused(writes: Iterable[Write], reported: Iterable[Span], copy_taken: float) -> frozenset[int]:
+    """Return the numbers of the writes whose loss edgek has reported.
+
+    A span that begins before the copy in use was taken excuses nothing."""
+    spans = [span for span in reported if span.since >= copy_taken - ROUNDING_S]
+    return frozenset(w.number for w in writes if any(_is_in(w, span) for span in spans))
 
 
 def _is_in(write: Write, span: Span) -> bool:

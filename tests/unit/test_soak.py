@@ -1,7 +1,7 @@
 """Each of the soak test's rules fails when it should, and its steps can be replayed and reduced."""
 
 from dataclasses import replace
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -11,7 +11,7 @@ from tests.soak.hosts.usage import Usage
 from tests.soak.observations import Answer, Data, File, Promise, Span, Start, Write, upload_of
 from tests.soak.owner import Owner, RuleBrokenError, Update
 from tests.soak.shortening import shorten
-from tests.soak.steps import STEPS
+from tests.soak.steps import STEPS, points
 from tests.soak.terminal import Done
 
 ANSWER = Answer("node1", version=2, setting=0)
@@ -170,6 +170,21 @@ def test_only_the_tag_in_the_file_is_known_to_return(owner, event, version, is_k
     owner.tag_of = {1: "v1", 2: "v2", 3: "v3"}
     (violation,) = rules.versions_keep_order([Start(15, version, found=1)], {version: 10})
     assert bool(known_faults.name_of(violation, owner)) == is_known
+
+
+@pytest.mark.parametrize(
+    ("reported", "lacking"), [({Span(15, 35)}, {2, 3}), (set(), set()), ({Span(5, 35)}, set())]
+)
+def test_a_point_of_unread_data_may_lack_only_what_was_reported_before(owner, reported, lacking):
+    def restore(*_):
+        owner.terminal.reported.add(Span(15, 45))
+        return Done(True, "To undo this, run: edgek project restore ledger saved", "")
+
+    owner.laptop = MagicMock()
+    owner.terminal = Mock(reported=set(reported), run=restore)
+    owner.copy_taken = 15
+    points.restore(owner, "--before-update")
+    assert owner.before_restore.written_off == lacking
 
 
 def test_an_accident_does_not_excuse_a_crash(owner):

@@ -10,7 +10,7 @@ from tests.soak.hosts.base import NODES
 from tests.soak.ledger.images import DAMAGING, GOOD
 from tests.soak.observations import Span
 from tests.soak.owner import Owner, Point
-from tests.soak.rules import Violation
+from tests.soak.rules import Violation, excused
 from tests.soak.steps import lifecycle
 from tests.soak.steps.catalog import step
 from tests.soak.terminal import LOSS, Done
@@ -50,7 +50,7 @@ def take_point(owner: Owner) -> None:
         return
     owner.takes_points = True
     name = json.loads(done.out)["point"]["name"]
-    owner.points.append(_present(owner, name, owner.began, owner.live_version()))
+    owner.points.append(_present(owner, name, owner.began, owner.live_version(), _lacking(owner)))
     if owner.laptop.starts[starts:] and not owner.strike:
         owner.judge([Violation(5, "restarted", "a snapshot has restarted the application")])
 
@@ -100,19 +100,26 @@ def restore(owner: Owner, target: str) -> Done:
     """Run `edgek project restore` without a registry, and remember the point that undoes it."""
     began = time.time()
     version = owner.live_version()
+    lacking = _lacking(owner)
     with owner.laptop.images.withdrawn():
         done = owner.edgek(f"project restore ledger {target} --yes --timeout 4m")
     owner.before_restore = None
     if not done.ok or owner.is_struck():  # A repeated restore saves what the first has restored.
         return done
     if printed := UNDO_COMMAND.search(done.out):
-        owner.before_restore = _present(owner, printed[1], began, version)
+        owner.before_restore = _present(owner, printed[1], began, version, lacking)
     else:
         owner.judge([Violation(5, "no-way-back", "the restore has not said how to undo it")])
     return done
 
 
-def _present(owner: Owner, name: str, began: float, version: int) -> Point:
+def _lacking(owner: Owner) -> frozenset[int]:
+    """Return the rows that the live data may lack, also if it is unread since its last rewind."""
+    unread = excused(owner.client.writes, owner.terminal.reported, owner.copy_taken)
+    return unread | owner.written_off
+
+
+def _present(owner: Owner, name: str, began: float, version: int, lacking: frozenset[int]) -> Point:
     """Return what a point must hold that edgek has just taken."""
     return Point(
         name,
@@ -120,7 +127,7 @@ def _present(owner: Owner, name: str, began: float, version: int) -> Point:
         version,
         settings=frozenset(owner.promise.settings),
         node=owner.data_node(),
-        written_off=frozenset(owner.written_off),
+        written_off=lacking,
     )
 
 
