@@ -25,10 +25,12 @@ from edgek.cache.snapshot import Snapshot
 from edgek.updates import (
     group_state,
     groups,
+    history,
     migrations,
     point_requests,
     probation,
     project_attempts,
+    versions,
 )
 
 
@@ -51,6 +53,8 @@ def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> Hold:
     if isinstance(top, Job):
         return Hold(_why_job_waits(top, snapshot), stops=False)
     group = group_of(top)
+    if group is None and isinstance(top, Workload) and _has_stale_image(pod, top, snapshot):
+        return Hold("its project's data belongs to another image", stops=False)
     if not (group and group.claims and isinstance(top, Workload)):
         return Hold("", stops=False)
     update = update_of(top)
@@ -66,6 +70,22 @@ def why_held(pod: Pod, top: Object, snapshot: Snapshot) -> Hold:
     own, others = ({p.key for p in some} for some in probation.pods_of(as_run(top), snapshot))
     stops = pod.key in others and group.phase not in (WAITING, FETCHING, STOPPING)
     return Hold("" if pod.key in own else "its group's data is another revision's", stops=stops)
+
+
+def _has_stale_image(pod: Pod, service: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the pod's revision has an image that the service's good template lacks.
+
+    A host that has missed an update or a restore can create such a pod. It may arrive after an
+    edit has replaced the record of that attempt."""
+    update = update_of(service)
+    if not (update and update.good and history.takes_points(service, snapshot)) or update.is_open:
+        return False
+    good = versions.images_of(service, update.good)
+    for template, pods in probation.revisions(service, snapshot):
+        if any(other.key == pod.key for other in pods):
+            images = versions.images_of(service, template)
+            return not all(history.is_among(image, good) for image in images)
+    return False
 
 
 def _why_project_stops(pod: Pod, top: Object, snapshot: Snapshot) -> str:

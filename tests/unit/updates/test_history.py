@@ -19,7 +19,7 @@ from edgek.api.restarts import CONFIG_HASH
 from edgek.api.updates import RETRY, RETRY_UNDONE, ROLLED_BACK, update_of
 from edgek.controllers.runtime.writes import edit
 from edgek.store.api import Apply, Create
-from edgek.updates import history, on_apply, pins, saved_config, versions
+from edgek.updates import group_pods, history, on_apply, pins, saved_config, versions
 from tests.support.controllerkit import NODE
 from tests.support.groupkit import Project, database, group_policy, member
 from tests.support.storagekit import manifest
@@ -334,3 +334,19 @@ def test_the_first_format_of_a_history_keeps_its_image_undone():
     site.commit(Create(ObjectKey(doc["kind"], "default", doc["metadata"]["name"]), doc))
     site.up(service("web", 2, "c"))
     assert site.started == ["web:1"]
+
+
+@pytest.mark.parametrize(("number", "is_held"), [(1, False), (2, True)])
+def test_a_late_pod_of_a_former_image_is_held_even_after_an_edit(number, is_held):
+    site = Site()
+    late = unstructure(site.pod_of("web"))
+    site.up(service("web", number))
+    site.advance(120)
+    site.up(service("web", number, "b"))
+    assert update_of(site.deployment("web")).group is None
+    owners = late["metadata"]["ownerReferences"]
+    late["metadata"] = {"name": "late", "namespace": "default", "ownerReferences": owners}
+    key = ObjectKey("Pod", "default", "late")
+    site.commit(Create(key, late))
+    hold = group_pods.why_held(site.snapshot.find(key), site.deployment("web"), site.snapshot)
+    assert bool(hold.why) == is_held
