@@ -56,7 +56,7 @@ def facts_of_status(status: Mapping[str, Any]) -> dict[str, str]:
     if isinstance(details, dict) and isinstance(details.get("facts"), dict):
         return dict(details["facts"])
     message = str(status.get("message", ""))
-    if "no such path" in message:
+    if "no such path" in message or message == "the server could not find the requested resource":
         return {"cause": "UnknownRoute"}
     if budget := _capture(r"The disruption budget (\S+) needs", message):
         return {"budget": budget}

@@ -77,7 +77,7 @@ class ComposeVerbs(click.Group):
             return super().parse_args(ctx, ["version"] if args in (["-v"], ["--version"]) else args)
 
     def invoke(self, ctx: click.Context) -> object:
-        with _usage_errors_as_in_docker():
+        with _usage_errors_as_in_docker(), _explaining_an_older_agent():
             return super().invoke(ctx)
 
     def resolve_command(
@@ -118,6 +118,18 @@ def _usage_errors_as_in_docker() -> Iterator[None]:
     except click.UsageError as error:
         hint = f"see `{error.ctx.command_path} --help`" if error.ctx else ""
         raise Failure(error.format_message(), hint) from None
+
+
+@contextmanager
+def _explaining_an_older_agent() -> Iterator[None]:
+    """Say what to do when the agent lacks a route that a verb needs."""
+    try:
+        yield
+    except Failure as failure:
+        if not failure.is_unknown_route():
+            raise
+        hint = "upgrade edgek on that host, or use `edgek apply -f FOLDER --wait`"
+        raise Failure("the agent is too old for this command", hint) from None
 
 
 def _note_dry_run(ctx: click.Context, _param: click.Parameter, given: bool) -> None:
