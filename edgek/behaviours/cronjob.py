@@ -47,7 +47,7 @@ def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Settled:
         return Settled(UNSETTLED, reason, max(0.0, now - last.at), remedy=remedy, quotes=(failed,))
     for job in controller.running(cron, snapshot):
         if (verdict := judge(job, snapshot, now, JOB.settled)).state == UNSETTLED:
-            return because_of(job.key, verdict)
+            return because_of(job.key, verdict, snapshot)
     since_s = seconds_since(cron.status.last_schedule_time or cron.metadata.creation_timestamp, now)
     if not cron.spec.suspend and (waiting := home.waiting(cron, snapshot)):
         return Settled(SETTLING, waiting, since_s)

@@ -45,7 +45,7 @@ def _settled(ds: DaemonSet, snapshot: Snapshot, now: float) -> Settled:
         return refused(ds.key, f"FailedCreate: {why.message}", why.quota)
     bad = worst_pod(pods, snapshot, now)
     if bad is not None and bad[1].state == UNSETTLED:
-        return because_of(*bad)
+        return because_of(*bad, snapshot)
     seen = (status.observed_generation or 0) >= (ds.metadata.generation or 0)
     if not seen or status.desired_number_scheduled != len(wanted):
         return Settled(SETTLING, "the controller has not processed the change yet")

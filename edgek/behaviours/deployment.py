@@ -65,7 +65,7 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
             quotes = _sets_at_fault(d, type_, snapshot)
             if found:
                 pod, its = found
-                reason += f" ({pod}: {its.reason})"
+                reason += f" ({because_of(pod, its, snapshot).reason})"
                 quotes += (pod,)
             if type_ == progress.REPLICA_FAILURE:
                 refusal = refused(d.key, reason, exceeded_quota(condition), since_s)
@@ -79,7 +79,7 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
     pods = [p for p in _pods_of(d, snapshot) if not is_lost(p, snapshot, now)]
     bad_pod = worst_pod(pods, snapshot, now)
     if bad_pod is not None and bad_pod[1].state == UNSETTLED:
-        return because_of(*bad_pod)
+        return because_of(*bad_pod, snapshot)
     if not progress.is_complete(d, d.status):
         waited_s = bad_pod[1].since_s if bad_pod is not None else 0.0
         return _rolling(d, bad_pod, _rolling_s(d, snapshot, waited_s, now))

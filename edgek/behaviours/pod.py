@@ -81,6 +81,7 @@ from edgek.explain.why import PODS_SHOWN_MAX, ago
 from edgek.printers import describe_pods
 from edgek.printers.pod_summary import pod_ready, pod_restarts, pod_status
 from edgek.printers.tables import AGE, NAME, NONE, Column, at
+from edgek.projects import wording
 from edgek.scheduling.scores import Score
 from edgek.util.humanize import abridged, counted
 
@@ -210,6 +211,9 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
             reason = lacks.message or ""
             return Settled(UNSETTLED, reason, since_s, remedy=remedy(pod, lacks, snapshot))
     if pod.status.phase == podstate.FAILED:
+        in_use = remedies.taken_port(pod, snapshot) if pod.status.reason == "NodePorts" else None
+        if in_use:
+            return evolve(in_use, since_s=ended_s)
         why = ": ".join(t for t in (pod.status.reason, pod.status.message) if t)
         reason = f"failed: {why or _last_exits(pod)}"
         return Settled(UNSETTLED, reason, ended_s, remedy=remedies.of_failure(pod, snapshot))
@@ -338,11 +342,8 @@ def _unbound(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     if group and group.phase in (SWITCHING, REVERTING):  # Its predecessor may still have its ports.
         return Settled(SETTLING, "its group is being updated")
     if condition is not None and condition.status == "False":
-        message = condition.message or ""
-        obstacles = remedies.obstacles_of(condition)
         return evolve(
-            remedies.unschedulable(pod, obstacles, snapshot),
-            reason=f"{condition.reason}: {message}{remedies.port_holder(pod, obstacles, snapshot)}",
+            remedies.unschedulable(pod, condition, snapshot),
             since_s=seconds_since(condition.last_transition_time, now),
         )
     return Settled(
@@ -394,10 +395,8 @@ def _crash_loops(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[Finding]:
         remedy = remedies.of_exit(pod, container, snapshot)
         # The first of two exits may have been a reboot's.
         how = "keeps crashing" if exits >= CYCLES else "exited soon after a restart"
-        what = (
-            f"container {container.name} {how}, {last_exit(container)}: "
-            "counting any reboots, it restarted"
-        )
+        title = wording.container_title(pod, container.name, snapshot)
+        what = f"{title} {how}, {last_exit(container)}: counting any reboots, it restarted"
         since = podstate.created_at(pod)
         yield Finding("CrashLoop", what, restarts, since, now + quiet_s - up_s, quiet_s, remedy)
 
@@ -447,11 +446,13 @@ def worst_pod(
     return min(bad, key=lambda a: (a[1].state != UNSETTLED, -a[1].since_s, a[0]), default=None)
 
 
-def because_of(key: ObjectKey, verdict: Settled) -> Settled:
+def because_of(key: ObjectKey, verdict: Settled, snapshot: Snapshot) -> Settled:
     """Return the verdict of an owner that passes on that of what it owns."""
+    owned = snapshot.find(key)
+    is_service = owned is not None and wording.service_of(owned, snapshot)
     return Settled(
         verdict.state,
-        f"{key}: {verdict.reason}",
+        verdict.reason if is_service else f"{key}: {verdict.reason}",
         verdict.since_s,
         remedy=verdict.remedy,
         causes=verdict.causes,
@@ -470,12 +471,13 @@ def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) 
     if not waits:
         return None
     error, pod = max(waits, key=lambda wait: wait[0])
-    reason = f"{pod.key} keeps running until node {pod.spec.node_name} has the new images"
+    old = "the old version" if wording.service_of(pod, snapshot) else pod.key
+    reason = f"{old} keeps running until node {pod.spec.node_name} has the new images"
     if not error:
         return Settled(SETTLING, reason, quotes=(pod.key,))
     error, hint = released_texts.split_hint(error)
-    remedy = hint or "check the registry and imagePullSecrets"
-    remedy += f", or correct its name: {command('edit', workload.key)}"
+    remedy = hint or remedies.of_failed_pull(pod, snapshot)
+    remedy += f", or correct its name: {wording.edit(workload, snapshot)}"
     reason += f": {error[:MESSAGE_CHARS_MAX]}"
     return Settled(UNSETTLED, reason, remedy=remedy, quotes=(pod.key,))
 
@@ -531,7 +533,7 @@ def _why(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
     for container in podstate.container_statuses(pod):
         yield from _container(container, now)
         if container.name in specs:
-            yield from _advice(pod, specs[container.name], container)
+            yield from _advice(pod, specs[container.name], container, snapshot)
     yield from _messages((pod,), LIMITS_ENFORCED)
     yield from _older_values((pod,), snapshot)
     ready = podstate.ready_condition(pod)
@@ -634,14 +636,15 @@ def _replaced_pod(uid: str, pod: Pod, snapshot: Snapshot) -> Iterator[str]:
         yield f"replaces {where}, and is deleted first if the original becomes ready again"
 
 
-def _advice(pod: Pod, spec: Container, container: ContainerStatus) -> Iterator[str]:
+def _advice(
+    pod: Pod, spec: Container, container: ContainerStatus, snapshot: Snapshot
+) -> Iterator[str]:
     """Suggest what the user can check next."""
     state = container.state
     ended = state.terminated or container.last_state.terminated
     if ended is not None and ended.exit_code and ended.started_at is not None:
-        previous = " --previous" if state.terminated is None else ""
-        where = f"{pod.metadata.name} -c {spec.name}{previous}{namespace_flag(pod.key)}"
-        yield f"to see the log of its last run: edgek logs {where}"
+        logs = wording.logs(pod, spec.name, snapshot, previous=state.terminated is None)
+        yield f"to see the log of its last run: {logs}"
     if state.running is not None and not container.ready and spec.readiness_probe is not None:
         when = remedies.probe_condition(spec.readiness_probe)
         yield f"container {spec.name} becomes ready when {when}"

@@ -42,7 +42,7 @@ def _settled(rs: Workload, snapshot: Snapshot, now: float) -> Settled:
     pods = [p for p in pods if not is_lost(p, snapshot, now)]
     bad = worst_pod(pods, snapshot, now)
     if bad is not None and bad[1].state == UNSETTLED:
-        return because_of(*bad)
+        return because_of(*bad, snapshot)
     available = rs.status.available_replicas or 0
     seen = (rs.status.observed_generation or 0) >= (rs.metadata.generation or 0)
     if not seen or rs.status.replicas != want or available != want:

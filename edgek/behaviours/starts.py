@@ -30,7 +30,7 @@ from edgek.controllers.storage import losses
 from edgek.explain import open_updates, remedies
 from edgek.explain.settled import PATIENCE_S, UNSETTLED, Settled
 from edgek.projects.start_report import Report, Stage, Start
-from edgek.updates import group_state, migrations, port_check, probation, rewind_limits
+from edgek.updates import group_state, migrations, new_points, port_check, probation, rewind_limits
 
 _CHECK_HOOK = "check its `post_start`"
 # By the condition of `depends_on`, the stages in which a dependency does not come to meet it.
@@ -91,9 +91,11 @@ def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
     if group and not update.new:
         return report
     project = workload.key.namespace
-    if group and snapshot.get(RestorePoint, project, group.snapshot):
+    point = snapshot.get(RestorePoint, project, group.snapshot) if group else None
+    if point:
         restore = f"edgek project restore {project} --before-update"
-        return report._replace(point=group.snapshot, way_back=restore)
+        age_s = int(now - new_points.taken_at(point))
+        return report._replace(point=point.key.name, point_age_s=age_s, way_back=restore)
     has_snapshots = group.claims if group else update.data
     undo = command("rollout undo", workload.key)
     return report._replace(way_back=f"{undo} --with-data" if has_snapshots else undo)
@@ -346,8 +348,8 @@ def _not_started(pod: Pod, snapshot: Snapshot, now: float) -> Start:
     reason = verdict.reason
     if any(wait.reason in remedies.NO_IMAGE for wait in waits):
         reason = f"its image could not be pulled: {released_texts.split_hint(message)[0]}"
-    remedy = verdict.remedy.replace(remedies.change(pod, snapshot), "edit the Compose file")
-    return Start(Stage.FAILED, reason, remedy)  # The image may yet come, or the port be freed.
+    # It is not final, since the image may yet come, or the port be freed.
+    return Start(Stage.FAILED, reason, verdict.remedy)
 
 
 def _is_leaving(pod: Pod, snapshot: Snapshot) -> bool:

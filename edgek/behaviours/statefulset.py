@@ -45,7 +45,7 @@ def _settled(sts: StatefulSet, snapshot: Snapshot, now: float) -> Settled:
         return refused(sts.key, f"FailedCreate: {step.refusal.message}", step.refusal.quota)
     bad = worst_pod(state.pods.values(), snapshot, now)
     if bad is not None and bad[1].state == UNSETTLED:
-        return because_of(*bad)
+        return because_of(*bad, snapshot)
     if waiting := awaited_images(sts, state.outdated(), snapshot):
         return waiting
     if _is_complete(state) and sts.status == status_of(state):

@@ -6,7 +6,7 @@ from attrs import evolve
 
 from edgek.api import digests
 from edgek.api.advice import command
-from edgek.api.groups import PROBATION
+from edgek.api.groups import PROBATION, RESTORE
 from edgek.api.machinery import times
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
@@ -14,7 +14,8 @@ from edgek.api.updates import Update, as_run
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled
-from edgek.updates import port_check, probation, rewind_limits
+from edgek.projects import wording
+from edgek.updates import port_check, probation, project_attempts, rewind_limits
 from edgek.updates.groups import Attempt, has_run
 
 EARLY_S = 30.0  # A port that is missing for this long is Unsettled, unless a person set a deadline.
@@ -50,7 +51,7 @@ def verdict(
     reason = f"it does not work since the update: {closed or running.reason}"
     if why_off:
         reason += f"; nothing is rewound, because {why_off}"
-    remedy = _remedy(workload, attempt)
+    remedy = _remedy(workload, attempt, snapshot)
     return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic=f"update {attempt.number}")
 
 
@@ -64,6 +65,9 @@ def with_outage_warning(
     is_tried = (group.phase == PROBATION and update.new) if group else digests.is_taken(workload)
     rule = probation.rule_of(workload, snapshot)
     if not (is_tried and rule and update.is_open and update.good):
+        return own
+    restore = project_attempts.under_way(workload.key.namespace, snapshot)
+    if restore and restore.group.purpose == RESTORE:  # It is being undone already.
         return own
     if probation.deadline_s(workload, rule, snapshot) != probation.DEADLINE_S:
         return own
@@ -116,7 +120,7 @@ def _patience_s(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> flo
     return EARLY_S if deadline_s == probation.DEADLINE_S else deadline_s
 
 
-def _remedy(workload: Workload, attempt: Attempt) -> str:
+def _remedy(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> str:
     """Return a person's choices about an update that does not work and is not rolled back."""
     back = f"edgek project restore {attempt.namespace} --before-update"
     if not attempt.group.claims:
@@ -126,6 +130,7 @@ def _remedy(workload: Workload, attempt: Attempt) -> str:
     if attempt.group.lacks:
         caveat = f", which runs the old version on the newer {', '.join(attempt.group.lacks)}"
     logs = f"edgek logs {workload.KIND.lower()}/{workload.key.name} -n {attempt.namespace}"
+    logs = wording.compose_command("logs", workload, snapshot) or logs
     accept = command("rollout accept", workload.key)
     return (
         f"to go back, run `{back}`{caveat}; "

@@ -27,6 +27,7 @@ from edgek.controllers.workloads.moves import by_hand
 from edgek.explain import start_errors
 from edgek.explain.findings import top_workload
 from edgek.explain.settled import UNSETTLED, Settled
+from edgek.projects import wording
 from edgek.scheduling.demand import room
 from edgek.scheduling.filters import condition_taints, refusals
 from edgek.scheduling.images import architecture, suits
@@ -49,6 +50,11 @@ _UNSCHEDULABLE = {
     "Selector": "run `edgek label node NODE KEY=VALUE`, or change it: {edit}",
     "Other": "see why each node rejects it: {why}",
 }
+_UNSCHEDULABLE_SERVICE = _UNSCHEDULABLE | {
+    "Architecture": "name another image in the Compose file, or see why no host takes it: {why}",
+    "Requests": "reserve less for it in the Compose file, stop other services, or add a host",
+    "Port": "publish another port in the Compose file, or stop what has this one",
+}
 
 
 def obstacles_of(scheduled: Condition) -> list[str]:
@@ -59,15 +65,33 @@ def obstacles_of(scheduled: Condition) -> list[str]:
 
 
 def port_holder(pod: Pod, obstacles: list[str], snapshot: Snapshot) -> str:
-    """Return what the scheduler's message leaves out: the port, and the pod that has it."""
-    every = snapshot.list(Pod) if "Port" in obstacles else ()
+    """Return what the scheduler's message leaves out: the port, and what has it."""
+    in_use = _port_in_use(pod, snapshot) if "Port" in obstacles else ""
+    return f" Port {in_use}." if in_use else ""
+
+
+def taken_port(pod: Pod, snapshot: Snapshot) -> Settled | None:
+    """Return the verdict on a Compose service's pod whose port another pod has, or else None."""
+    in_use = _port_in_use(pod, snapshot) if wording.service_of(pod, snapshot) else ""
+    if not in_use:
+        return None
+    return Settled(UNSETTLED, f"port {in_use}", remedy=_UNSCHEDULABLE_SERVICE["Port"])
+
+
+def _port_in_use(pod: Pod, snapshot: Snapshot) -> str:
+    """Return a text such as "80/TCP of attic is in use by pod shop/web", or ""."""
+    node = pod.spec.node_name
+    every = (p for p in snapshot.list(Pod) if not node or p.spec.node_name == node)
     bound = (p for p in every if p.spec.node_name and not podstate.is_terminal(p))
     # The pods of its own service come last, since they may be the ones that it replaces.
     found = taken(pod, sorted(bound, key=lambda p: _service(p) == _service(pod)))
     if found is None:
         return ""
-    port, (_, namespace, name) = found[0], found[1].key
-    return f" Port {port} of {found[1].spec.node_name} is in use by pod {namespace}/{name}."
+    port, other = found
+    holder = f"pod {other.key.namespace}/{other.key.name}"
+    if service := wording.service_of(other, snapshot):
+        holder = f"service {service} of the project {other.key.namespace}"
+    return f"{port} of {other.spec.node_name} is in use by {holder}"
 
 
 def _service(pod: Pod) -> object:
@@ -78,6 +102,8 @@ def change(pod: Pod, snapshot: Snapshot) -> str:
     """Return how to change the pod's spec."""
     if podstate.is_one_off(pod):
         return "edit the Compose file or the flags, and repeat the command"
+    if wording.service_of(pod, snapshot):
+        return wording.EDIT_FILE
     top = top_workload(pod, snapshot)
     ref = top.metadata.controller_ref() if top is not None else None
     if ref is not None and ref.kind == "CronJob":  # The Job keeps the template that it has.
@@ -103,16 +129,21 @@ def of_refusal(quota: str, key: ObjectKey) -> str:
     return f"change it so that the namespace's rules accept it: {command('edit', key)}"
 
 
-def unschedulable(pod: Pod, obstacles: list[str], snapshot: Snapshot) -> Settled:
-    """Return the verdict without its reason."""
-    obstacle = next((code for code in _UNSCHEDULABLE if code in obstacles), "Other")
-    remedy = _UNSCHEDULABLE[obstacle].format(
-        edit=change(pod, snapshot), why=command("why", pod.key)
-    )
+def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled:
+    """Return the verdict on a pod that the scheduler has found no node for."""
+    obstacles = obstacles_of(scheduled)
+    causes = tuple(_claims_in_the_way(pod, snapshot)) or tuple(_nodes_in_the_way(pod, snapshot))
+    lacks_only_port = not causes and set(obstacles) - {"VolumeNode"} == {"Port"}
+    in_use = taken_port(pod, snapshot) if lacks_only_port else None
+    if in_use:
+        return in_use
+    advice = _UNSCHEDULABLE_SERVICE if wording.service_of(pod, snapshot) else _UNSCHEDULABLE
+    reason = f"{scheduled.reason}: {scheduled.message or ''}{port_holder(pod, obstacles, snapshot)}"
+    obstacle = next((code for code in advice if code in obstacles), "Other")
+    remedy = advice[obstacle].format(edit=change(pod, snapshot), why=command("why", pod.key))
     if obstacle != "Cordon" and "Cordon" in obstacles:
         remedy = f"if a cordoned node suits it, run `edgek uncordon NODE`; otherwise {remedy}"
-    causes = tuple(_claims_in_the_way(pod, snapshot)) or tuple(_nodes_in_the_way(pod, snapshot))
-    return Settled(UNSETTLED, remedy=remedy, causes=causes)
+    return Settled(UNSETTLED, reason, remedy=remedy, causes=causes)
 
 
 def _claims_in_the_way(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
@@ -158,7 +189,7 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
     if reason in NO_IMAGE:
         specs = (*pod.spec.init_containers, *pod.spec.containers)
         image = next((c.image for c in specs if c.name == container.name), None) or container.image
-        remedy = "check the registry and imagePullSecrets"
+        remedy = of_failed_pull(pod, snapshot)
         if image.startswith(LOCAL_IMAGE) or reason == "ErrImageNeverPull":
             remedy = "bring the image with `edgek image push` or `edgek image import`"
         known = tuple(found.key for found in snapshot.indexed(Image, "reference", image))
@@ -191,6 +222,12 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
     return Settled(UNSETTLED, remedy=f"{host}, or change what it asks for: {edit}")
 
 
+def of_failed_pull(pod: Pod, snapshot: Snapshot) -> str:
+    """Return what to check after a pull has failed, if the node has no advice."""
+    login = "its login" if wording.service_of(pod, snapshot) else "imagePullSecrets"
+    return f"check the registry and {login}"
+
+
 def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot, *, last: bool = False) -> str:
     """Return the remedy for a container that ended badly. With `last`, it is not restarted."""
     ended = container.state.terminated or container.last_state.terminated
@@ -202,8 +239,7 @@ def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot, *, last: b
     if cause:
         own = f"it cannot start, so check its command and its mounts: {change(pod, snapshot)}"
         return start_errors.limit_remedy(cause, pod.spec.node_name) or own
-    arguments = f"-c {container.name}" + " --previous" * (not last)
-    return f"read why it exits: {command('logs', pod.key, arguments)}"
+    return f"read why it exits: {wording.logs(pod, container.name, snapshot, previous=not last)}"
 
 
 def of_failure(pod: Pod, snapshot: Snapshot) -> str:
@@ -220,7 +256,7 @@ def of_stopped_dependency(pod: Pod, snapshot: Snapshot) -> str:
     if any(c.state.waiting and c.state.waiting.reason == AWAITS for c in statuses):
         for _, name, _ in entries(pod.metadata.annotations, DEPENDS_ON):
             if (peer := snapshot.get(Deployment, pod.key.namespace, name)) and not peer.desired():
-                return f"{name} is stopped; start it: {command('start', peer.key)}"
+                return f"{name} is stopped; start it: {wording.start(peer, snapshot)}"
     return ""
 
 
@@ -231,7 +267,7 @@ def of_unready(pod: Pod, snapshot: Snapshot) -> str:
         if spec.name in unready:
             starts = spec.startup_probe if not unready[spec.name].started else None
             if probe := starts or spec.readiness_probe:
-                logs = command("logs", pod.key, f"-c {spec.name}")
+                logs = wording.logs(pod, spec.name, snapshot)
                 return (
                     f"it is ready when {probe_condition(probe)}; read `{logs}`, or correct the "
                     f"probe: {change(pod, snapshot)}"

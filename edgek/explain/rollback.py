@@ -21,6 +21,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.workloads import snapshots
 from edgek.explain import open_updates, rewinds
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Settled
+from edgek.projects import wording
 from edgek.updates import probation, rewind_limits, saved_config
 
 
@@ -71,26 +72,28 @@ def _not_restored(workload: Workload, snapshot: Snapshot) -> Settled | None:
     for pod in filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot)[0]):
         for waiting in filter(None, (c.state.waiting for c in podstate.container_statuses(pod))):
             if waiting.fact("cause") == "NotRestored":
-                why = f"pod {pod.key.name} cannot start: {waiting.fact('why')}"
+                why = f"{wording.title(pod, snapshot)} cannot start: {waiting.fact('why')}"
                 return Settled(UNSETTLED, why, remedy=waiting.fact("remedy"), quotes=(pod.key,))
     return None
 
 
 def _correction(workload: Workload, update: Update, running: Settled, snapshot: Snapshot) -> str:
     """Return what a person can do about a rollback, other than to retry."""
+    is_service = bool(wording.service_of(workload, snapshot))
+    correct = wording.EDIT_FILE if is_service else "apply a corrected template"
     before = update.good.metadata.annotations.get(STAMP, "") if update.good else ""
     if restarts_of(workload).stamp != before:
-        return "correct the changed ConfigMap or Secret, apply a corrected template"
+        return f"correct the changed ConfigMap or Secret, {correct}"
     good = probation.pods_of(as_run(workload), snapshot)[0] if running.state == UNSETTLED else ()
     fails = any(not (podstate.is_ready(p) or away_since(p, snapshot.presence)) for p in good)
     if fails and (names := _unsaved(workload, snapshot)):
-        return f"put back {names} if it changed too, apply a corrected template"
+        return f"put back {names} if it changed too, {correct}"
     if digests.has_record(workload):
         from edgek.explain import offers
 
         if failed := offers.undone(workload, snapshot):
-            return f"wait for a newer image than {failed}, apply a corrected template"
-    return "apply a corrected template"
+            return f"wait for a newer image than {failed}, {correct}"
+    return correct
 
 
 def _unsaved(workload: Workload, snapshot: Snapshot) -> str:

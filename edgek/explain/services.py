@@ -15,39 +15,47 @@ from edgek.cache.snapshot import Snapshot
 from edgek.explain import remedies
 from edgek.explain.findings import top_workload
 from edgek.explain.settled import SETTLED, UNSETTLED, Settled, seconds_since
+from edgek.projects import wording
 
 
 def verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     """Return None if the pod is judged like any other."""
     if podstate.is_completed(pod):
         return Settled(SETTLED, "completed", max(0.0, now - podstate.ended_at(pod)))
-    return failure(pod, snapshot, now) or _unhealthy(pod, now) or _held_up(pod, snapshot, now)
+    return (
+        failure(pod, snapshot, now)
+        or _unhealthy(pod, snapshot, now)
+        or _held_up(pod, snapshot, now)
+    )
 
 
 def failure(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     """Return the verdict if a container has failed and is not restarted."""
     for c in pod.status.container_statuses:
         if (end := c.state.terminated) and end.exit_code and podstate.has_ended(pod, c):
+            title = wording.container_title(pod, c.name, snapshot)
             if end.reason == podstate.SIGNALLED:
-                start = f"to run it again: edgek compose -p {pod.key.namespace} start {c.name}"
+                name = wording.service_of(pod, snapshot, c.name) or c.name
+                start = f"to run it again: edgek compose -p {pod.key.namespace} start {name}"
                 age_s = seconds_since(end.finished_at, now)
-                return Settled(UNSETTLED, f"container {c.name} was killed", age_s, remedy=start)
+                return Settled(UNSETTLED, f"{title} was killed", age_s, remedy=start)
             how = " (OOMKilled)" if end.reason == "OOMKilled" else ""
-            reason = f"container {c.name} ended with exit code {end.exit_code}{how}"
+            reason = f"{title} ended with exit code {end.exit_code}{how}"
             reason += ", and its `restart` setting does not start it again"
             remedy, top = remedies.of_exit(pod, c, snapshot, last=True), top_workload(pod, snapshot)
             if isinstance(top, Workload) and top.REVISIONED:
-                remedy += f"; to run it again: {command('rollout restart', top.key)}"
+                restart = wording.compose_command("restart", pod, snapshot, c.name)
+                remedy += f"; to run it again: {restart or command('rollout restart', top.key)}"
             return Settled(UNSETTLED, reason, seconds_since(end.finished_at, now), remedy=remedy)
     return None
 
 
-def _unhealthy(pod: Pod, now: float) -> Settled | None:
+def _unhealthy(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     found = get_condition(pod.status.conditions, HEALTHY)
     sick = [c.name for c in pod.status.container_statuses if c.state.running and not c.ready]
     if found is None or not sick:
         return None
-    logs = command("logs", pod.key, f"-c {sick[0]}")
+    logs = wording.logs(pod, sick[0], snapshot)
     remedy = f"read `{logs}`, or correct its `healthcheck`; a slow start needs a `start_period`"
     since_s = seconds_since(found.last_transition_time, now)
     return Settled(UNSETTLED, found.message or "", since_s, remedy=remedy)
@@ -61,7 +69,7 @@ def _held_up(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     awaited = {other for name, other, goal in needs if name in waiting and goal == "healthy"}
     for peer in snapshot.list(Pod, pod.key.namespace) if awaited else ():
         names = podstate.is_active(peer) and awaited & {c.name for c in peer.spec.containers}
-        if names and (its := failure(peer, snapshot, now) or _unhealthy(peer, now)):
+        if names and (its := failure(peer, snapshot, now) or _unhealthy(peer, snapshot, now)):
             reason = f"it waits for {min(names)} to become healthy: {its.reason}"
             return evolve(its, reason=reason, causes=(peer.key,))
     return None

@@ -47,6 +47,7 @@ class Report(NamedTuple):
     idle_pods: Sequence[str] = ()  # those that have exited or cannot start
     phase: str = ""  # of its open update
     point: str = ""  # the restore point from before its new version
+    point_age_s: int = 0
     way_back: str = ""  # the command that undoes its new version
     undone: str = ""  # why it runs an earlier version
     undone_remedy: str = ""

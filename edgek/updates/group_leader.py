@@ -55,6 +55,7 @@ from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.types import DONE, Notice, Result
 from edgek.controllers.runtime.writes import delete
 from edgek.controllers.workloads import next_images
+from edgek.projects import wording
 from edgek.store.api import Write
 from edgek.updates import (
     coverage,
@@ -337,7 +338,8 @@ class Leader:
                 if names & part.awaits("completed"):
                     how, keep = migrations.keep_failed(job, self.group.policy, self.snapshot)
                     how = how or failed.message or ""
-                    message = f"the Job {job.key.name}, which it waits for, failed: {how}"
+                    title = wording.title(job, self.snapshot)
+                    message = f"the {title}, which it waits for, failed: {how}"
                     yield Fault(part, message, keep)
         for part in sorted(judged, key=lambda part: not part.changes):
             for key, text in sorted(part.workload.metadata.annotations.items()):
@@ -458,7 +460,7 @@ class Leader:
         if not self.group.is_undone_by_hand and part.uid != self.group.cause:
             for other in self.attempt.parts:
                 if other.uid == self.group.cause:
-                    return f"{other.name} failed: {self.group.fault}"
+                    return f"{other.title(self.snapshot)} failed: {self.group.fault}"
         return self.group.fault
 
 

@@ -13,6 +13,7 @@ from edgek.api.updates import wanted
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.projects import wording
 from edgek.store.api import Write
 from edgek.updates import group_waits, groups, history, point_requests, probation, restore_plan
 from edgek.updates.groups import Attempt, Part
@@ -37,13 +38,13 @@ def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
     same = {p.uid for p in attempt.parts if p.revision == template_hash(wanted(p.workload))}
     for workload in groups.workloads(attempt.namespace, snapshot):
         if workload.metadata.uid in {*group.members} - same:
-            return f"{workload.KIND} {workload.key.name} has changed since the update"
+            return f"{wording.title(workload, snapshot)} has changed since the update"
     before = dict(entry.split() for entry in group.earlier)
     for part in attempt.parts:
         known = probation.stored_templates(part.workload, snapshot)
         good = next((t for t in known if probation.identity(t) == before.get(part.uid)), None)
         if part.uid in before and good is None:
-            return f"{part.name} no longer has its revision from before the update"
+            return f"{part.title(snapshot)} no longer has its revision from before the update"
         parts.append(evolve(part, good=good or part.good))
     on_probation = evolve(attempt, parts=parts, group=evolve(group, phase=PROBATION, judged=()))
     if not on_probation.changed():

@@ -30,6 +30,7 @@ from edgek.controllers.partition import home
 from edgek.controllers.policies import rollback_of
 from edgek.controllers.storage import move, places
 from edgek.controllers.workloads import next_images, snapshots
+from edgek.projects import wording
 from edgek.updates import contents, coverage, groups, history, partial_points, probation
 from edgek.updates.groups import Attempt, Part
 
@@ -61,16 +62,18 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     for part in attempt.changed():
         if isinstance(part.workload, Deployment) and part.workload.spec.paused:
             yield Wait(
-                f"{part.name} is paused", f"run `{command('rollout resume', part.workload.key)}`"
+                f"{part.title(snapshot)} is paused",
+                f"run `{command('rollout resume', part.workload.key)}`",
             )
         if group.phase == PROBATION and part.uid in group.judged and not part.workload.desired():
-            yield _stopped(part)
+            yield _stopped(part, snapshot)
     if group.phase in (WAITING, FETCHING):
         yield from _obstacles(attempt, volumes, snapshot)
     for name, volume in volumes.items():
+        claim = wording.claim_title(attempt.namespace, name, snapshot)
         taken = groups.taken_of(volume, group)
         if group.phase == STOPPING and not groups.is_saved(volume, group):
-            yield Wait(f"the snapshot of the claim {name} is being taken", "")
+            yield Wait(f"the snapshot of {claim} is being taken", "")
         elif group.phase == PROBATION or (group.phase == REVERTING and taken and not group.purpose):
             why = update_marks.why_not_restorable(name, volume, taken) or groups.problem_of(
                 volume, group
@@ -80,15 +83,15 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
                 risk = "a rollback then starts the older version on the newer data"
                 yield Wait(f"it cannot be rolled back: {why}", f"{_waiver(attempt, name)}; {risk}")
             elif group.phase == REVERTING:
-                yield Wait(f"the claim {name} is being restored", "")
+                yield Wait(f"{claim} is being restored", "")
         elif group.phase == REVERTING and pv.FROM_COPY in volume.metadata.annotations:
             state, is_stalled = move.state(volume, snapshot)
             remedy = f"see `edgek why pvc/{name} -n {attempt.namespace}`" if is_stalled else ""
-            yield Wait(f"the claim {name} is being restored: {state}", remedy)
+            yield Wait(f"{claim} is being restored: {state}", remedy)
     if group.claims and group.phase not in (WAITING, FETCHING, STOPPING, PROBATION):
         for pod in (*attempt.replaced_pods(snapshot), *_job_pods(attempt, snapshot)):
             if podstate.is_deleting(pod) or groups.has_run(pod):
-                yield Wait(f"pod {pod.key.name} is stopping", "")
+                yield Wait(f"{wording.title(pod, snapshot)} is stopping", "")
 
 
 def may_lead(obj: Object, snapshot: Snapshot) -> bool:
@@ -138,12 +141,11 @@ def _obstacles(
         yield from _lacks(attempt, snapshot)
         yield from _unfit_members(attempt, snapshot)
     for name, volume in volumes.items():
+        claim = wording.claim_title(attempt.namespace, name, snapshot)
         if why := snapshots.why_fixed(volume, snapshot):
-            yield Wait(
-                f"edgek could not restore the claim {name}, because {why}", _waiver(attempt, name)
-            )
+            yield Wait(f"edgek could not restore {claim}, because {why}", _waiver(attempt, name))
         elif volume.metadata.annotations.keys() & {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}:
-            yield Wait(f"the claim {name} is being moved or restored", "")
+            yield Wait(f"{claim} is being moved or restored", "")
         elif partial_points.awaits_room(attempt, volume, snapshot):
             problem = groups.marks_of(volume, attempt.group).problem.partition(": ")[2]
             remedy = partial_points.room_remedy(attempt, volume)
@@ -151,7 +153,7 @@ def _obstacles(
     for part in changed:
         for pod in part.pods(snapshot):
             error = next_images.unanswered(pod)
-            fetching = f"the images of {part.name} are being fetched"
+            fetching = f"the images of {part.title(snapshot)} are being fetched"
             if error:
                 yield Wait(f"{fetching}: {error}", "correct the image, or wait for its registry")
             elif error is not None:
@@ -166,16 +168,21 @@ def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     for part in attempt.parts:
         key = part.workload.key
         if part.changes and probation.to_update(part.workload) < part.workload.desired():
-            yield Wait(f"{part.name} has a partition", f"remove it with `{command('edit', key)}`")
+            yield Wait(
+                f"{part.title(snapshot)} has a partition",
+                f"remove it with `{command('edit', key)}`",
+            )
         if part.changes and probation.is_by_hand(part.workload):
-            yield Wait(f"{part.name} has the strategy OnDelete", f"run `{command('edit', key)}`")
+            yield Wait(
+                f"{part.title(snapshot)} has the strategy OnDelete", f"run `{command('edit', key)}`"
+            )
         if _data_rule(attempt, part, snapshot) is None and probation.has_claims(part.workload):
             remedy = "set its policy's rollback.data to Restore or Keep"
-            yield Wait(f"{part.name} has a claim", remedy)
+            yield Wait(f"{part.title(snapshot)} has a claim", remedy)
         if part.workload.desired() and (attempt.group.claims or part.changes):
             yield from _unready_dependencies(attempt, part, due, snapshot)
     if changed and not any(part.workload.desired() for part in changed):
-        yield _stopped(changed[0])
+        yield _stopped(changed[0], snapshot)
     for name in sorted(attempt.awaited_jobs() - _containers_of(jobs)):
         awaited = f"the Job {name}, which must run first, does not exist"
         yield Wait(awaited, "apply the project again")
@@ -236,17 +243,22 @@ def _unready_dependencies(
     """Yield a Wait for each stopped or unhealthy member without which `part` could not restart."""
     for other in attempt.dependencies(part):
         if not other.workload.desired():
-            yield _stopped(other)
+            yield _stopped(other, snapshot)
             continue
         may_be_up = other.changes or other.is_up(snapshot) or other.awaits("completed") & due_jobs
         if not may_be_up and other in attempt.dependencies(part, "healthy"):
-            remedy = f"see `{command('why', other.workload.key)}`"
-            yield Wait(f"{part.name} needs {other.name}, which is not ready", remedy)
+            logs = wording.compose_command("logs", other.workload, snapshot)
+            remedy = f"see `{logs or command('why', other.workload.key)}`"
+            yield Wait(
+                f"{part.title(snapshot)} needs {other.title(snapshot)}, which is not ready", remedy
+            )
 
 
-def _stopped(part: Part) -> Wait:
+def _stopped(part: Part, snapshot: Snapshot) -> Wait:
     """Return the Wait for a stopped member, with the command that starts it."""
-    return Wait(f"{part.name} is stopped", f"run `{command('start', part.workload.key)}`")
+    return Wait(
+        f"{part.title(snapshot)} is stopped", f"run `{wording.start(part.workload, snapshot)}`"
+    )
 
 
 def _waiver(attempt: Attempt, place: str) -> str:

@@ -46,6 +46,7 @@ from edgek.controllers.runtime.naming import short_hash, template_hash
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import places
 from edgek.controllers.workloads import deployment, history
+from edgek.projects import wording
 from edgek.updates import coverage, probation, restored_by_hand, services, undone
 from edgek.updates.history import entry_to_take_up, is_edited_file, takes_points
 
@@ -74,10 +75,9 @@ class Part:
     def uid(self) -> str:
         return self.workload.metadata.uid or ""
 
-    @property
-    def name(self) -> str:
-        """The member's kind and name, for messages."""
-        return f"{self.workload.KIND} {self.workload.key.name}"
+    def title(self, snapshot: Snapshot) -> str:
+        """Return what messages call the member."""
+        return wording.title(self.workload, snapshot)
 
     @property
     def changes(self) -> bool:

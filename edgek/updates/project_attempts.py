@@ -21,6 +21,7 @@ from edgek.classes import evolve
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import move
+from edgek.projects import wording
 from edgek.store.api import Write
 from edgek.updates import coverage, group_waits, groups
 from edgek.updates.group_waits import Wait
@@ -108,7 +109,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
             for pod in filter(podstate.is_deleting, update.pods(snapshot)):
                 if pod.spec.node_name in snapshot.presence.away:
                     yield unreachable(pod.spec.node_name or "")
-                yield Wait(f"pod {pod.key.name} is stopping", "")
+                yield Wait(f"{wording.title(pod, snapshot)} is stopping", "")
 
 
 def most_urgent(attempt: Attempt, snapshot: Snapshot) -> Wait | None:
@@ -146,9 +147,10 @@ def _awaited_of(
     group = attempt.group
     if problem := groups.problem_of(volume, group):
         return Wait(problem, _remedy(name, volume, attempt))
+    claim = wording.claim_title(attempt.namespace, name, snapshot)
     if group.phase == STOPPING:
         is_saved = groups.is_saved(volume, group)
-        return None if is_saved else Wait(f"the claim {name} is being saved", "")
+        return None if is_saved else Wait(f"{claim} is being saved", "")
     if group.phase == REVERTING and name not in group.rewound:
         return None
     state, is_stalled = move.state(volume, snapshot)
@@ -160,8 +162,8 @@ def _awaited_of(
         return Wait(f"the claim {name}: {state}", remedy)
     is_busy = bool(volume.metadata.annotations.keys() & _IN_TRANSIT)
     if group.phase == REVERTING and (is_busy or not is_restored(volume, group)):
-        return Wait(f"the claim {name} is being restored", "")
-    return Wait(f"the claim {name} is being moved or restored", "") if is_busy else None
+        return Wait(f"{claim} is being restored", "")
+    return Wait(f"{claim} is being moved or restored", "") if is_busy else None
 
 
 def _remedy(name: str, volume: PersistentVolume, attempt: Attempt) -> str:

@@ -112,7 +112,10 @@ def _refusals(namespace: str, rewound: list[ClaimSnapshot], snapshot: Snapshot) 
     for workload in groups.workloads(namespace, snapshot):
         part = groups.part_of(workload, snapshot)
         if isinstance(workload, Deployment) and workload.spec.paused:
-            yield Wait(f"{part.name} is paused", f"run `{command('rollout resume', workload.key)}`")
+            yield Wait(
+                f"{part.title(snapshot)} is paused",
+                f"run `{command('rollout resume', workload.key)}`",
+            )
         for node in sorted(pod.spec.node_name or "" for pod in part.pods(snapshot)):
             if node in snapshot.presence.away and snapshot.get(Node, "", node):
                 yield project_attempts.unreachable(node)

@@ -117,10 +117,10 @@ def _interruptions(attempt: Attempt, snapshot: Snapshot) -> Iterator[str]:
             continue
         pods = probation.pods_of(as_run(part.workload), snapshot).new
         if not part.workload.desired() or any(map(podstate.is_deleting, pods)):
-            yield f"{part.name} was stopped during the probation"
+            yield f"{part.title(snapshot)} was stopped during the probation"
         containers = (c for pod in pods for c in podstate.container_statuses(pod))
         if any(_was_killed(container, attempt.since) for container in containers):
-            yield f"{part.name} was killed during the probation"
+            yield f"{part.title(snapshot)} was killed during the probation"
 
 
 def _was_killed(container: ContainerStatus, since: float) -> bool:

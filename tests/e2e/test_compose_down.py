@@ -86,7 +86,7 @@ def test_a_killed_service_stays_down_until_up(pair):
     project.compose("kill", "app")
     cluster("restart", project.host.name, name=CLUSTER)
     project.host.edgek("compose", "restart", "db", cwd=project.folder)
-    assert "container app was killed" in project.host.edgek("status", check=False)
+    assert "service app was killed" in project.host.edgek("status", check=False)
     project.up()
     assert project.log() == ["opens", "opens", "db", "opens", "opens"]
 

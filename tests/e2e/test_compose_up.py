@@ -164,6 +164,21 @@ def test_a_failure_for_good_ends_the_wait_until_it_is_mended(host):
     project.edgek("apply -f compose.yaml --wait")
 
 
+@pytest.mark.parametrize(("port", "address"), [(30401, ""), (30402, "127.0.0.1:")])
+def test_a_taken_port_names_the_service_that_has_it(host, port, address):
+    service = shell(RUN, ports=[f"{address}{port}:80"])
+    first = Project(host, f"first{port}")
+    first.write(my_web=service)
+    first.edgek("compose up -d")
+    second = Project(host, f"second{port}")
+    second.write(my_app=service)
+    output = second.edgek("compose up -d", 1).stderr
+    assert f"in use by service my_web of the project first{port}" in output
+    assert "pod" not in output.lower()
+    for project in (second, first):
+        project.edgek("compose down")
+
+
 def test_down_spares_the_volumes_that_were_not_asked_for(host):
     project = Project(host, "spared")
     project.write(db=shell(RUN), app=shell(RUN, depends_on=["db"], volumes=["data:/data"]))

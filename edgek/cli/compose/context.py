@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -29,6 +30,7 @@ class Context:
         self.dry_run = bool(flags.get("dry_run"))
         self.ansi: str = flags.get("ansi") or "auto"
         self.is_quiet = flags.get("progress") == "quiet"
+        self.began = time.monotonic()
         self.shown_grants: set[str] = set()  # their commands, so that none is printed twice
 
     @cached_property

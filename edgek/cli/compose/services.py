@@ -32,6 +32,7 @@ class Container(NamedTuple):
     service: str  # as in the file
     container: str  # its name in the pod
     pod: Doc
+    is_out_of_date: bool = False  # It was alive when its host became unreachable.
 
     @property
     def pod_name(self) -> str:
@@ -48,7 +49,9 @@ class Container(NamedTuple):
 
     @property
     def state(self) -> str:
-        """Docker's word for the state: created, running, restarting or exited."""
+        """Docker's word for the state: created, running, restarting or exited; or else unknown."""
+        if self.is_out_of_date:
+            return "unknown"
         state = self.status.get("state", {})
         if "running" in state:
             return "running"
@@ -164,18 +167,23 @@ def running(context: Context, name: str, index: int | None = None) -> Container:
     raise Failure(f'service "{name}" is not running')
 
 
-def warn_of_unreachable(context: Context) -> None:
-    """Warn of each host whose containers may no longer be in the state that it last reported."""
+def warn_of_unreachable(context: Context) -> list[str]:
+    """Warn of each unreachable host that has containers of the project, and return those hosts."""
     from edgek.cli.objects.ending import unreachable_hosts
 
-    for node in unreachable_hosts(context.client, context.namespace):
+    nodes = unreachable_hosts(context.client, context.namespace)
+    for node in nodes:
         warn(f"node {node} is unreachable, so the state of {context.name} there is out of date")
+    return nodes
 
 
 def one_offs(context: Context) -> list[Container]:
     """Fetch the containers that `run` has made."""
     pods = _items(context, "api/v1", "pods", ONE_OFF)
-    names = _names_in_file(context) if pods else {}
+    if not pods:
+        return []
+    names = {dns_name(name): _Naming(name) for name in defined(context)}  # also those never created
+    names |= _names_in_file(context)
     containers = []
     for pod in pods:
         label = pod["metadata"]["labels"][ONE_OFF]

@@ -14,16 +14,16 @@ from edgek.cli.output.live import ago
 from edgek.document import Doc
 
 
-def accept(client: Client, target: Target, doc: Doc) -> str:
+def accept(client: Client, target: Target, doc: Doc, title: str = "") -> str:
     """End the probation of the update that `doc` shows, and return a line that says so."""
     _ask(client, target, doc, ACCEPT, str(_open_number(target, doc)))
-    return f"the update of {target} is accepted, and is not rolled back any more"
+    return f"the update of {title or target} is accepted, and is not rolled back any more"
 
 
-def extend(client: Client, target: Target, doc: Doc, by_s: float) -> str:
+def extend(client: Client, target: Target, doc: Doc, by_s: float, title: str = "") -> str:
     """Move the deadline of the update that `doc` shows, and return a line that says so."""
     _ask(client, target, doc, EXTEND, f"{_open_number(target, doc)} {math.ceil(by_s)}")
-    return f"the update of {target} has {ago(by_s)} more to become ready"
+    return f"the update of {title or target} has {ago(by_s)} more to become ready"
 
 
 def _open_number(target: Target, doc: Doc) -> int:

@@ -11,7 +11,7 @@ import sys
 import termios
 import time
 import tty
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import redirect_stdout, suppress
 from urllib.parse import urlencode
 
@@ -38,7 +38,16 @@ Undo = Callable[[Target, Doc], None]
 class ProbationWait:
     """Fills the pauses of a command that follows updates in one namespace."""
 
-    def __init__(self, client: Client, namespace: str, deadline: Deadline, undo: Undo) -> None:
+    def __init__(
+        self,
+        client: Client,
+        namespace: str,
+        deadline: Deadline,
+        undo: Undo,
+        services: Mapping[str, str] | None = None,
+    ) -> None:
+        """`services` maps the names of workloads and containers to those in a Compose file."""
+        self._services = services or {}
         self._client = client
         self._namespace = namespace
         self._deadline = deadline
@@ -68,6 +77,11 @@ class ProbationWait:
             if update and update.group:  # One member decides for all.
                 break
 
+    def _title(self, target: Target) -> str:
+        """Return what messages call a workload."""
+        service = self._services.get(target.name)
+        return f"service {service}" if service else str(target)
+
     def _offer_choices(self, target: Target) -> None:
         """Say once how a person can decide."""
         if self._has_offered:
@@ -76,7 +90,7 @@ class ProbationWait:
         if _has_keyboard():
             _say("Press a to accept the update, e to extend its deadline, or u to undo it.")
         else:
-            _say("To decide yourself, run one of these:")
+            _say(f"To decide on {self._title(target)} yourself, run one of these:")
             for verb in ("accept", "extend", "undo"):
                 _say(f"  edgek rollout {verb} {target.at(self._namespace)}")
 
@@ -84,9 +98,9 @@ class ProbationWait:
         """Carry out what the key asks for, or print why not. An undo ends the wait with Failure."""
         try:
             if key == b"a":
-                _say(decisions.accept(self._client, target, doc))
+                _say(decisions.accept(self._client, target, doc, self._title(target)))
             elif key == b"e":
-                _say(decisions.extend(self._client, target, doc, EXTENSION_S))
+                _say(decisions.extend(self._client, target, doc, EXTENSION_S, self._title(target)))
                 self._deadline.extend(EXTENSION_S)
             elif key == b"u":
                 with redirect_stdout(sys.stderr):
@@ -97,7 +111,7 @@ class ProbationWait:
             _say("The update goes on.")
         else:
             if key == b"u":
-                raise Failure(f"the update of {target} was undone")
+                raise Failure(f"the update of {self._title(target)} was undone")
 
     def _show_trouble(self, target: Target) -> None:
         """Print the reason and the remedy once, if the workload is Unsettled."""
@@ -106,7 +120,7 @@ class ProbationWait:
         remedy = verdict.get("remedy")
         if verdict["state"] == "Unsettled" and remedy and remedy not in self._remedies:
             self._remedies.add(remedy)
-            _say(f"{target} is Unsettled: {verdict['reason']}\n  remedy: {remedy}")
+            _say(f"{self._title(target)} is Unsettled: {verdict['reason']}\n  remedy: {remedy}")
 
     def _show_logs(self, target: Target, doc: Doc) -> None:
         """Print the new lines of each container of the workload's newest pod."""
@@ -131,8 +145,9 @@ class ProbationWait:
         source = f"{pod}/{container}"
         while self._last_lines.get(source) in lines:
             del lines[: lines.index(self._last_lines[source]) + 1]
+        name = self._services.get(container, container)
         for line in lines:
-            _say(f"  {container} | {click.unstyle(line.partition(' ')[2]).rstrip()}")
+            _say(f"  {name} | {click.unstyle(line.partition(' ')[2]).rstrip()}")
             self._last_lines[source] = line
 
 

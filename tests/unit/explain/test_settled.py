@@ -7,6 +7,7 @@ from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.codec import unstructure_part
 from edgek.api.core import ConfigMap, Namespace, Node, Service
 from edgek.api.machinery import times
+from edgek.api.meta import Condition
 from edgek.api.pod import (
     ContainerState,
     ContainerStateRunning,
@@ -189,8 +190,13 @@ def test_unschedulable_says_why_per_node(bench):
 def test_a_cordoned_node_is_the_first_remedy_beside_other_refusals(bench, other):
     bench.settle()
     pod = bench.pods()[0]
-    alone = remedies.unschedulable(pod, [other], bench.snapshot).remedy
-    both = remedies.unschedulable(pod, ["Cordon", other], bench.snapshot).remedy
+
+    def remedy(obstacles):
+        refused = Condition(type="PodScheduled", status="False", facts={"obstacles": obstacles})
+        return remedies.unschedulable(pod, refused, bench.snapshot).remedy
+
+    alone = remedy(other)
+    both = remedy(f"Cordon {other}")
     assert "uncordon" not in alone
     assert both.endswith(f"run `edgek uncordon NODE`; otherwise {alone}")
 

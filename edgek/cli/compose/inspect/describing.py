@@ -13,6 +13,7 @@ SHORT_ID = 12
 _COMMAND_CHARS = 20
 _HEALTHY = "edgek.dev/Healthy"  # as in `api/kinds/pod.py`
 _NETWORK = "network.edgek.dev/"  # as in `compose/networks.py`
+_USUAL_WAITS = ("ContainerCreating", "WaitingForClient")  # as in `api/podspec/state.py`
 _UNITS_S = {"month": 30 * 86400, "week": 7 * 86400, "day": 86400, "hour": 3600, "minute": 60}
 
 
@@ -20,7 +21,7 @@ def row(container: Container, project: str, now: float, *, whole: bool = False) 
     """Return a container's fields. Unless `whole`, the ID and the command are shortened."""
     meta = container.pod["metadata"]
     created = datetime.fromisoformat(meta["creationTimestamp"]).astimezone()
-    command = " ".join([*container.spec.get("command", ()), *container.spec.get("args", ())])
+    command = command_of(container)
     if len(command) > _COMMAND_CHARS and not whole:
         command = command[: _COMMAND_CHARS - 1] + "…"
     is_running = container.state == "running"
@@ -50,6 +51,11 @@ def row(container: Container, project: str, now: float, *, whole: bool = False) 
         "State": container.state,
         "Status": _status(container, now),
     }
+
+
+def command_of(container: Container) -> str:
+    """Return the entrypoint and the command as far as the file has them."""
+    return " ".join([*container.spec.get("command", ()), *container.spec.get("args", ())])
 
 
 def identity(container: Container) -> str:
@@ -98,13 +104,15 @@ def _claims(container: Container) -> list[str]:
 def _status(container: Container, now: float) -> str:
     """Return a text such as "Up 2 hours (healthy)" or "Exited (1) 5 seconds ago"."""
     state = container.status.get("state", {})
+    if container.is_out_of_date:
+        return f"Unknown (node {container.pod['spec']['nodeName']} is unreachable)"
     if container.state == "running":
         up = f"Up {_age(state['running'].get('startedAt'), now)}"
         health = _health(container).replace("starting", "health: starting")
         return f"{up} ({health})" if health else up
     if container.state == "created":
         reason = state.get("waiting", {}).get("reason", "ContainerCreating")
-        return "Created" if reason == "ContainerCreating" else f"Created ({reason})"
+        return "Created" if reason in _USUAL_WAITS else f"Created ({reason})"
     end = container.last_exit
     if not end:
         return "Exited (stopped)"

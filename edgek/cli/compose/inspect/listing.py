@@ -21,8 +21,8 @@ from edgek.compose.names import dns_name
 from edgek.document import Doc
 from edgek.util.humanize import binary_size
 
-_STATES = ("paused", "restarting", "removing", "running", "dead", "created", "exited")
-_ALIVE = ("running", "restarting")
+_STATES = ("paused", "restarting", "removing", "running", "dead", "created", "exited", "unknown")
+_ALIVE = ("running", "restarting", "unknown")
 _PS_COLUMNS = {
     "Name": "NAME",
     "Image": "IMAGE",
@@ -57,7 +57,7 @@ _table_or_json = click.option(
     metavar="STATE",
     type=click.Choice(_STATES),
     multiple=True,
-    help="Only running, restarting, created or exited ones.",
+    help="Only running, restarting, created, exited or unknown ones.",
 )
 @click.option("--filter", "filters", metavar="status=STATE", multiple=True, help="As --status.")
 @click.option("--format", "form", metavar="FORM", default="table", help=tables.HELP)
@@ -81,7 +81,7 @@ def ps(
     if not (names or orphans):
         names = tuple(context.load().doc["services"])
     containers = _containers(context, names, with_one_offs=everything or bool(wanted))
-    services.warn_of_unreachable(context)
+    containers = _mark_unreachable(context, containers)
     if wanted or not everything:
         containers = [it for it in containers if it.state in (wanted or _ALIVE)]
     if quiet:
@@ -90,6 +90,9 @@ def ps(
         _print_distinct(container.service for container in containers)
     else:
         rows = [describing.row(it, context.name, time.time(), whole=no_trunc) for it in containers]
+        for container, row in zip(containers, rows, strict=True):
+            if form == "table" and not describing.command_of(container):
+                row["Command"] = "(the image's)"
         sys.stdout.write(tables.formatted(rows, form, _PS_COLUMNS))
 
 
@@ -122,9 +125,10 @@ def _project_row(context: Context, namespace: str, everything: bool) -> Doc:
     """Describe a project for `ls`. The status is empty if it has no container to count."""
     project = Context({"project_name": namespace})
     project.client = context.client
-    states = Counter(container.state for container in _containers(project, ()))
-    if states:
-        services.warn_of_unreachable(project)
+    containers = _containers(project, ())
+    if containers:
+        containers = _mark_unreachable(project, containers)
+    states = Counter(container.state for container in containers)
     counted = [state for state in sorted(states) if everything or state in _ALIVE]
     record = origin.recorded(context.client, namespace)
     return {
@@ -221,6 +225,15 @@ def _containers(
         one_offs = services.one_offs(context)
         containers += [it for it in one_offs if not wanted or dns_name(it.service) in wanted]
     return sorted(containers, key=lambda container: container.name)
+
+
+def _mark_unreachable(context: Context, containers: Sequence[Container]) -> list[Container]:
+    """Return the containers, with the state unknown for those last seen alive on a lost host."""
+    away = services.warn_of_unreachable(context)
+    return [
+        it._replace(is_out_of_date=it.state in _ALIVE and it.pod["spec"].get("nodeName") in away)
+        for it in containers
+    ]
 
 
 def _filter_values(filters: Sequence[str], key: str) -> list[str]:

@@ -229,7 +229,7 @@ def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -
             ungranted.add_folder(path)
     if ungranted.lacking:
         compose.ungranted()[context.namespace] = ungranted
-        grants.offer(context, [], agreed=agreed)
+        grants.offer(context, [], agreed=agreed, required=True)
 
 
 def _ports(text: str) -> list[Doc]:

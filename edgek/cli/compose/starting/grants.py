@@ -32,11 +32,11 @@ yes_option = click.option(
 )
 
 
-def offer(context: Context, docs: Sequence[Doc], *, agreed: bool) -> bool:
+def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool = False) -> bool:
     """Show the grants that a project's objects lack on this host, and give them through sudo.
 
     Return whether any was given, so that the project must be read again. Raises Failure if a grant
-    fails, or if a new project is left without its grants."""
+    fails, or if grants are not given although they are `required` or the project is new."""
     from edgek.cli.manifests import compose, lacking_grants, one_project
 
     node = compose.local_node()
@@ -56,6 +56,9 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool) -> bool:
     if gives:
         _give(context, grants, node)
         one_project.forget_host()
+    elif grants and required:
+        hint = "run these commands or add --yes"
+        raise Failure("the command was not run, because the grants were not given", hint)
     elif grants and _is_new(context):
         hint = f"run these commands or add --yes; {_WITHOUT}"
         raise Failure("nothing was changed, because the grants were not given", hint)

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 MERGE = "application/merge-patch+json"
 CONFIRM_S = 2.0  # A failure that the agent retries counts once it has lasted this long.
 STEADY_S = 0.5  # Without a health check, even a program that exits at once is healthy at first.
+ROUNDING_S = 1.0  # Stored times have whole seconds.
 SLOW_S = 10.0  # What a service has waited for this long is printed.
 
 
@@ -172,7 +173,8 @@ class StartWait:
 
     def _print_progress(self, name: str, report: Report) -> None:
         stage = report.start.stage
-        if stage == Stage.UPDATING and report.point:
+        is_new = report.point_age_s <= time.monotonic() - self._context.began + ROUNDING_S
+        if stage == Stage.UPDATING and report.point and is_new:
             self._print_once(report.point, "Taken", kind="Restore point")
         if report.phase == "Reverting":
             self._print_once(self._context.name, "Undoing the update", kind="Project")
@@ -207,7 +209,9 @@ class StartWait:
         from edgek.cli.objects.rollout import undo_open
 
         context = self._context
-        return ProbationWait(context.client, context.namespace, self._deadline, undo_open)
+        return ProbationWait(
+            context.client, context.namespace, self._deadline, undo_open, self._names
+        )
 
     def _skip_dependency(self, start: Start) -> None:
         """Let one pod start without a dependency that the command does not start."""

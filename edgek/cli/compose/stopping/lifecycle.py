@@ -123,9 +123,13 @@ def _kill(context: Context, chosen: Sequence[Service], name: str) -> None:
     containers += [c for c in services.one_offs(context) if c.service in wanted]
     running = [container for container in containers if container.state == "running"]
     # These have no process now, but the agent is about to give them one.
-    starting = {c.service for c in containers if c.state in ("created", "restarting") and is_fatal}
+    starting = {c.service for c in containers if c.state in ("created", "restarting")}
     if not (running or starting):
         click.echo("No container to kill", err=True)
+    if not is_fatal:
+        for missed in sorted(starting):
+            warn(f"a container of service {missed} is waiting to start, so it did not get {name}")
+        starting.clear()
     if not context.dry_run:
         for container in running:
             _post(context, container.pod, "signal", container=container.container, signal=name)

@@ -50,6 +50,12 @@ def test_a_crash_after_the_start_fails_only_a_wait_for_health():
         wait(healthy=["my_app"]).step(reports(Stage.UNHEALTHY))
 
 
+@pytest.mark.parametrize(("age_s", "is_named"), [(0, True), (3600, False)])
+def test_only_a_point_of_this_command_is_called_taken(capsys, age_s, is_named):
+    wait().step(reports(Stage.UPDATING, point="point-1", point_age_s=age_s))
+    assert ("point-1  Taken" in capsys.readouterr().err) == is_named
+
+
 def test_an_undone_digest_fails_only_the_command_that_tried_it(capsys):
     undone = reports(Stage.HEALTHY, undone="it crashed")
     first = wait()

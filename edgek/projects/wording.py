@@ -1,0 +1,83 @@
+"""Names a Compose project's services and data in messages, as its file does. Pure."""
+
+from __future__ import annotations
+
+from edgek.api.advice import command
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.pod import Pod
+from edgek.api.meta import Object, ObjectKey
+from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE, listed
+from edgek.cache.snapshot import Snapshot, workload_of
+
+EDIT_FILE = "edit the Compose file"
+
+
+def service_of(obj: Object, snapshot: Snapshot, container: str = "") -> str:
+    """Return the service of a workload, a pod or one of its containers, or "" if there is none.
+
+    A service's DNS aliases have its name as in the file, but in lower case."""
+    if COMPOSE_SERVICE not in obj.metadata.labels:
+        return ""
+    owner = workload_of(obj, snapshot) or obj
+    top = workload_of(owner, snapshot) or owner
+    if isinstance(top, Pod) or COMPOSE_PROJECT not in top.metadata.labels:
+        return ""
+    # An agent without Compose projects does not need their memory.
+    from edgek.api.kinds.service import ALIASES
+    from edgek.compose.names import dns_name
+
+    name = container or obj.metadata.labels[COMPOSE_SERVICE]
+    record = snapshot.find(ObjectKey("Service", obj.key.namespace, name))
+    aliases = listed(record.metadata.annotations, ALIASES) if record else ()
+    return next((alias for alias in aliases if dns_name(alias) == name), name)
+
+
+def title(obj: Object, snapshot: Snapshot) -> str:
+    """Return "service my_app", or else a title such as "Deployment web" or "pod web-0"."""
+    if service := service_of(obj, snapshot):
+        return f"service {service}"
+    kind = "pod" if isinstance(obj, Pod) else obj.KIND
+    return f"{kind} {obj.key.name}"
+
+
+def container_title(pod: Pod, container: str, snapshot: Snapshot) -> str:
+    """Return "service my_app", or else "container app"."""
+    service = service_of(pod, snapshot, container)
+    return f"service {service}" if service else f"container {container}"
+
+
+def claim_title(namespace: str, name: str, snapshot: Snapshot) -> str:
+    """Return "the folder ./data" or "the volume data", or else "the claim data"."""
+    claim = snapshot.get(PersistentVolumeClaim, namespace, name)
+    if claim is None or COMPOSE_PROJECT not in claim.metadata.labels:
+        return f"the claim {name}"
+    from edgek.compose.host import SOURCE
+
+    path = claim.metadata.annotations.get(SOURCE)
+    if not path:
+        return f"the volume {name}"
+    return f"the folder {path}" if path.startswith((".", "/")) else f"the folder ./{path}"
+
+
+def compose_command(verb: str, obj: Object, snapshot: Snapshot, container: str = "") -> str:
+    """Return a command such as "edgek compose -p shop logs web", or "" if there is no service."""
+    service = service_of(obj, snapshot, container)
+    return f"edgek compose -p {obj.key.namespace} {verb} {service}" if service else ""
+
+
+def edit(workload: Object, snapshot: Snapshot) -> str:
+    """Return how to change a workload."""
+    return EDIT_FILE if service_of(workload, snapshot) else command("edit", workload.key)
+
+
+def start(workload: Object, snapshot: Snapshot) -> str:
+    """Return the command that starts a stopped workload."""
+    return compose_command("start", workload, snapshot) or command("start", workload.key)
+
+
+def logs(pod: Pod, container: str, snapshot: Snapshot, *, previous: bool = False) -> str:
+    """Return the command that prints a container's log. Compose's has the previous run too."""
+    is_main = any(spec.name == container for spec in pod.spec.containers)
+    if is_main and service_of(pod, snapshot):
+        return compose_command("logs", pod, snapshot, container)
+    return command("logs", pod.key, f"-c {container} --previous" if previous else f"-c {container}")
