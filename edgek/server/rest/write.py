@@ -316,7 +316,7 @@ def grace_of(doc: Document, asked_s: int | None) -> int:
     if asked_s is not None:
         return asked_s
     stated = spec.get("terminationGracePeriodSeconds")
-    least_s = least_grace_s(doc["metadata"].get("labels") or {})
+    least_s = least_grace_s(doc.get("metadata", {}).get("labels") or {})
     return _GRACE_DEFAULT_S if stated is None else max(int(stated), least_s)
 
 
