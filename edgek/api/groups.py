@@ -65,6 +65,8 @@ class Group:
     without: tuple[str, ...] = ()  # what it leaves out after a failed snapshot: CLAIM or CLAIM/PATH
     why_without: str = ""  # that failure
     lacks: tuple[str, ...] = ()  # the places of which an update has no copy, with no kept answer
+    ran: tuple[str, ...] = ()  # the names of members whose new version ran before a further edit
+    was_down: bool = False  # A member was deleted and created again after the switch.
 
     def stored(self) -> dict[str, object]:
         """Return the record as JSON values. One that a release could have written has no other

@@ -194,6 +194,7 @@ def _point_item(point: RestorePoint, snapshot: Snapshot) -> Doc:
         "claims": [claim.name for claim in spec.claims],
         "nodes": nodes,
         "spansHosts": len(nodes) > 1,
+        "emptyClaims": [claim.name for claim in spec.claims if claim.size_bytes == 0],
         "sizeBytes": _total([claim.size_bytes for claim in spec.claims]),
         "writtenBytes": _total([claim.written_bytes for claim in spec.claims]),
         "lacks": [*spec.lacks, *sub_folders],

@@ -30,7 +30,15 @@ from edgek.controllers.storage import losses
 from edgek.explain import open_updates, remedies
 from edgek.explain.settled import PATIENCE_S, UNSETTLED, Settled
 from edgek.projects.start_report import Report, Stage, Start
-from edgek.updates import group_state, migrations, new_points, port_check, probation, rewind_limits
+from edgek.updates import (
+    empty_points,
+    group_state,
+    migrations,
+    new_points,
+    port_check,
+    probation,
+    rewind_limits,
+)
 
 _CHECK_HOOK = "check its `post_start`"
 # By the condition of `depends_on`, the stages in which a dependency does not come to meet it.
@@ -95,6 +103,7 @@ def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
     if point:
         restore = f"edgek project restore {project} --before-update"
         age_s = int(now - new_points.taken_at(point))
+        report = report._replace(caveat=empty_points.caveat(project, point.key.name, snapshot))
         return report._replace(point=point.key.name, point_age_s=age_s, way_back=restore)
     has_snapshots = group.claims if group else update.data
     undo = command("rollout undo", workload.key)
@@ -162,6 +171,8 @@ def _of_update(workload: Workload, own: Start, snapshot: Snapshot, now: float) -
     is_pending = _has_pending_edit(workload)
     if state is None or (state.phase == PROBATION and not is_pending):
         return _on_probation(workload, own, snapshot, now)
+    if group_state.stuck_in_s(workload, snapshot, now) == 0:
+        return Start(Stage.FAILED, *group_state.STUCK)
     if not state.remedy:
         return Start(Stage.UPDATING, state.awaited)
     if not is_pending:

@@ -23,6 +23,12 @@ def verdict(
 ) -> Settled:
     """`own` is the verdict that the member would have alone."""
     own = evolve(own, warnings=(*own.warnings, *_lack_warnings(workload, update, snapshot)))
+    left_s = group_state.stuck_in_s(workload, snapshot, now)
+    if left_s == 0:
+        reason, remedy = group_state.STUCK
+        return Settled(UNSETTLED, reason, max(0.0, now - update.since), remedy=remedy)
+    if left_s:
+        own = evolve(own, changes_in_s=min(left_s, own.changes_in_s or left_s))
     state = (
         group_state.state_of(workload, snapshot)
         if update.group and not update.group.is_over
@@ -51,7 +57,7 @@ def verdict(
         return Settled(UNSETTLED, reason, since_s, remedy=state.remedy, topic=topic)
     if state.phase == PROBATION or (state.phase == WAITING and own.state == UNSETTLED):
         return own
-    return Settled(SETTLING, reason, since_s, warnings=own.warnings)
+    return Settled(SETTLING, reason, since_s, warnings=own.warnings, changes_in_s=left_s)
 
 
 def _lack_warnings(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[Caution]:

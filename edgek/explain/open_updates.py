@@ -15,7 +15,7 @@ from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.explain.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled
 from edgek.projects import wording
-from edgek.updates import port_check, probation, project_attempts, rewind_limits
+from edgek.updates import empty_points, port_check, probation, project_attempts, rewind_limits
 from edgek.updates.groups import Attempt, has_run
 
 EARLY_S = 30.0  # A port that is missing for this long is Unsettled, unless a person set a deadline.
@@ -82,10 +82,11 @@ def with_outage_warning(
     has_snapshot = group.claims if group else update.data
     if has_snapshot:
         undo += " --with-data"
+    caveat = empty_points.caveat(workload.key.namespace, group.snapshot, snapshot) if group else ""
     caution = Caution(
         "its new version has not come up yet, and will be undone unless it does so within "
         f"{probation.DEADLINE_S / 60:.0f} minutes of its start",
-        f"to go back now, run `{undo}`; "
+        f"to go back now, run `{undo}`{caveat}; "
         f"to give it more time, run `{command('rollout extend', workload.key)}`",
     )
     return evolve(own, warnings=(*own.warnings, caution))
@@ -126,9 +127,9 @@ def _remedy(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> str:
     if not attempt.group.claims:
         changed = [part.workload for part in attempt.changed()] or [workload]
         back = command("rollout undo", changed[0].key)
-    caveat = ""
+    caveat = empty_points.caveat(attempt.namespace, attempt.group.snapshot, snapshot)
     if attempt.group.lacks:
-        caveat = f", which runs the old version on the newer {', '.join(attempt.group.lacks)}"
+        caveat += f", which runs the old version on the newer {', '.join(attempt.group.lacks)}"
     logs = f"edgek logs {workload.KIND.lower()}/{workload.key.name} -n {attempt.namespace}"
     logs = wording.compose_command("logs", workload, snapshot) or logs
     accept = command("rollout accept", workload.key)

@@ -49,6 +49,7 @@ class Report(NamedTuple):
     point: str = ""  # the restore point from before its new version
     point_age_s: int = 0
     way_back: str = ""  # the command that undoes its new version
+    caveat: str = ""  # what to know before running that command
     undone: str = ""  # why it runs an earlier version
     undone_remedy: str = ""
     differs_from_file: bool = False  # What was undone is in its file, and is not just a digest.

@@ -50,6 +50,8 @@ probation.py      when a template passes; the states of a workload outside a gro
 port_check.py     judges a service without a health check by its ports
 blame.py          since when a member's failures are its own
 rewind_limits.py  which failures may rewind a project by themselves
+empty_points.py   the warning that a restore would empty a claim
+tried_versions.py whether a new version has run, and whether withdrawing it rewinds
 steps.py          the snapshots and restores of a workload outside a group
 groups.py         a group's members, claims and attempt
 group_waits.py    what an attempt waits for

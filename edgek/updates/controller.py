@@ -8,7 +8,7 @@ from attrs import evolve
 
 from edgek.api.cluster import Member
 from edgek.api.core import ConfigMap, Secret
-from edgek.api.digests import record_of
+from edgek.api.digests import names_in, record_of
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.policies import WorkloadPolicy
@@ -115,6 +115,10 @@ def _starts_with_update(workload: Workload, snapshot: Snapshot) -> bool:
     members = groups.workloads(workload.key.namespace, snapshot)
     if any(history.entry_to_take_up(member, snapshot) for member in members):
         return True
+    update = update_of(workload)
+    tried = update.new if update and update.group and update.group.runs_new else None
+    if tried and names_in(tried) != names_in(wanted(workload)):
+        return True  # The data may have been replaced by that of the images which it names now.
     state = group_state.state_of(workload, snapshot)
     return bool(state and state.phase in services.BEFORE_SWITCH and not state.remedy)
 

@@ -73,6 +73,7 @@ from edgek.updates import (
     restored_by_hand,
     retention,
     rewind_limits,
+    tried_versions,
     versions,
     waiting_edits,
 )
@@ -263,6 +264,11 @@ class Leader:
         asked = evolve(attempt, parts=parts)
         pairs = zip(attempt.parts, parts, strict=True)
         withdrawn = [old for old, new in pairs if self._is_withdrawn(old, new)]
+        unstarted = [p for p in withdrawn if not tried_versions.may_have_run(p, attempt, snapshot)]
+        if unstarted:
+            return self._drop_change(unstarted[0])
+        if any(tried_versions.keeps_data(p, attempt, snapshot, self.now) for p in withdrawn):
+            return Result(self._end(PASSED).writes)  # The old version is the next update.
         by_hand = (restored_by_hand.goes_back(part.workload, snapshot) for part in withdrawn)
         may_revert = not self.waits or any(by_hand)
         if withdrawn and group.claims and may_revert:  # It must not get the new data.
@@ -276,6 +282,8 @@ class Leader:
         if _aim(asked) != _aim(attempt) and not (withdrawn and group.claims):
             more = (part.uid for part in asked.changed() if part.workload.desired())
             self.group = evolve(group, judged=tuple(dict.fromkeys((*group.judged, *more))))
+            if group.purpose:
+                self.group = evolve(self.group, ran=tried_versions.members_run(attempt, snapshot))
             self.attempt = evolve(asked, number=attempt.number + 1)
             return self._switch()
         judged = [part for part in attempt.parts if part.uid in group.judged]
@@ -284,8 +292,17 @@ class Leader:
             return self._end(PASSED)
         fault = next(self._faults(judged), None) if may_rewind and not self.waits else None
         if fault:
+            if group.purpose and not tried_versions.members_run(attempt, snapshot):
+                self.group = evolve(group, claims=(), rewound=())  # Only the templates go back.
             return self._revert(fault.member, fault.message, fault.writes)
         return Result(requeue_after_s=min(left_s, probation.RECHECK_S))
+
+    def _drop_change(self, unstarted: Part) -> Result:
+        """Give a member its good template again, and end the attempt if no other one changes."""
+        back = evolve(unstarted, new=unstarted.good, revision=template_hash(unstarted.good))
+        parts = [back if part is unstarted else part for part in self.attempt.parts]
+        self.attempt = evolve(self.attempt, parts=parts, number=self.attempt.number + 1)
+        return self._enter(PROBATION) if self.attempt.changed() else self._end(PASSED)
 
     def _is_withdrawn(self, tried: Part, asked: Part) -> bool:
         """Return whether a member asks for its good version again.

@@ -11,6 +11,7 @@ from edgek.api.groups import (
     ROLLED_BACK,
     WAITING,
 )
+from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.updates import (
     group_of,
@@ -18,8 +19,14 @@ from edgek.api.updates import (
 from edgek.api.workload import Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve, frozen
-from edgek.updates import groups, project_attempts
+from edgek.updates import groups, history, project_attempts
 from edgek.updates.group_waits import Wait, waits
+
+SPLIT_S = 60.0  # The records of one commit have reached every node after this long.
+STUCK = Wait(
+    "its update is stuck, because the services' records of it disagree",
+    "in the project's folder, run `edgek compose down` and `edgek compose up -d`",
+)
 
 
 @frozen(kw_only=True)
@@ -40,6 +47,18 @@ class GroupState:
     def is_over(self) -> bool:
         """Whether the update has ended as Passed or RolledBack."""
         return self.phase in (ROLLED_BACK, PASSED)
+
+
+def stuck_in_s(workload: Workload, snapshot: Snapshot, now: float) -> float | None:
+    """Return the seconds until a service's open update counts as stuck, or None if its record
+    agrees with those of the other members, as the leader needs."""
+    own = group_of(workload)
+    if not (own and own.is_led and history.takes_points(workload, snapshot)):
+        return None
+    attempt = groups.recorded(workload.key.namespace, own.policy, snapshot)
+    if attempt is None or (attempt.is_whole and attempt.group.is_led):
+        return None
+    return times.left_s(max(attempt.since, snapshot.presence.changed), SPLIT_S, now)
 
 
 def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:

@@ -8,7 +8,6 @@ from edgek.api import digests, levels, project_record, updates
 from edgek.api.advice import command
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
-from edgek.api.groups import PROBATION
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import (
     BEFORE_RESTORE,
@@ -18,7 +17,7 @@ from edgek.api.kinds.restorepoint import (
     RestorePoint,
 )
 from edgek.api.machinery import times
-from edgek.api.meta import Object, ObjectKey
+from edgek.api.meta import ObjectKey
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
@@ -26,8 +25,15 @@ from edgek.config import Config
 from edgek.projects.membership import compose_project
 from edgek.projects.project import Project
 from edgek.store.api import Apply, Write
-from edgek.updates import history, probation, saved_files, versions
-from edgek.updates.groups import Part
+from edgek.updates import (
+    empty_points,
+    history,
+    probation,
+    rewind_limits,
+    saved_files,
+    tried_versions,
+    versions,
+)
 
 
 def writes(
@@ -62,7 +68,7 @@ def keeps_histories(snapshot: Snapshot, config: Config) -> bool:
 
 
 def warnings(
-    applied: Sequence[Write], snapshot: Snapshot, updated: Collection[ObjectKey] = ()
+    applied: Sequence[Write], snapshot: Snapshot, now: float, updated: Collection[ObjectKey] = ()
 ) -> Iterator[str]:
     """Yield a warning for each undone or earlier version that the applied services name, and for
     settings that stay undone. The services in `updated` get a new image with this apply."""
@@ -71,14 +77,16 @@ def warnings(
         entry = versions.present(service.key.namespace, snapshot).get(service.key)
         if own is None or entry is None:
             continue
-        if point_name := _point_rewound_to(service, snapshot):
+        if point_name := _point_rewound_to(service, snapshot, now):
+            caveat = empty_points.caveat(service.key.namespace, point_name, snapshot)
             yield (
                 f"{service.key.name}: the old version is back during the probation of the new one, "
-                f"so the data is rewound to {point_name}; the present is saved first, and "
+                f"so the data is rewound to {point_name}{caveat}; the present is saved first, and "
                 "`edgek status` then says how to return to it"
             )
             continue
         running = {c.name: c.image for c in entry.template.spec.every_container}
+        unstarted = {image.image for image in entry.images if not history.has_run(own, image)}
         names = digests.names_in(service.template())
         is_updated = service.key in updated
         keeps_images = names == digests.names_in(entry.template) and not is_updated
@@ -99,11 +107,14 @@ def warnings(
                     "and further edits apply to it; put that back, or try the undone one again "
                     f"with `{command('rollout retry', service.key)}`"
                 )
+            elif runs in unstarted:
+                continue
             elif point := _last_point_with(name, service, snapshot):
+                caveat = empty_points.caveat(point.key.namespace, point.key.name, snapshot)
                 yield (
                     f"{container.name}: {name} is an earlier version, and may not understand the "
                     f"data of {runs}; to take the data back too, run "
-                    f"`edgek project restore {point.key.namespace} {point.key.name}`"
+                    f"`edgek project restore {point.key.namespace} {point.key.name}`{caveat}"
                 )
 
 
@@ -120,26 +131,18 @@ def stays_undone(service: Workload, snapshot: Snapshot) -> bool:
     return probation.is_current(update, asked)
 
 
-def rewinds(applied: Iterable[Object], snapshot: Snapshot) -> dict[str, str]:
-    """Return the point to which the data goes back, by the name of each service that causes it."""
-    services = (obj for obj in applied if isinstance(obj, Workload))
-    points = {service.key.name: _point_rewound_to(service, snapshot) for service in services}
-    return {name: point for name, point in points.items() if point}
-
-
-def _point_rewound_to(service: Workload, snapshot: Snapshot) -> str:
+def _point_rewound_to(service: Workload, snapshot: Snapshot, now: float) -> str:
     """Return the name of the point to which applying the service rolls its project back, or ""."""
     stored = snapshot.get(type(service), service.key.namespace, service.key.name)
-    entry = history.entry_of(service.key, snapshot)
-    remembered = updates.merged(entry.records) if entry else None
-    update = updates.update_of(stored) if stored else remembered
-    if not (update and update.good and update.new and update.group):
+    attempt = rewind_limits.attempt_of(stored, snapshot) if stored else None
+    if not (attempt and attempt.group.purpose and attempt.group.claims):
         return ""
-    group = update.group
-    if group.phase != PROBATION or not (group.purpose and group.claims):
+    part = next((it for it in attempt.parts if it.workload.key == service.key), None)
+    if part is None or not part.is_tag_put_back(service.template()):
         return ""
-    tried = Part(service, update.revision, update.good, update.new)
-    return group.snapshot if tried.is_tag_put_back(service.template()) else ""
+    if tried_versions.keeps_data(part, attempt, snapshot, now):
+        return ""
+    return attempt.group.snapshot if tried_versions.may_have_run(part, attempt, snapshot) else ""
 
 
 def _services(applied: Iterable[Write]) -> Iterator[Workload]:

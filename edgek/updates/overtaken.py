@@ -16,7 +16,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.classes import evolve
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.store.api import Write
-from edgek.updates import history, pulled, versions
+from edgek.updates import empty_points, history, pulled, versions
 from edgek.updates.history import Overtaken
 
 
@@ -95,7 +95,8 @@ def remedy(mark: Overtaken, namespace: str, snapshot: Snapshot) -> str:
     if snapshot.get(RestorePoint, namespace, mark.point) is None:
         return forward
     restore = f"edgek project restore {namespace} {mark.point}"
-    return f"{forward}, or take back all writes since that run with `{restore}`"
+    caveat = empty_points.caveat(namespace, mark.point, snapshot)
+    return f"{forward}, or take back all writes since that run with `{restore}`{caveat}"
 
 
 def _has_old_image(version: WorkloadVersion, mark: Overtaken) -> bool:

@@ -38,7 +38,7 @@ class Plan:
 
     claims: tuple[str, ...] = ()  # the names of the claims that are rewound
     workloads: tuple[ObjectKey, ...] = ()  # those that get another template. All of them restart.
-    notes: tuple[str, ...] = ()  # what the restore does not put back
+    notes: tuple[str, ...] = ()  # what the restore empties, or does not put back
     refusal: str = ""
     remedy: str = ""
 
@@ -66,6 +66,8 @@ def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
             notes.append(f"the claim {claim.name} {_LEFT_OUT}")
         else:
             rewound.append(claim)
+            if claim.size_bytes == 0:
+                notes.append(f"this empties the claim {claim.name}, which had no data then")
             folders = sorted(set(covered.left_out(claim.name)).difference(claim.left_out))
             notes += (f"{claim.name}/{folder} {_LEFT_OUT}" for folder in folders)
     known = {*(claim.name for claim in point.spec.claims), *point.spec.lacks}

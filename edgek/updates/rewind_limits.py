@@ -111,7 +111,10 @@ def _allowed_s(attempt: Attempt, snapshot: Snapshot) -> float:
 
 
 def _interruptions(attempt: Attempt, snapshot: Snapshot) -> Iterator[str]:
-    """Yield how a person has stopped or killed a judged member since the probation began."""
+    """Yield how a person has stopped, deleted or killed a judged member during the probation."""
+    present = {workload.metadata.uid for workload in groups.workloads(attempt.namespace, snapshot)}
+    if attempt.group.was_down or not present.issuperset(attempt.group.judged):
+        yield "a service was taken down during the probation"
     for part in attempt.parts:
         if part.uid not in attempt.group.judged:
             continue

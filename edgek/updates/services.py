@@ -21,6 +21,7 @@ from edgek.classes import evolve
 from edgek.controllers.policies import rollback_of
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit
+from edgek.projects.project import updatable
 from edgek.store.api import Write
 from edgek.updates import history, probation, versions
 
@@ -42,8 +43,7 @@ def take_up(workload: Workload, snapshot: Snapshot, now: float, me: str) -> tupl
     with_digests = edit(workload, digests.with_record(workload, record, me))
     if resumed := _resumed(entry, own, snapshot):
         recorded = probation.record(workload, evolve(resumed, since=now), me).writes
-        reason = "the project was taken down during the probation"
-        return *with_digests, *recorded, *history.forbid_rewind(own, resumed.group, reason)
+        return *with_digests, *recorded
     good = versions.with_restart_of(workload, versions.last_run(entry).template)
     return *with_digests, *record_good(workload, good, now, me)
 
@@ -134,6 +134,8 @@ def _resumed(entry: WorkloadVersion, own: ProjectHistory, snapshot: Snapshot) ->
     if update is None or update.group is None:
         return update
     group = update.group
+    if group.is_led and _is_superseded(update, own, snapshot):
+        return None
     members = list[str]()
     judged = list[str]()
     cause = ""
@@ -152,7 +154,24 @@ def _resumed(entry: WorkloadVersion, own: ProjectHistory, snapshot: Snapshot) ->
             cause = uid
     leader = group.leader if group.is_led else ""
     group = evolve(group, members=tuple(members), judged=tuple(judged), cause=cause, leader=leader)
-    return evolve(update, group=group)
+    return evolve(update, group=evolve(group, was_down=group.runs_new))
+
+
+def _is_superseded(update: Update, own: ProjectHistory, snapshot: Snapshot) -> bool:
+    """Return whether a deleted service's group has ended its open attempt, or begun another.
+    No leader would advance that record again."""
+    assert update.group is not None
+    remembered = (updates.merged(entry.records) for entry in own.spec.workloads)
+    later = (other for other in remembered if other and other.since > update.since)
+    present = filter(None, map(update_of, updatable(snapshot, own.key.namespace)))
+    for other in (*present, *later):
+        group = other.group
+        if not (group and group.leader and group.policy == update.group.policy):
+            continue
+        is_same = other.number == update.number and group.snapshot == update.group.snapshot
+        if group.is_over or not is_same:
+            return True
+    return False
 
 
 def _same_attempt(entry: WorkloadVersion, update: Update) -> Group | None:

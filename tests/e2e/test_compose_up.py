@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from edgek.api.codec import structure_lenient
 from tests.e2e.conftest import Node, hosts
 from tests.e2e.test_many_hosts import until
 from tests.support import archives
@@ -100,19 +102,65 @@ def test_a_mistyped_tag_changes_nothing_of_a_project_that_is_down(host):
     assert not json.loads(project.edgek("project history mis_typed -o json").stdout)["items"]
 
 
-def test_the_old_tag_rewinds_a_project_that_is_down_only_if_agreed(host):
-    project = Project(host, "by-hand")
+def test_correcting_an_applied_tag_that_never_started_rewinds_nothing(host):
+    project = Project(host, "never-ran")
+    app = {**project.load("1", "one", RUN), "pull_policy": "never"}
+    db = shell(RUN, volumes=["data:/data"])
+    project.write(app=app, db=db)
+    project.edgek("compose up -d")
+    project.edgek("compose down")
+    project.write(app={**app, "image": "localhost/never-ran:99"}, db=db)
+    project.edgek("apply -f compose.yaml")
+    until(lambda: "Up" in project.edgek("compose ps db").stdout, "db runs", 90)
+    project.edgek("compose exec -T db touch /data/later")
+    project.write(app=app, db=db)
+    assert "rewound" not in project.edgek("apply -f compose.yaml --wait").stderr
+    project.edgek("compose exec -T app ls /data/later")
+
+
+@pytest.mark.parametrize(
+    ("verb", "back"), [("stop", "compose up -d --yes"), ("down", "apply -f compose.yaml --wait")]
+)
+def test_after_a_stop_the_old_tag_only_offers_its_point(host, verb, back):
+    project = Project(host, f"after-{verb}")
     old = project.load("1", "one", RUN)
     for app in (old, project.load("2", "two", RUN)):
         project.write(app=app)
         project.edgek("compose up -d")
+    project.edgek(f"compose {verb}")
     project.write(app=old)
-    for verb in ("stop", "down"):
-        project.edgek(f"compose {verb}")
-        assert "would rewind" in project.edgek("compose up -d", 1).stderr
-    assert "two" in project.edgek("volume cat by-hand/data:versions").stdout
-    project.edgek("compose up -d --yes")
-    assert project.versions() == {"one"}
+    assert "is an earlier version" in project.edgek(back).stderr
+    started = project.edgek("compose exec -T app cat /data/versions").stdout
+    assert started.split() == ["one", "two", "one"]
+
+
+def test_data_that_is_replaced_by_hand_after_an_undone_update_of_another_service(host):
+    project = Project(host, "major")
+    old = project.load("17", "old", RUN)
+    new = project.load("18", "new", RUN)
+    app = {**project.load("app", "app", RUN), "restart": "always"}
+    project.write(app=app, db=old)
+    project.edgek("compose up -d")
+    project.load("app", "broken", "exit 1")
+    project.edgek("compose up -d", 1)  # The next attempt of db gets this one's number.
+    (data,) = (
+        Path(structure_lenient(volume).path())
+        for volume in json.loads(host.edgek("get", "pv", "-o", "json"))["items"]
+        if volume["spec"]["claimRef"]["namespace"] == "major"
+    )
+    project.edgek("compose down")
+    (data / "versions").unlink()
+    project.write(app=app, db=new)
+    assert "that empties data" in project.edgek("compose up -d db").stderr
+    project.edgek("compose up -d")
+    why = ("edgek", "why", "deploy/db", "-n", "major")
+    assert "phase is Probation" in host.run(*why, check=False).stdout
+    project.edgek("compose down")
+
+    (data / "versions").write_text("backup\n")
+    project.write(app=app, db=old)
+    assert "that empties data" in project.edgek("compose up -d").stderr
+    assert project.versions() == {"backup", "old", "app"}
 
 
 def test_an_undone_import_with_a_migration_fails_only_once(host):

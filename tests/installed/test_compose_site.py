@@ -24,6 +24,51 @@ def test_the_commands_of_the_applications_manuals(site, wheel):  # noqa: F811
     site.one.settle()
 
 
+def test_a_major_upgrade_of_postgresql_and_its_way_back_by_hand(site, wheel):  # noqa: F811
+    site.prepare(wheel=wheel)
+    site.install_edgek()
+    site.run("feeds", "edgek compose up -d --yes --wait")
+    # This leaves miniflux with an undone attempt, whose number the database's next one gets too.
+    site.publish("miniflux:2", "exit 1")
+    site.run("feeds", "edgek compose pull && ! edgek compose up -d && edgek project dismiss")
+    site.publish("postgres:18", "cd /var/lib/postgresql/data; [ ! -e of-17 ] || touch spoiled")
+    sql = f"{IN_DB} psql -v ON_ERROR_STOP=1 -qAt -U miniflux"
+    upgrade = f"""
+        set -e; exec 2>&1
+        {sql} -c 'CREATE TABLE versions AS SELECT 17 AS major'
+        {IN_DB} pg_dump -U miniflux > ../feeds.sql
+        edgek compose down
+        touch data/of-17
+        mv data data.17
+        sed -i s/postgres:17/postgres:18/ *compose.y*ml
+        edgek compose up -d --wait db
+        until {IN_DB} pg_isready -h 127.0.0.1; do sleep 1; done
+        {sql} < ../feeds.sql
+        {sql} -c 'UPDATE versions SET major = 18'
+        edgek compose up -d
+        edgek why deploy/db -n feeds || true
+        edgek compose down
+    """
+    said = site.run("feeds", upgrade)
+    print(said)
+    assert "that empties" in said
+    assert "the phase is Probation" in said
+    back = """
+        set -e; exec 2>&1
+        mv data data.18
+        mv data.17 data
+        sed -i s/postgres:18/postgres:17/ *compose.y*ml
+        edgek compose up -d --wait
+    """
+    said = site.run("feeds", back)
+    print(said)
+    assert "postgres:17 is an earlier version" in said
+    assert "that empties" in said
+    assert "postgres:17" in site.run("feeds", "edgek compose ps db")
+    assert site.run("feeds", sql, "SELECT major FROM versions") == "17\n"
+    site.run("feeds", "test -e data/of-17 && test ! -e data/spoiled")
+
+
 def reload_postgresql(site: Site) -> None:  # noqa: F811
     """Load a dump into a new data folder, as for a new major version."""
     script = f"""

@@ -131,6 +131,8 @@ def _point_lines(answer: Doc) -> Iterator[str]:
         yield f"A restore to {answer['restoring']} is under way."
     elif answer["beforeUpdate"]:
         yield f"`edgek project restore {project} --before-update` goes to {answer['beforeUpdate']}."
+        if empty := common.find_point(answer, answer["beforeUpdate"]).get("emptyClaims"):
+            yield f"That empties {', '.join(empty)}, which had no data then."
 
 
 def _point_row(point: Doc) -> tuple[str, ...]:

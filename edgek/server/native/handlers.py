@@ -161,7 +161,7 @@ async def _version_warnings(
     from edgek.updates import on_apply
 
     await insight.caught_up(context)
-    return list(on_apply.warnings(writes, context.cache.snapshot, updated))
+    return list(on_apply.warnings(writes, context.cache.snapshot, time.time(), updated))
 
 
 def _record_writes(

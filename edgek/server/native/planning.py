@@ -34,11 +34,8 @@ async def plan(context: Context, previews: Sequence[dict[str, Any]]) -> dict[str
     answer: dict[str, Any] = {"pods": found, "lacks": await _lacks(context, objects)}
     if any(COMPOSE_PROJECT in obj.metadata.labels for obj in objects):
         from edgek.server.native import next_point
-        from edgek.updates import on_apply
 
         answer["nextPoints"] = next_point.of_apply(context, objects)
-        if rewinds := on_apply.rewinds(objects, context.cache.snapshot):
-            answer["rewinds"] = rewinds
     return answer
 
 

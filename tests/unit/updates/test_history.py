@@ -70,7 +70,7 @@ class Site(Project):
     def up(self, *texts):
         self.started.clear()
         writes = as_writes(*texts)
-        self.warnings = "\n".join(on_apply.warnings(writes, self.snapshot))
+        self.warnings = "\n".join(on_apply.warnings(writes, self.snapshot, self.now))
         self.commit(*on_apply.writes(writes, self.snapshot, CONFIG, by_hand=True))
         self.apply(*texts)
         self.work()
@@ -197,11 +197,11 @@ def test_an_apply_says_that_its_settings_stay_undone(is_down):
     same = Apply(site.deployment("web").key, unstructure(site.deployment("web")))
     if is_down:
         site.down()
-    (warning,) = on_apply.warnings([same], site.snapshot)
+    (warning,) = on_apply.warnings([same], site.snapshot, site.now)
     assert "the earlier image and settings keep running" in warning
 
     same.doc["spec"]["template"]["metadata"]["annotations"][CONFIG_HASH] = "c"
-    assert list(on_apply.warnings([same], site.snapshot)) == []
+    assert list(on_apply.warnings([same], site.snapshot, site.now)) == []
 
 
 def test_a_third_version_runs_and_leaves_the_second_undone():

@@ -2,10 +2,16 @@
 
 import pytest
 
+from edgek.api.apps import Deployment
 from edgek.api.groups import REVERTING
-from edgek.behaviours import project_reports
+from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
+from edgek.api.updates import FAULT_PREFIX, update_of
+from edgek.behaviours import project_reports, starts
+from edgek.classes import evolve
 from edgek.cli.projects import listing
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.projects.project import Project
+from edgek.updates import history, probation, restore_plan
 from tests.support.controllerkit import NODE
 from tests.unit.updates.test_history import NEW, OLD, service
 from tests.unit.updates.test_partial_points import Host, db
@@ -14,7 +20,44 @@ from tests.unit.updates.test_project_leader import WithPoints
 pytestmark = pytest.mark.slow
 
 
-class OnProbation(Host, WithPoints):
+class Gated(Host, WithPoints):
+    """A Compose project whose node records what it starts, and cannot pull web:99."""
+
+    def why_held(self, pod):
+        return pod.spec.containers[0].image == "web:99" or super().why_held(pod)
+
+    def run_pod(self, pod, **how):
+        if own := history.of("default", self.snapshot):
+            image = ImageVersion(image=pod.spec.containers[0].image)
+            self.commit(*history.record_start(own, image))
+        super().run_pod(pod, **how)
+
+    def stop(self):
+        self.scale("web", 0)
+        self.work()
+
+    def remove_web(self):
+        self.delete(Deployment, "web")
+        self.work()
+
+    def remove_web_until_db_passes(self):
+        self.remove_web()
+        self.work(60)
+        assert self.state("db").phase == "Passed"
+
+    def bring_up_only_db(self):
+        self.down()
+        self.up(db())
+        self.work(200)
+        self.work(200)
+
+    def mistype(self, db_version=1):
+        self.down()
+        self.up(db(db_version), service("web", 99))
+        assert (self.running(), self.state().phase) == ({f"db:{db_version}"}, "Probation")
+
+
+class OnProbation(Gated):
     """A Compose project that has just got web:2."""
 
     def __init__(self):
@@ -28,9 +71,7 @@ class OnProbation(Host, WithPoints):
         return listing._project_row(item | listing._last_copies([]))[1]
 
 
-@pytest.mark.parametrize(
-    ("value", "meanwhile"), [("a", Host.down), ("a", Host.restart), ("b", Host.work)]
-)
+@pytest.mark.parametrize(("value", "meanwhile"), [("a", Host.restart), ("b", Host.work)])
 def test_the_old_tag_never_starts_on_the_data_of_a_version_on_probation(value, meanwhile):
     site = OnProbation()
     meanwhile(site)
@@ -38,6 +79,83 @@ def test_the_old_tag_never_starts_on_the_data_of_a_version_on_probation(value, m
     site.work(200)
     assert (site.restored, site.running(), site.value()) == ([site.point], OLD, value)
     assert f"the data is rewound to {site.point}" in site.warnings
+
+
+@pytest.mark.parametrize(
+    "meanwhile",
+    [
+        Gated.down,
+        Gated.stop,
+        Gated.remove_web,
+        Gated.remove_web_until_db_passes,
+        Gated.bring_up_only_db,
+    ],
+)
+def test_after_a_stop_the_old_tag_gets_the_data_as_it_is(meanwhile):
+    site = OnProbation()
+    meanwhile(site)
+    site.up(db(), service("web", 1))
+    site.scale("web", 1)
+    site.work(200)
+    assert (site.restored, site.running(), len(site.points())) == ([], OLD, 2)
+    assert "web:2" not in site.started
+    assert f"run `edgek project restore default {site.point}`" in site.warnings
+    assert "rewound" not in site.warnings
+
+
+@pytest.mark.parametrize("db_version", [1, 2])
+@pytest.mark.parametrize("meanwhile", [Gated.work, Gated.down])
+def test_correcting_a_tag_that_never_started_rewinds_nothing(meanwhile, db_version):
+    site = Gated()
+    site.mistype(db_version)
+    meanwhile(site)
+    site.up(db(db_version), service("web", 1))
+    site.work(200)
+    assert (site.restored, site.running()) == ([], {"web:1", f"db:{db_version}"})
+    assert (site.warnings, site.summary().causes) == ("", ())
+
+
+def test_the_failure_of_a_tag_that_never_started_takes_back_only_the_tag():
+    site = Gated(ruled=True)
+    site.mistype()
+    web = site.deployment("web")
+    fault = {f"{FAULT_PREFIX}other": f"{update_of(web).number} it missed its deadline"}
+    site.commit(*edit(web, with_annotations(web, fault)))
+    site.work()
+    assert (site.restored, site.running(), site.state().phase) == ([], OLD, "RolledBack")
+
+
+def test_a_mistyped_tag_does_not_hide_the_version_that_ran_before_it():
+    site = OnProbation()
+    site.up(service("web", 99))
+    site.up(service("web", 1))
+    assert (site.restored, site.running()) == ([site.point], OLD)
+
+
+def test_advice_to_restore_an_empty_claim_says_so():
+    site = OnProbation()
+    point = site.snapshot.get(RestorePoint, "default", site.point)
+    claims = tuple(evolve(claim, size_bytes=0) for claim in point.spec.claims)
+    site.commit(*edit(point, evolve(point, spec=evolve(point.spec, claims=claims))))
+    assert "empties" in restore_plan.named("default", site.point, site.snapshot).notes[0]
+    site.down()
+    site.up(db(), service("web", 1))
+    assert "that empties tables" in site.warnings
+
+
+def test_status_names_a_stuck_update_and_its_remedy_works():
+    site = OnProbation()
+    web = site.deployment("web")
+    ahead = evolve(update_of(web), number=update_of(web).number + 1, since=site.now)
+    site.commit(*probation.record(web, ahead, NODE).writes)
+    site.up(service("web", 1))
+    site.work(200)
+    assert "is stuck" in site.summary().causes[0].reason
+    assert "is stuck" in starts.start_of(site.deployment("web"), site.snapshot, site.now).reason
+    site.down()
+    site.up(db(), service("web", 1))
+    site.work(200)
+    assert (site.restored, site.running(), site.summary().causes) == ([], OLD, ())
 
 
 def test_after_the_probation_the_old_tag_only_warns():

@@ -30,4 +30,6 @@ def test_an_equal_number_alone_makes_no_member(of_app, members):
     history = Mock()
     history.spec.workloads = entries
     snapshot = Mock(find=lambda key: Mock(metadata=Mock(uid=key.name)))
-    assert services._resumed(entries[0], history, snapshot).group.members == members
+    snapshot.list.return_value = []
+    group = services._resumed(entries[0], history, snapshot).group
+    assert (group.members, group.was_down) == (members, True)

@@ -102,7 +102,6 @@ class ServiceApply:
         projects.check_hosts(context.namespace, previews)
         projects.warn_of_other_sources(context.client, context.namespace, previews)
         leftovers = self._leftovers(present, stated, previews)
-        self._refuse_rewind(preview.get("rewinds", {}))
         points = preview.get("nextPoints", ())
         point_question.before_apply(context.client, points, dry_run=context.dry_run)
         changed = {name for it in previews if _recreates(it) for name in containers_of(it["after"])}
@@ -147,29 +146,15 @@ class ServiceApply:
     def _require_images(self) -> None:
         """Raise Failure if a service that is down or stopped cannot get its image.
 
-        A running one keeps its pod until the new image is there. This one would begin an update,
-        and correcting a mistyped tag would then rewind the project's data."""
+        A running one keeps its pod until the new image is there. This one would begin an update
+        that cannot start."""
         host = compose.surveyed()[self._context.namespace]
         for name in self.names:
+            before = self._before.get(dns_name(name))
+            is_down = before is None or before.start.stage in (Stage.STOPPED, Stage.EXITED)
             image = self.project.doc["services"][name]["image"]
-            if self._is_down(name) and host.volumes_of(image, False) is None:  # not on this host
+            if is_down and host.volumes_of(image, False) is None:  # It is not on this host.
                 pull.require(self._context, self.project, name)
-
-    def _refuse_rewind(self, rewinds: Mapping[str, str]) -> None:
-        """Raise Failure if an old tag would rewind data that a person may have restored by hand."""
-        for name, point in rewinds.items():
-            if self._is_down(name) and not self._flags.agreed:
-                raise Failure(
-                    f"nothing was changed: the old version of {name} would rewind all data to "
-                    f"{point}, also any that you have restored by hand",
-                    "add --yes to do so; to use a backup of your own, keep it outside the data, "
-                    "and put it in place after that and another `edgek compose down`",
-                )
-
-    def _is_down(self, name: str) -> bool:
-        """Return whether a service was removed, stopped or ended before this apply."""
-        before = self._before.get(dns_name(name))
-        return before is None or before.start.stage in (Stage.STOPPED, Stage.EXITED)
 
     def _choose(self, stated: Sequence[Loaded]) -> list[Loaded]:
         """Return the objects to apply."""

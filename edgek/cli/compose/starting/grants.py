@@ -28,7 +28,7 @@ POLL_S = 0.1
 _WITHOUT = "`edgek apply -f FOLDER` goes on without grants"
 
 yes_option = click.option(
-    "-y", "--yes", is_flag=True, help="Agree to sudo for grants and folders, and to a rewind."
+    "-y", "--yes", is_flag=True, help="Run sudo for missing grants and folders, without asking."
 )
 
 

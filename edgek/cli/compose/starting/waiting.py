@@ -130,6 +130,8 @@ class StartWait:
         ways_back = {report.way_back for report in self._reports.values()} - {""}
         if self._has_updated and ways_back:
             click.echo(f"The new version runs. To go back: {min(ways_back)}", err=True)
+            if caveat := max(report.caveat for report in self._reports.values()):
+                click.echo(caveat, err=True)
 
     def _note(self, reports: Sequence[Report]) -> None:
         """Keep the reports on the awaited services, and the time of each change of stage."""

@@ -1,0 +1,13 @@
+"""Warns of a restore point that was taken while a claim was empty. The function is pure."""
+
+from __future__ import annotations
+
+from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.cache.snapshot import Snapshot
+
+
+def caveat(namespace: str, name: str, snapshot: Snapshot) -> str:
+    """Return what follows any advice to restore this point: the claims that it empties, or ""."""
+    point = snapshot.get(RestorePoint, namespace, name)
+    empty = [claim.name for claim in point.spec.claims if claim.size_bytes == 0] if point else []
+    return f" (that empties {', '.join(empty)}, which had no data then)" if empty else ""
