@@ -89,6 +89,7 @@ class StartWait:
         self._since: dict[str, float] = {}  # when each service reached its stage
         self._patience: dict[str, watching.Deadline] = {}  # by the reason for a wait
         self._has_updated = False
+        self._tried = set[str]()  # the services that were seen with a new version
         self._deadline = watching.Deadline(0)
 
     def run(self, timeout_s: float = 0) -> None:
@@ -122,7 +123,7 @@ class StartWait:
     def conclude(self) -> None:
         """Say how an update has ended. Raises Failure if what was asked for is undone."""
         for name, report in self._reports.items():
-            if report.undone and (report.differs_from_file or self._has_updated):
+            if report.undone and (report.differs_from_file or name in self._tried):
                 message = f"service {name} runs its earlier version: {report.undone}"
                 raise Failure(message, report.undone_remedy)
             if report.undone:
@@ -147,6 +148,8 @@ class StartWait:
                 self._since[name] = time.monotonic()
             if report.start.stage == Stage.UPDATING:
                 self._has_updated = True
+            if report.way_back:
+                self._tried.add(name)
         for name in earlier.keys() - self._reports.keys():
             if earlier[name].kind != "Job":  # An update replaces Jobs.
                 raise Failure(f"service {name} was removed meanwhile")
