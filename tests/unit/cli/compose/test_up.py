@@ -59,11 +59,12 @@ def test_only_a_point_of_this_command_is_called_taken(capsys, age_s, is_named):
 def test_an_undone_digest_fails_only_the_command_that_tried_it(capsys):
     undone = reports(Stage.HEALTHY, undone="it crashed")
     first = wait()
-    assert not first.step(reports(Stage.UPDATING))
+    assert not first.step(reports(Stage.UPDATING, way_back="undo"))
     assert first.step(undone)
     with pytest.raises(Failure, match="it crashed"):
         first.conclude()
     second = wait()
+    assert not second.step(reports(Stage.UPDATING))  # Only another service gets a new version.
     assert second.step(undone)
     second.conclude()
     assert "Warning: my_app: it crashed" in capsys.readouterr().err
