@@ -37,17 +37,30 @@ from edgek.updates import (
 
 
 def writes(
-    applied: Sequence[Write], snapshot: Snapshot, config: Config, *, by_hand: bool
+    applied: Sequence[Write],
+    snapshot: Snapshot,
+    config: Config,
+    *,
+    by_hand: bool,
+    first_images: Collection[str] = (),
 ) -> list[Write]:
     """Return the writes to commit together with an apply's own.
 
     A person's apply creates a project's history. A source does so only for a new project, and only
-    once another project has one, since a source also applies after a mere upgrade."""
+    once another project has one, since a source also applies after a mere upgrade.
+
+    A project without data needs no point for the images of its applied services, nor for
+    `first_images`, which are those of the services that `compose run` does not apply yet."""
     if not keeps_histories(snapshot, config):
         return []
     services = list(_services(applied))
     added = list[Write]()
-    for project in sorted({service.key.namespace for service in services}):
+    projects = {service.key.namespace for service in services}
+    if first_images:
+        applies = (write for write in applied if isinstance(write, Apply))
+        claims = (write for write in applies if write.key.kind == PersistentVolumeClaim.KIND)
+        projects |= {claim.key.namespace for claim in claims if compose_project(claim.doc)}
+    for project in sorted(projects):
         has_data = snapshot.has(PersistentVolumeClaim, project)
         is_new = not (has_data or Project(project, snapshot).workloads())
         may_begin = by_hand or (is_new and snapshot.has(ProjectHistory))
@@ -55,6 +68,7 @@ def writes(
             continue
         own = (service.template() for service in services if service.key.namespace == project)
         first = {name for template in own for name in digests.names_in(template)}
+        first.update(first_images)
         added += versions.begin(project, snapshot, () if has_data else sorted(first))
         if any(write.key == project_record.key_of(project) for write in applied):
             added += saved_files.before_change(project, snapshot)

@@ -48,6 +48,7 @@ volumes:
   files:
 x-edgek: {{update: {{deadline: 30s}}}}
 """
+MIGRATE = ("run", "--rm", "my_app", "sh", "-c", "echo migrate-$MARK >> /data/log")
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(600),
@@ -110,6 +111,12 @@ class Owner:
     def points(self) -> int:
         return len(self.node.json("get", "restorepoints", "-n", self.name)["items"])
 
+    def way_back(self) -> list[str]:
+        """Return the arguments of the restore that status offers beside `up`, if it does."""
+        status = self.node.run("edgek", "status", check=False).stdout
+        found = re.search(f"compose up -d`.*`edgek (project restore {self.name} .*?)`", status)
+        return found[1].split() if found else []
+
     def update(self, starts: str, *flags: str) -> None:
         """Run an `up` that must be an update and lead to these starts, and end its probation."""
         self.compose("up", "-d", *flags)
@@ -161,8 +168,7 @@ def test_a_failed_up_goes_back_to_before_the_migration_on_another_host(
     owner.compose("up", "-d")
     owner.publish("bad")
     owner.compose("pull")
-    migrate = ("run", "--rm", "my_app", "sh", "-c", "echo migrate-$MARK >> /data/log")
-    owner.compose(*migrate)
+    owner.compose(*MIGRATE)
     assert (owner.starts(), owner.points()) == ("good migrate-bad", 1)
     assert "edgek compose up -d" in owner.compose("restart", check=False).stderr
     assert owner.starts() == ""
@@ -171,14 +177,37 @@ def test_a_failed_up_goes_back_to_before_the_migration_on_another_host(
 
     owner.compose("pull")
     retry = re.search("`edgek (rollout retry .*?)`", owner.compose("up", "-d").stderr)
-    owner.compose(*migrate)
+    owner.compose(*MIGRATE)
     assert retry
     assert owner.starts() == "good good migrate-good"
     owner.publish("mended")
     owner.compose("pull")
-    owner.compose(*migrate)
+    owner.compose(*MIGRATE)
     owner.compose("restart", check=False)
     owner.update("good good migrate-good migrate-mended mended")
+    owner.compose("down")
+
+
+def test_a_run_with_an_edited_tag_holds_the_old_version_until_either_remedy(
+    nodes: tuple[Node, ...], tmp_path: Path
+) -> None:
+    owner = Owner(nodes[0], tmp_path, "edited")
+    owner.publish("1")
+    owner.publish("2", "v2")
+    owner.compose("pull")
+    owner.compose(*MIGRATE)
+    owner.compose("up", "-d")
+    assert (owner.starts(), owner.points()) == ("migrate-1 1", 0)
+
+    owner.write(f"image: {REGISTRY}/edited:v2")
+    owner.compose(*MIGRATE)
+    until(owner.way_back, "status names the two commands", 30)
+    assert "edgek compose up -d" in owner.compose("restart", check=False).stderr
+    owner.node.edgek(*owner.way_back(), "--yes")
+    until(lambda: owner.starts() == "migrate-1 1 1", "the old version has its own data", 60)
+    owner.compose(*MIGRATE)
+    owner.update("migrate-1 1 1 migrate-2 2")
+    until(lambda: not owner.way_back(), "the warning is gone", 30)
     owner.compose("down")
 
 
@@ -224,6 +253,10 @@ def test_only_a_changed_build_is_an_update(nodes: tuple[Node, ...], tmp_path: Pa
     owner.write("build: {context: ., target: app, args: [V=4], no_cache: true}")
     owner.compose("down")
     owner.update("1 1 2 3 4", "--build")
+    owner.compose("build", "--build-arg", "V=5")
+    owner.compose(*MIGRATE)
+    assert "edgek compose up -d" in owner.compose("restart", check=False).stderr
+    owner.update("1 1 2 3 4 migrate-5 5")
     owner.compose("down")
 
 

@@ -75,7 +75,7 @@ class Request:
     ) -> None:
         """`validate` raises Failure with the place of each error that the CLI itself can find."""
         self.docs = [it.doc for it in loaded]
-        self.flags: dict[str, bool] = {}
+        self.flags: dict[str, bool | list[str]] = {}
         self._client = client
         self._loaded = loaded
         self._validate = validate

@@ -112,7 +112,13 @@ async def _apply(context: Context, request: Request) -> Reply:
 
         await insight.caught_up(context)
         writes += _record_writes(context, request, body["projectFiles"], items, warnings)
-        first = on_apply.writes(writes, context.cache.snapshot, context.config, by_hand=True)
+        first = on_apply.writes(
+            writes,
+            context.cache.snapshot,
+            context.config,
+            by_hand=True,
+            first_images=_first_images(body),
+        )
     written = await gate.commit(context.store, context.cache, [*first, *writes]) if writes else []
     written = written[len(first) :]
     await all_addressed(context, [item.key for item in items if item.key.kind == "Service"])
@@ -120,6 +126,14 @@ async def _apply(context: Context, request: Request) -> Reply:
     for n, done in zip(ordered, written[: len(ordered)], strict=True):
         outcomes[n] = _outcome(items[n], done)
     return Reply.json({"items": outcomes}, 200, warning_headers(tuple(warnings)))
+
+
+def _first_images(body: dict[str, Any]) -> list[str]:
+    """Return the images with which `compose run` says that a new project will start."""
+    names = body.get("firstImages", [])
+    if not (isinstance(names, list) and all(isinstance(name, str) for name in names)):
+        raise BadRequest("read body: firstImages must be a list of image names")
+    return names
 
 
 async def _image_records(

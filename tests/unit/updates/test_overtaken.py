@@ -7,9 +7,11 @@ from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
 from edgek.api.podspec.options import COMPOSE_RUN
 from edgek.api.podspec.state import AWAITS_POINT, OVERTAKEN
 from edgek.behaviours.registry import settled
-from edgek.updates import history, image_gate, last_update, new_points, retention
+from edgek.updates import history, image_gate, last_update, new_points, on_apply, retention
+from tests.support.controllerkit import Bench
 from tests.support.groupkit import database
-from tests.unit.updates.test_history import OLD, Site, service
+from tests.support.storagekit import claim_yaml
+from tests.unit.updates.test_history import CONFIG, LABELS, OLD, Site, as_writes, service
 from tests.unit.updates.test_project_leader import WithPoints
 
 pytestmark = pytest.mark.slow
@@ -110,3 +112,14 @@ def test_migrated_data_that_is_restored_holds_the_old_image_again():
     site.restore(migrated)
     assert site.holds_old()
     assert not history.is_undone(site.own, BUILT)
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+def test_a_first_run_needs_a_point_only_if_the_project_has_data(has_data):
+    bench = Bench()
+    claim = claim_yaml("data", {"labels": LABELS, "namespace": "default"})
+    if has_data:
+        bench.apply(claim)
+    how = {"by_hand": True, "first_images": ["web:1"]}
+    bench.commit(*on_apply.writes(as_writes(claim), bench.snapshot, CONFIG, **how))
+    assert history.has_run(history.of("default", bench.snapshot), BUILT) != has_data

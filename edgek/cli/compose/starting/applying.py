@@ -94,6 +94,8 @@ class ServiceApply:
         validate = partial(one_project.validate, stated)
         request = apply_request.Request(context.client, loaded, validate)
         request.flags["takeImages"] = not self._data_for
+        if self._data_for:
+            request.flags["firstImages"] = _images_in(stated)
         stored = {key_of(doc): doc for doc in present}
         for doc in filter(containers_of, request.docs):
             self._adjust(doc, stored.get(key_of(doc)))
@@ -326,6 +328,12 @@ class ServiceApply:
 def _in_objects(names: Collection[str]) -> set[str]:
     """Return the names that these services have in objects."""
     return set(map(dns_name, names))
+
+
+def _images_in(stated: Sequence[Loaded]) -> list[str]:
+    """Return the names of the images of the workloads among these objects."""
+    specs = (it.doc["spec"]["template"]["spec"] for it in stated if containers_of(it.doc))
+    return sorted({container["image"] for spec in specs for container in spec["containers"]})
 
 
 def _recreates(preview: Doc) -> bool:
