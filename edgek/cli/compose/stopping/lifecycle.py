@@ -64,6 +64,7 @@ def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int)
         subject = f'service "{min(missing)}"' if missing else f'project "{context.name}"'
         raise Failure(f"{subject} has no container to start", "run `edgek compose up -d`")
     _refuse_ended_jobs(chosen if names else ())
+    _require_start_reports(context)
     _stop(context, [service for service in chosen if is_down(service) and service.pods], None)
     awaited = _start(context, chosen, with_dependencies=True)
     for service in chosen:
@@ -82,6 +83,7 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
     """Stop services and start them again. Only `up` takes new images and the file's edits."""
     chosen = services.chosen(context, names)
     _refuse_ended_jobs(chosen if names else ())
+    _require_start_reports(context)
     away = ending.unreachable_hosts(context.client, context.namespace)
     for service in chosen:
         for node in {pod["spec"].get("nodeName") for pod in service.pods}.intersection(away):
@@ -211,6 +213,13 @@ def _start(context: Context, chosen: Sequence[Service], *, with_dependencies: bo
     steps = stopping.start_workloads(context.client, workloads, lambda _: peers)
     started = [step.workload for step in steps if step.has_requests()]
     return [service.name for service in present if service.workload in started]
+
+
+def _require_start_reports(context: Context) -> None:
+    """Raise Failure, before anything changes, if the agent is too old to report on a start."""
+    from edgek.cli.compose.starting import waiting
+
+    waiting.current(context)
 
 
 def _wait_started(
