@@ -69,6 +69,8 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
             yield _stopped(part, snapshot)
     if group.phase in (WAITING, FETCHING):
         yield from _obstacles(attempt, volumes, snapshot)
+    if group.phase == PROBATION and group.purpose and _is_rewind_off(attempt, snapshot):
+        return  # No snapshot is needed, so `down -v` may have replaced a volume.
     for name, volume in volumes.items():
         claim = wording.claim_title(attempt.namespace, name, snapshot)
         taken = groups.taken_of(volume, group)
@@ -92,6 +94,13 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
         for pod in (*attempt.replaced_pods(snapshot), *_job_pods(attempt, snapshot)):
             if podstate.is_deleting(pod) or groups.has_run(pod):
                 yield Wait(f"{wording.title(pod, snapshot)} is stopping", "")
+
+
+def _is_rewind_off(attempt: Attempt, snapshot: Snapshot) -> bool:
+    """Return whether the project's history forbids a rewind to the attempt's point."""
+    own = history.of(attempt.namespace, snapshot)
+    note = own.metadata.annotations.get(history.NO_REWIND, "") if own else ""
+    return note.startswith(f"{attempt.group.snapshot} ")
 
 
 def may_lead(obj: Object, snapshot: Snapshot) -> bool:
