@@ -46,6 +46,7 @@ log = logging.getLogger(__name__)
 
 # How many undecodable documents the statistics name. This bounds memory; all are counted.
 POISON_KEYS_MAX = 64
+WHOLE_EVENTS_MAX = 256  # A longer batch would hold up the event loop if it were applied at once.
 
 Observer = Callable[[Object, Object | None], None]
 LivenessListener = Callable[[frozenset[str]], None]
@@ -273,12 +274,16 @@ class Cache:
     # --- helpers -----------------------------------------------------------------------------
 
     async def _take_batch(self, watcher: Watcher) -> None:
-        """Apply a batch, releasing each event as it goes, since there may be thousands."""
+        """Apply a batch at once, so that no task acts on a part of a commit.
+
+        Only a bulk lets other tasks run in between. Each event is released once it is applied."""
         self._idle = watcher
         events, turn = deque(await watcher.batch()), TimeSlice()
         self._idle = None
+        is_bulk = len(events) > WHOLE_EVENTS_MAX
         while events:
-            await turn.rest()
+            if is_bulk:
+                await turn.rest()
             self.apply((events.popleft(),))
         self._advance(watcher.revision)
 

@@ -6,7 +6,7 @@ import trio
 from edgek.api.core import ConfigMap
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.cache.cache import POISON_KEYS_MAX, Cache
+from edgek.cache.cache import POISON_KEYS_MAX, WHOLE_EVENTS_MAX, Cache
 from edgek.replication.foreign import Reopen
 from edgek.store.api import Create, Delete, Event, EventType, PutEvent, Replace
 from edgek.store.core import StoreLimits
@@ -221,3 +221,15 @@ def test_names_of_bad_documents_are_bounded():
         cache.apply([event(f"p{n}", bad, n + 1)])
     assert len(cache.statistics().poison) == POISON_KEYS_MAX
     assert cache.statistics().poison_count == POISON_KEYS_MAX + 9
+
+
+@pytest.mark.parametrize("count", [3, WHOLE_EVENTS_MAX + 1])
+async def test_only_a_bulk_commit_is_seen_in_part(store, nursery, monkeypatch, count):
+    monkeypatch.setattr("edgek.util.timeslice.TURN_S", 0)
+    cache = await started(nursery, store)
+    store.commit_now(create(*(f"m{n}" for n in range(count))))
+    sizes = set()
+    while count not in sizes:
+        sizes.add(len(held(cache)))
+        await trio.lowlevel.checkpoint()
+    assert (sizes == {0, count}) == (count <= WHOLE_EVENTS_MAX)
