@@ -50,7 +50,6 @@ def test_a_major_upgrade_of_postgresql_and_its_way_back_by_hand(site, wheel):  #
         edgek compose down
     """
     said = site.run("feeds", upgrade)
-    print(said)
     assert "that empties" in said
     assert "the phase is Probation" in said
     back = """
@@ -61,7 +60,6 @@ def test_a_major_upgrade_of_postgresql_and_its_way_back_by_hand(site, wheel):  #
         edgek compose up -d --wait
     """
     said = site.run("feeds", back)
-    print(said)
     assert "postgres:17 is an earlier version" in said
     assert "that empties" in said
     assert "postgres:17" in site.run("feeds", "edgek compose ps db")

@@ -42,16 +42,10 @@ def current(context: Context) -> list[Report]:
 def _watch(context: Context) -> Generator[list[Report], None, None]:
     """Yield the agent's reports after each change, and about twice a second without one."""
     path = f"/apis/edgek.dev/v1/projects/{context.namespace}/starts"
-    try:
-        with closing(Client()) as client:
-            while True:
-                for line in client.stream(path).lines():
-                    yield [Report.from_doc(item) for item in json.loads(line)["items"]]
-    except Failure as failure:
-        if not failure.is_unknown_route():
-            raise
-        hint = "upgrade edgek on that host, or use `edgek apply -f FOLDER --wait`"
-        raise Failure("the agent is too old for this command", hint) from None
+    with closing(Client()) as client:
+        while True:
+            for line in client.stream(path).lines():
+                yield [Report.from_doc(item) for item in json.loads(line)["items"]]
 
 
 def change_pod(context: Context, pod: str, method: str, patch: Doc | None = None) -> None:
