@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 
 # How many undecodable documents the statistics name. This bounds memory; all are counted.
 POISON_KEYS_MAX = 64
-WHOLE_EVENTS_MAX = 256  # A longer batch would hold up the event loop if it were applied at once.
+WHOLE_EVENTS_MAX = 64  # A longer batch would hold up the event loop if it were applied at once.
 
 Observer = Callable[[Object, Object | None], None]
 LivenessListener = Callable[[frozenset[str]], None]
