@@ -69,7 +69,10 @@ def _held_up(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     awaited = {other for name, other, goal in needs if name in waiting and goal == "healthy"}
     for peer in snapshot.list(Pod, pod.key.namespace) if awaited else ():
         names = podstate.is_active(peer) and awaited & {c.name for c in peer.spec.containers}
-        if names and (its := failure(peer, snapshot, now) or _unhealthy(peer, snapshot, now)):
-            reason = f"it waits for {min(names)} to become healthy: {its.reason}"
-            return evolve(its, reason=reason, causes=(peer.key,))
+        if not names:
+            continue
+        verdict = failure(peer, snapshot, now) or _unhealthy(peer, snapshot, now)
+        if verdict:
+            reason = f"it waits for {min(names)} to become healthy: {verdict.reason}"
+            return evolve(verdict, reason=reason, causes=(peer.key,))
     return None

@@ -471,7 +471,7 @@ class PodWorker:
             self._quarantine(True)
 
     def _other_grace_s(self, pod: Pod) -> int | None:
-        """Return the grace period that counts in place of that of the pod's deletion, if any."""
+        """Return the grace period that overrides the one of the pod's deletion, if any."""
         if self._deleting_since is not None and self._deleting_since < self._asked_grace_until:
             return self._asked_grace_s
         is_least = pod.metadata.deletion_grace_period_seconds == least_grace_s(pod.metadata.labels)
