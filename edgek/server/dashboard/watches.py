@@ -221,9 +221,13 @@ def _bound_namespaces(rights: Rights) -> set[str]:
 
 
 def _all_rules(rights: Rights | None) -> object:
-    """A value that changes when the user's permissions do."""
+    """A value that changes when the user's permissions do.
+
+    It makes `rights` look its rules up again, or a subscription that is started because of the
+    change could still be authorized by a role that was just taken away."""
     if rights is None:
         return None
+    rights.refresh(rights.snapshot)
     everywhere = rights.rules()
     own = {at: rights.rules(at) for at in _bound_namespaces(rights)}
     return everywhere, {at: rules for at, rules in own.items() if rules != everywhere}

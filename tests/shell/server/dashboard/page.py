@@ -1,12 +1,14 @@
 """A client that does what the page's JavaScript does."""
 
 import orjson
+import trio
 
 from edgek.server.http.websocket import WebSocket
 from tests.support.serverkit import websocket_headers
 
 LINK, LOGIN, WATCH = (f"/apis/edgek.dev/v1/dashboard/{p}" for p in ("link", "login", "watch"))
 PODS = "/api/v1/namespaces/default/pods"
+PATIENCE_S = 60
 
 
 def bearer(token):
@@ -39,8 +41,10 @@ class Page:
         return self.errors.get(number) or set(self.objects[number])
 
     async def until(self, condition):
+        deadline = trio.current_time() + PATIENCE_S  # Heartbeats keep arriving for ever.
         while not condition():
             assert not self.closed
+            assert trio.current_time() < deadline
             if (data := await self.socket.receive()) is None:
                 self.closed = True
             else:

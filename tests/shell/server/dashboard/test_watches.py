@@ -4,6 +4,7 @@ import base64
 
 import pytest
 
+from edgek.server import guard
 from edgek.server.dashboard import watches
 from tests.shell.server.dashboard.page import PODS, Page
 
@@ -79,6 +80,17 @@ async def test_a_user_sees_its_namespaces_and_follows_changes_of_its_roles(site)
     await page.until(lambda: len(page.objects[1]) == 4 and 3 in page.listed)
     await site.admin("DELETE", BINDINGS.format("other") + "/b")
     await page.until(lambda: 3 in page.errors and set(page.objects[1]) == {"mine/m", "mine/n"})
+
+
+async def test_a_revoked_role_ends_its_subscription_before_the_streams_own_check(site, monkeypatch):
+    monkeypatch.setattr(guard, "RECHECK_S", 3600)
+    await create(site, "/api/v1/namespaces", "mine")
+    page = await Page.open(await site.client(await site.user("ann", role="view", namespace="mine")))
+    assert await page.list(1, MAPS.format("mine")) == set()
+    [binding] = (await site.admin("GET", BINDINGS.format("mine"))).json()["items"]
+    await site.admin("DELETE", f"{BINDINGS.format('mine')}/{binding['metadata']['name']}")
+    await page.until(lambda: 1 in page.errors)
+    assert page.errors[1] == 403
 
 
 async def test_a_bad_subscription_ends_only_itself(site, monkeypatch):
