@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from typing import Any
 
@@ -24,6 +25,7 @@ from edgek.install.system import VENV
 
 EDGEK = str(VENV / "bin" / "edgek")
 SSH_FAILED = 255
+_USAGE_ERROR = 2
 _OPTIONS = "ControlMaster=auto ControlPersist=15m ServerAliveInterval=15 RemoteCommand=none"
 _FACTS = "echo; echo $(id -u) $(uname -s) $(uname -m) $(getconf LONG_BIT)"
 _ARCHITECTURES = {"Linux x86_64 64": "amd64", "Linux aarch64 64": "arm64"}
@@ -134,9 +136,9 @@ class Host:
         return [*self._ssh, shlex.join(argv)] if self._ssh else argv
 
     def _run(
-        self, argv: list[str], stderr: int | None = subprocess.PIPE
+        self, argv: list[str], stderr: int | None = subprocess.PIPE, data: bytes = b""
     ) -> subprocess.CompletedProcess[bytes]:
-        pipes: dict[str, Any] = {"input": self._password, "stdout": subprocess.PIPE}
+        pipes: dict[str, Any] = {"input": self._password + data, "stdout": subprocess.PIPE}
         return subprocess.run(self._command(argv), stderr=stderr, **pipes, **self._person)
 
     def output(self, *argv: str) -> str:
@@ -151,7 +153,21 @@ class Host:
         _, brace, rest = self.output(EDGEK, verb, "-o", "json").partition("{\n")  # after a greeting
         return json.loads(brace + rest or "{}")
 
-    def show(self, *argv: str, data: bytes) -> bool:
+    def call(self, *argv: str, data: bytes) -> dict[str, Any]:
+        """Run the installed edgek with `data` as its input, and return its JSON. Raises Failure."""
+        done = self._run([EDGEK, *argv], data=data)
+        said = done.stderr.decode(errors="replace").strip().removeprefix("edgek: ")
+        if self._ssh and done.returncode == SSH_FAILED:
+            raise Failure(f"the connection to {self.name} was lost", "run the command again")
+        if done.returncode == _USAGE_ERROR:
+            hint = "to upgrade it, run: edgek node upgrade"
+            raise Failure(f"the edgek on {self.name} is too old for this", hint)
+        if done.returncode:
+            raise Failure(f"on {self.name}: {said}")
+        _, brace, rest = done.stdout.partition(b"{\n")  # after a greeting
+        return dict(json.loads(brace + rest))
+
+    def show(self, *argv: str, data: bytes = b"") -> bool:
         """Run a command with `data` as its input, print its output, and say if it succeeded."""
         pipe, live, data = subprocess.PIPE, Live(), self._password + data
         process: Any
@@ -174,3 +190,20 @@ class Host:
             hint = "what was started there may go on; run the command again in a minute"
             raise Failure(f"the connection to {self.name} was lost", hint)
         return not process.returncode
+
+
+def reach(
+    stack: ExitStack, member: dict[str, Any], destinations: Iterable[str | None]
+) -> Host | None:
+    """Log in to the first destination on which the member runs. Raises Failure."""
+    for destination in destinations:
+        try:
+            host = Host(stack, destination)
+        except Failure as failure:
+            if failure.reason != "Unreachable":
+                raise
+            continue
+        if host.ask("init").get("nodeID") == member["nodeID"]:
+            return host
+        step(f"The member {member['name']} does not run on {host.name}")
+    return None

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from edgek.cli.cluster.builds import Builds, number
-from edgek.cli.cluster.hosts import Cluster, Host, step
+from edgek.cli.cluster.hosts import Cluster, Host, reach, step
 from edgek.cli.failure import Failure
 from edgek.cli.output.causes import Entry, cause_lines, named
 
@@ -72,16 +72,9 @@ def upgrade(
 
 
 def _reach(stack: ExitStack, member: dict[str, Any], is_here: bool) -> Host:
-    for destination in (None,) if is_here else (member["name"], member["address"]):
-        try:
-            host = Host(stack, destination)
-        except Failure as failure:
-            if failure.reason != "Unreachable":
-                raise
-            continue
-        if host.ask("init").get("nodeID") == member["nodeID"]:
-            return host
-        step(f"The member {member['name']} does not run on {host.name}")
+    host = reach(stack, member, (None,) if is_here else (member["name"], member["address"]))
+    if host is not None:
+        return host
     raise Failure(
         f"cannot reach the member {member['name']} with ssh, so no host was changed",
         f"say how you log in to it, as in: edgek node upgrade pi@{member['address']}",

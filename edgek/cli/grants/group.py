@@ -10,7 +10,7 @@ from attrs import asdict
 from edgek.api.grant import DEVICE, Grant
 from edgek.cli import options
 from edgek.cli.failure import Failure
-from edgek.cli.grants import access, common, device, docker, folder, lan, monitoring, share
+from edgek.cli.grants import access, common, device, docker, folder, home, lan, monitoring, share
 from edgek.cli.output import formats
 from edgek.cli.output.documents import json_text
 from edgek.install.grants import ledger
@@ -97,6 +97,7 @@ def _of_settings() -> list[Grant]:
         lan.lan,
         folder.folder,
         docker.docker,
+        home.home,
     ],
     epilog=options.examples("""
 edgek host list                      list this host's grants

@@ -24,14 +24,14 @@ def find(client: Client, docs: Sequence[Doc], project: str, node: str) -> list[s
         return []
     local = [doc for doc in docs if needs.pod_of(doc).get("nodeName", node) == node]
     paths = {mount.path for mount in needs.mounts(local, {})}
-    grants = _asked_grants([needs.pod_of(doc) for doc in local])
+    grants = asked_grants([needs.pod_of(doc) for doc in local])
     planned = _planned_lacks(client, docs) if paths or grants else []
     lacks = [lack for lack in planned if _is_asked_for(lack["command"], paths, grants)]
     lacks = survey.with_grants(lacks, {project: compose.ungranted()[project]})
     return list(dict.fromkeys(lack["command"] for lack in lacks))
 
 
-def _asked_grants(pods: Sequence[Doc]) -> set[str]:
+def asked_grants(pods: Sequence[Doc]) -> set[str]:
     """Return the grants without a path that the pod specs need, as arguments of `edgek host`."""
     settings = {need.subject for need in needs.settings(pods)}
     grants = {grant for grant, setting in _SETTINGS.items() if setting in settings}

@@ -83,7 +83,7 @@ def describe_keeping(path: Path, recorded: Sequence[Grant]) -> Folder:
     if folder is not None and folder.keeps_owners:
         return folder
     path = folder.path if folder else path
-    return Folder(path, 0, (0,), (0,), _disk(path), keeps_owners=True)
+    return Folder(path, 0, (0,), (0,), disk_of(path), keeps_owners=True)
 
 
 def describe(path: Path, user: str, uids: Sequence[int], recorded: Sequence[Grant]) -> Folder:
@@ -100,13 +100,13 @@ def describe(path: Path, user: str, uids: Sequence[int], recorded: Sequence[Gran
         groups = (g for g in (group, found.st_gid) if 0 < g <= UID_MAX and g != agent.pw_gid)
         first = owner if owner <= UID_MAX else USUAL_UID
         unique = tuple(dict.fromkeys(groups)) or (first,)
-        folder = Folder(path, owner, unique, (first, 0), _disk(path))
+        folder = Folder(path, owner, unique, (first, 0), disk_of(path))
     elif user and _login(user, path) != folder.owner:
         raise InstallError(f"{folder.path} is shared for uid {folder.owner}. Revoke that first.")
     return evolve(folder, uids=tuple(dict.fromkeys((*folder.uids, *uids))))
 
 
-def _disk(path: Path) -> str:
+def disk_of(path: Path) -> str:
     """Return the mount point that holds the path. One of /etc/fstab counts even while it is not
     mounted, or the folder would be made on the disk below it."""
     table = {mount.id: mount for mount in _mounts()}
@@ -157,7 +157,7 @@ def _check(grant: Grant, recorded: Sequence[Grant]) -> None:
     if path.is_relative_to(shares) or (shares.is_relative_to(path) and shares.exists()):
         raise InstallError(f"{shares} is for `edgek host share`. Name a folder outside it.")
     _refuse_missing_disk(folder)
-    if (disk := _disk(path)) != folder.disk:
+    if (disk := disk_of(path)) != folder.disk:
         raise InstallError(f"{path} is on {disk} now. {folder.renewal()}")
     nearest = next(each for each in (path, *path.parents) if each.exists())
     if not nearest.is_dir():
@@ -231,7 +231,7 @@ def _refuse_setuid(folder: Folder) -> None:
 
     if way := next(filter(is_open, ways), None):
         # Closing a directory of root's, or a whole disk, would shut out logins and services.
-        theirs = (d for d in folder.path.parents if d != disk.point and _is_persons(d))
+        theirs = (d for d in folder.path.parents if d != disk.point and is_persons(d))
         gain = "become root, as under Docker" if folder.keeps_owners else "act as the login"
         raise Exposed(
             f"The user edgek can reach {way} on a disk that allows setuid files, so a program that "
@@ -240,7 +240,8 @@ def _refuse_setuid(folder: Folder) -> None:
         )
 
 
-def _is_persons(directory: Path) -> bool:
+def is_persons(directory: Path) -> bool:
+    """Return whether a directory exists and belongs to a login."""
     return directory.exists() and (uid := directory.stat().st_uid) >= USUAL_UID and _is_login(uid)
 
 
@@ -308,8 +309,12 @@ def disks_below(folder: Folder) -> list[Path]:
     return sorted({mount.point for mount in _mounts() if folder.path in mount.point.parents})
 
 
+def is_mounted(point: Path) -> bool:
+    return any(mount.point == point for mount in _mounts())
+
+
 def _refuse_missing_disk(folder: Folder) -> None:
-    if not any(mount.point == Path(folder.disk) for mount in _mounts()):
+    if not is_mounted(Path(folder.disk)):
         raise InstallError(f"{folder.path} is on {folder.disk}, which is not mounted. Mount it.")
 
 

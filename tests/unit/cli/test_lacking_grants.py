@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.cli.manifests.lacking_grants import _asked_grants, _is_asked_for
+from edgek.cli.manifests.lacking_grants import _is_asked_for, asked_grants
 
 POD = {"hostNetwork": True, "volumes": [{"nfs": {"server": "nas", "path": "/films"}}]}
 
@@ -22,4 +22,4 @@ POD = {"hostNetwork": True, "volumes": [{"nfs": {"server": "nas", "path": "/film
 )
 def test_a_command_must_match_the_files(command, is_offered):
     paths = {"/srv/media", "/dev/ttyUSB0"}
-    assert _is_asked_for(command, paths, _asked_grants([POD])) is is_offered
+    assert _is_asked_for(command, paths, asked_grants([POD])) is is_offered

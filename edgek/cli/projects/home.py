@@ -1,0 +1,314 @@
+"""Plans and prepares a project's home on any host: its folder, its recorded files and its grants.
+
+Root's part is `install/project_home.py`, which runs by sudo on this host and by the person's SSH
+on another. It does not move data. All progress goes to standard error.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import shlex
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, redirect_stdout
+from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING, NamedTuple
+
+import click
+
+from edgek.cli.client import kinds
+from edgek.cli.client.http import Client
+from edgek.cli.cluster import common as cluster
+from edgek.cli.failure import Failure
+from edgek.document import Doc
+from edgek.util.humanize import binary_size
+
+if TYPE_CHECKING:
+    from edgek.api.project_record import ProjectRecord
+    from edgek.cli.cluster.hosts import Host
+    from edgek.install.project_home import Request
+
+GRANT_S = 30.0  # for the agent to publish a grant
+POLL_S = 0.2
+_KINDS = ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "PersistentVolumeClaim")
+_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+_FIRST_HIGH_PORT = 1024
+
+login_option = click.option(
+    "--ssh",
+    "login",
+    default="",
+    metavar="[USER@]HOST",
+    help="How you log in to that node. The default is its name, and then its address.",
+)
+
+
+class Target(NamedTuple):
+    """A node and the way to root there. Without a `host`, this process does the work itself."""
+
+    node: str
+    host: Host | None
+
+
+class Plan(NamedTuple):
+    """What `prepare` will do. A person must have seen `lines`."""
+
+    project: str
+    node: str
+    path: str  # without links
+    lines: list[str]
+    command: str  # It applies the project from its new home.
+    root_commands: list[list[str]]  # They give the grants.
+    request: Request
+    found: Doc  # the answer of `project_home.survey`
+
+    def changed_at(self) -> dict[str, float]:
+        """Return the data folders that already hold files, and when the newest was written."""
+        times = self.found["changedAt"].items()
+        return {_joined(self.path, name): at for name, at in times if at is not None}
+
+    def document(self) -> Doc:
+        """Return the plan for `-o json`. It has no content of any file."""
+        return {
+            "project": self.project,
+            "node": self.node,
+            "path": self.path,
+            "owner": self.found["owner"],
+            "files": self.found["files"],
+            "grants": [f"sudo {shlex.join(words)}" for words in self.root_commands],
+            "absent": self.found["absent"],
+            "command": self.command,
+        }
+
+
+def this_host(stack: ExitStack, node: str = "this host") -> Target:
+    """Return this host as a target, without asking any agent. Raises Failure."""
+    from edgek.cli.cluster.hosts import Host
+    from edgek.install import project_home
+
+    return Target(node, Host(stack, None) if project_home.gives_grants() else None)
+
+
+def reach(stack: ExitStack, client: Client, node: str, login: str = "") -> Target:
+    """Log in to a node until `stack` ends. Raises Failure."""
+    from edgek.cli.cluster import hosts
+
+    membership = cluster.get(client, "membership")
+    member = next((each for each in membership["members"] if each["name"] == node), None)
+    if member is None or member["witness"]:
+        raise Failure(f"there is no node {node}", "`edgek get nodes` lists them")
+    if not login and not client.remote and (node == membership["me"] or _is_here(client, node)):
+        return this_host(stack, node)
+    with redirect_stdout(sys.stderr):
+        host = hosts.reach(stack, member, [login] if login else [node, member["address"]])
+    if host is None:
+        hint = f"say how you log in to it, as in: --ssh pi@{member['address'] or node}"
+        raise Failure(f"nothing was changed: ssh does not reach the node {node}", hint)
+    client.close()  # The agent may have dropped the connection while a person was asked.
+    return Target(node, host)
+
+
+def _is_here(client: Client, node: str) -> bool:
+    """Return whether another node's agent runs on this machine, where edgek is not installed."""
+    from edgek.install import project_home
+
+    info = client.get(kinds.find("Node").path("", node)).get("status", {}).get("nodeInfo", {})
+    is_same = _BOOT_ID.exists() and info.get("bootID") == _BOOT_ID.read_text().strip()
+    return is_same and not project_home.gives_grants()
+
+
+def objects(client: Client, project: str) -> list[Doc]:
+    """Return the project's workloads and claims, as `plan` takes them."""
+    return [
+        {"kind": kind, **doc}
+        for kind in _KINDS
+        for doc in client.get(kinds.find(kind).path(project))["items"]
+    ]
+
+
+def disk_of(client: Client, node: str, folder: str) -> str:
+    """Return the mount point that holds a node's folder, as far as its grants tell, or ""."""
+    for each in client.get(kinds.find("Node").path(""))["items"]:
+        grants = each.get("status", {}).get("grants", ())
+        for grant in grants if each["metadata"]["name"] == node else ():
+            disk = grant.get("options", {}).get("disk")
+            if disk and PurePosixPath(grant["name"]).is_relative_to(folder):
+                return str(disk)
+    return ""
+
+
+def relocated(path: str, old_home: str, new_home: str) -> str:
+    """Return where a host path lies once the home has moved. One outside the home stays."""
+    return _joined(new_home, _relative(path, old_home))
+
+
+def _relative(path: str, home: str) -> str:
+    is_inside = home and PurePosixPath(path).is_relative_to(home)
+    return posixpath.relpath(path, home) if is_inside else path
+
+
+def _joined(home: str, name: str) -> str:
+    return posixpath.normpath(posixpath.join(home, name))
+
+
+def plan(
+    target: Target,
+    record: ProjectRecord,
+    path: str,
+    docs: Sequence[Doc],
+    *,
+    needs_bytes: int = 0,
+    former_disk: str = "",
+) -> Plan:
+    """Plan a home at `path`, or without one, at the record's. Raises Failure, and changes nothing.
+
+    `docs` are the project's workloads and claims, with host paths as under the record's folder.
+    `former_disk` is the mount point that held that folder, if it is known."""
+    from edgek.cli.compose import locating
+    from edgek.compose import home_files
+    from edgek.install.project_home import Request
+
+    path = path or record.folder
+    if not path:
+        raise Failure(f"the project {record.project} was not applied from a folder", "name a path")
+    name = locating.written_name(home_files.compose_texts(record))
+    given = home_files.at(record, path, name)
+    data, used = _host_paths(docs, record.folder)
+    request = Request(path, given.files, data, used, former_disk, record.by_administrator)
+    found = _ask(target, "survey", request)
+    if found["path"] != path:  # The name of the folder that a link leads to may be another.
+        return plan(
+            target, record, found["path"], docs, needs_bytes=needs_bytes, former_disk=former_disk
+        )
+    if found["freeBytes"] < needs_bytes + sum(map(len, given.files.values())):
+        raise Failure(
+            f"{path} on {target.node} has {binary_size(found['freeBytes'])} free, and "
+            f"{record.project} needs {binary_size(needs_bytes)}",
+            "make room there, or name a path on another disk",
+        )
+    commands = list(_root_commands(found, docs, used)) if found["givesGrants"] else []
+    lines = [*_folder_lines(target.node, found), *given.notes, *_grant_lines(found, commands)]
+    if not record.by_administrator and {*found["files"].values()} - {"same"}:
+        author = f"{record.author or 'somebody'}, who is no administrator"
+        lines += [f"These files were applied by {author}. Check them:"]
+        lines += home_files.shown(given.files)
+    return Plan(record.project, target.node, path, lines, given.command, commands, request, found)
+
+
+def _host_paths(docs: Sequence[Doc], home: str) -> tuple[list[str], list[str]]:
+    """Return the data folders of the claims, and the other host paths that containers mount."""
+    from edgek.api.kinds.persistentvolume import ONLY
+    from edgek.api.kinds.persistentvolumeclaim import FOLDER
+    from edgek.compose import needs
+
+    marks = (doc["metadata"].get("annotations") or {} for doc in docs)
+    data = {_joined(each[FOLDER], each.get(ONLY, "")) for each in marks if FOLDER in each}
+    used = {mount.path for mount in needs.mounts(docs, {})}
+    return sorted(_relative(p, home) for p in data), sorted(_relative(p, home) for p in used)
+
+
+def _ask(target: Target, step: str, request: Request) -> Doc:
+    """Have root take one step. Raises Failure."""
+    from edgek.cli.grants import home
+
+    if target.host is None:
+        return home.carry_out(step, request)
+    return target.host.call("host", "home", step, data=home.encode(request))
+
+
+def _root_commands(found: Doc, docs: Sequence[Doc], used: Sequence[str]) -> Iterator[list[str]]:
+    """Yield the commands for the grants that the host lacks."""
+    from edgek.api.grant import HOST_NETWORK, LOWEST_PORT
+    from edgek.api.podspec.devices import ALWAYS_REFUSED, is_device
+    from edgek.cli.manifests import lacking_grants
+    from edgek.compose import needs
+
+    for grant in found["folderGrants"]:
+        if grant["close"]:
+            yield ["chmod", "o=", grant["close"]]
+        trust = ["--trust-edgek"] if grant["risk"] else []
+        yield ["edgek", "host", "folder", grant["path"], "--keep-owners", *trust]
+    granted = found["granted"]
+    pods = [needs.pod_of(doc) for doc in docs]
+    port = min(_host_network_ports(pods), default=_FIRST_HIGH_PORT)
+    lacks_port = port < int(granted.get(HOST_NETWORK, {}).get(LOWEST_PORT, _FIRST_HIGH_PORT))
+    for grant in sorted(lacking_grants.asked_grants(pods)):
+        if grant == HOST_NETWORK and lacks_port:
+            yield ["edgek", "host", grant, "--lowest-port", str(port)]
+        elif grant not in granted:
+            yield ["edgek", "host", *grant.split(" ", 1)]
+    devices = {path for each in granted.values() for path in shlex.split(each.get("paths", ""))}
+    for path in used:
+        is_grantable = is_device(path) and not ALWAYS_REFUSED.fullmatch(path)
+        if is_grantable and path not in (*found["absent"], *devices):
+            yield ["edgek", "host", "device", path]
+
+
+def _host_network_ports(pods: Sequence[Doc]) -> Iterator[int]:
+    for pod in (pod for pod in pods if pod.get("hostNetwork")):
+        for container in pod["containers"]:
+            yield from (port["containerPort"] for port in container.get("ports", ()))
+
+
+def _folder_lines(node: str, found: Doc) -> Iterator[str]:
+    path, first, owner = found["path"], found["firstMissing"], found["owner"]
+    if first:
+        above = "" if first == path else f", from {first} down,"
+        yield f"The folder {path} is created on {node}{above} and belongs to {owner}."
+    written = sorted(name for name, state in found["files"].items() if state != "same")
+    if written:
+        yield f"{path} on {node} gets the files of the last apply: {', '.join(written)}."
+    for name in (name for name in written if found["files"][name] == "differs"):
+        yield f"The {name} that is there differs, and is kept beside it under another name."
+    for name in found["absent"]:
+        yield f"{_joined(path, name)}, which the project mounts, is not on {node}."
+
+
+def _grant_lines(found: Doc, commands: Sequence[list[str]]) -> Iterator[str]:
+    if commands:
+        yield "These commands give it its grants there:"
+    yield from (f"  sudo {shlex.join(words)}" for words in commands)
+    for grant in found["folderGrants"]:
+        if grant["close"]:
+            yield f"{grant['close']} is closed to other users, so that edgek runs no setuid file."
+        if grant["risk"]:
+            yield f"{grant['risk']} To go on is to accept that."
+
+
+def prepare(target: Target, plan: Plan, client: Client | None = None) -> list[str]:
+    """Carry out a plan, and return lines on the files that were kept aside. Raises Failure.
+
+    With a `client`, wait until the node has taken up the grants. It can be repeated."""
+    from edgek.cli.cluster.hosts import EDGEK
+
+    kept = _ask(target, "write", plan.request)["keptAside"]
+    for words in plan.root_commands:
+        assert target.host is not None  # A host without grants needs no commands.
+        with redirect_stdout(sys.stderr):
+            is_done = target.host.show(EDGEK if words[0] == "edgek" else words[0], *words[1:])
+        if not is_done:
+            message = f"`sudo {shlex.join(words)}` failed on {plan.node}"
+            raise Failure(message, "correct what it says above, and run the command again")
+    if client is not None and plan.found["givesGrants"]:
+        _wait_for_grants(client, plan.node, _ask(target, "survey", plan.request)["granted"])
+    return [
+        f"The former {_joined(plan.path, name)} on {plan.node} is kept as {aside}."
+        for name, aside in kept.items()
+    ]
+
+
+def _wait_for_grants(client: Client, node: str, granted: Doc) -> None:
+    """Wait until the node's status has the grants that root has recorded. Raises Failure."""
+    from edgek.api.grant import Grant
+
+    client.close()  # The agent may have dropped the idle connection.
+    deadline = time.monotonic() + GRANT_S
+    while True:
+        status = client.get(kinds.find("Node").path("", node)).get("status", {})
+        if granted.keys() <= {str(Grant(**grant)) for grant in status.get("grants", ())}:
+            return
+        if time.monotonic() > deadline:
+            message = f"the agent of {node} has not taken up the grants"
+            raise Failure(message, "run there: sudo edgek doctor")
+        time.sleep(POLL_S)
