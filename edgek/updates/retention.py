@@ -12,6 +12,9 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import (
     BEFORE_RESTORE,
     BEFORE_UPDATE,
+    FROM_BACKUP,
+    FROM_OTHER_CLUSTER,
+    FROM_REPLICA,
     HISTORY,
     ProjectHistory,
     RestorePoint,
@@ -93,7 +96,8 @@ def _last_whole(namespace: str, points: Sequence[RestorePoint], snapshot: Snapsh
 
 
 def _is_automatic(point: RestorePoint) -> bool:
-    return point.spec.reason in (BEFORE_UPDATE, BEFORE_RESTORE)
+    fetched = (FROM_REPLICA, FROM_BACKUP, FROM_OTHER_CLUSTER)
+    return point.spec.reason in (BEFORE_UPDATE, BEFORE_RESTORE, *fetched)
 
 
 def _before_last_change(points: Sequence[RestorePoint], snapshot: Snapshot) -> list[RestorePoint]:

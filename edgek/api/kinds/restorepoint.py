@@ -17,6 +17,10 @@ HISTORY = "history"  # the name of each project's ProjectHistory
 BEFORE_UPDATE = "BeforeUpdate"
 BEFORE_RESTORE = "BeforeRestore"
 MANUAL = "Manual"
+# These points were fetched from another store, for a restore.
+FROM_REPLICA = "FromReplica"
+FROM_BACKUP = "FromBackup"
+FROM_OTHER_CLUSTER = "FromOtherCluster"
 
 
 @frozen(kw_only=True)
@@ -63,7 +67,7 @@ class RestorePointSpec:
     """Describes a project at one instant."""
 
     taken_at: datetime | None = None  # The instant.
-    reason: str = ""  # BeforeUpdate, BeforeRestore or Manual.
+    reason: str = ""  # BeforeUpdate, BeforeRestore, Manual, or From and where it was fetched from.
     claims: tuple[ClaimSnapshot, ...] = ()  # The data.
     workloads: tuple[WorkloadVersion, ...] = ()  # The versions that ran on the data.
     next_images: tuple[ImageVersion, ...] = ()  # The new images that were about to start.

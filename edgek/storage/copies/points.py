@@ -175,10 +175,11 @@ class Points:
         """Return the claim's newest snapshot that a new one can link to, if there is one.
 
         After a rewind, the snapshot that was restored is more like the volume than the newest.
+        One that was fetched from elsewhere has no epoch, and its listing is not of this volume.
         """
         nearby = await self._copies.located(self._volumes.directory_for(volume))
         uid = volume.claim_uid()
-        copies = (located.copy for located in nearby.values())
+        copies = (located.copy for located in nearby.values() if located.copy.epoch)
         kept = [copy for copy in copies if copy.claim_uid == uid and self._snapshots.is_kept(copy)]
         newest = max(kept, key=lambda copy: (copy.epoch, copy.taken_at), default=None)
         if newest is None:

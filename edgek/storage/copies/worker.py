@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 from edgek.storage.copies import (
     differences,
+    fetched,
     host,
     in_place,
     open_files,
@@ -52,6 +53,8 @@ def main() -> None:
             receiver.receive(wire, **job)
         elif do == "activate":
             stored.activate(**job)
+        elif do == "keep":
+            fetched.keep(**job)
         elif do == "check":
             in_place.check(**job)
         elif do == "put":
