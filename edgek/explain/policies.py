@@ -13,6 +13,7 @@ from edgek.api.kinds.workloadpolicy import SETTINGS
 from edgek.api.meta import LabelSelector, Object, StrMap
 from edgek.api.pod import Pod
 from edgek.api.podspec import state as podstate
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.policies import PodDisruptionBudget, WorkloadPolicy
 from edgek.api.selectors import matches
 from edgek.api.workload import WORKLOADS
@@ -63,7 +64,9 @@ def of_policy(policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[Caution]:
     pods = [pod for pod in matching if kind in (None, maker(pod, snapshot))]
     if not pods:
         templates = _template_labels(policy.key.namespace, kind, snapshot)
-        if selector != LabelSelector() and not any(matches(selector, t) for t in templates):
+        is_generated = COMPOSE_PROJECT in policy.metadata.labels  # It outlives a `down`'s pods.
+        is_used = selector == LabelSelector() or any(matches(selector, t) for t in templates)
+        if not (is_used or is_generated):
             text = f"it selects no {kind or 'workload or pod'}, so it has no effect"
             yield Caution(text, f"correct its targets: {edit}")
         return

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 
 from edgek.cli.client import kinds, pods
-from edgek.cli.client.http import Client
+from edgek.cli.client.http import Client, warn
 from edgek.cli.client.watching import Deadline, timed_out, until
 from edgek.cli.failure import Failure
 from edgek.cli.output.live import Live
@@ -15,6 +16,7 @@ from edgek.projects.membership import service_of
 from edgek.projects.stopping import has_ended
 
 RECHECK_S = 0.5
+SILENCE_S = 15.0  # It is longer than the default grace period of a Compose service.
 HOST_AWAY = "HostAway"  # the reason of a Failure when only pods on unreachable hosts are left
 
 
@@ -29,6 +31,7 @@ def wait_for_pods(
     """Wait until all pods that `fetch` returns have ended.
 
     Raises Failure at the deadline, or with `fail_fast` once only unreachable hosts have any."""
+    silent_until = time.monotonic() + SILENCE_S
     while left := [pod for pod in fetch() if not has_ended(pod)]:
         name = left[0]["metadata"]["name"]
         if until(client, kinds.find("pods"), namespace, name, has_ended, Deadline(RECHECK_S)):
@@ -45,6 +48,9 @@ def wait_for_pods(
             failure = timed_out(f"pod/{name} to end")
             failure.hint = f"find out why: edgek why pod/{name} -n {namespace}"
             raise failure
+        if time.monotonic() > silent_until:
+            warn(f"still waiting for {title} to stop on node {left[0]['spec'].get('nodeName')}")
+            silent_until = math.inf
 
 
 def wait_for_deleted(

@@ -177,7 +177,10 @@ def _choose(listing: Item, source: str, node: str) -> Item:
         names = ", ".join(one_line(f"{i['id']} on {i['node']}{_whose(i)}") for i in shown)
         what = "several copies match" if found else "no copy matches"
         owner = "the nodes that answered have" if listing["silent"] else "the claim has"
-        raise Failure(f"{what} {one_line(source)}", f"{owner}: {names or 'none'}")
+        hint = f"{owner}: {names or 'none'}"
+        if not found and source in ("trash", "released", "orphan", BACKUP):
+            hint += "; only a cluster administrator sees backups and what a deleted claim has left"
+        raise Failure(f"{what} {one_line(source)}", hint)
     if why := _why_unusable(found[0]):
         raise Failure(f"the copy {found[0]['id']} is unusable: {why}")
     return dict(found[0])

@@ -60,6 +60,7 @@ def posted(monkeypatch):
         ("--from daily/1 --node c", "recovered on", "backup-1&node=c&force=false"),
         ("--from backup", "several copies match", None),
         ("--from other", "no copy matches other", None),
+        ("--from trash", "only a cluster administrator sees", None),
         ("--from bound", "node dead did not answer", None),
     ],
 )

@@ -91,7 +91,7 @@ def trash(context: Context, claims: Sequence[Doc]) -> None:
     if bound and not context.dry_run:
         lines = [
             "The data and its snapshots stay in the trash for a day, and leave the restore points.",
-            "To get the data back before the next `up`:",
+            "A cluster administrator can get the data back. Before the next `up`:",
         ]
         lines += [f"  edgek volume undelete {name} -n {namespace}" for name in bound]
         lines += ["After an `up`:"]
