@@ -43,6 +43,7 @@ RESERVED = {
     "Notifier": "it makes the agent send the cluster's state to any URL",
     "PersistentVolume": "it gives access to the host's files",
     "ProjectHistory": "it keeps undone images off a project's data",
+    "ReplicaPolicy": "it copies the data of every namespace to other hosts",
     "RuntimeClass": "it chooses a program on the host",
     "StorageClass": "it gives access to the host's files",
     "User": "it is a credential",

@@ -59,6 +59,7 @@ _MODULES = (
     "issuer",
     "certificate",
     "volumereplica",
+    "replicapolicy",
     "restorepoint",
     "image",
     "member",

@@ -55,6 +55,7 @@ BEHAVIOURS = {
     "PersistentVolume": Entry("storage:VOLUME"),
     "PersistentVolumeClaim": Entry("storage:CLAIM"),
     "VolumeReplica": Entry("volumereplica:VOLUME_REPLICA"),
+    "ReplicaPolicy": Entry("replicapolicy:REPLICA_POLICY"),
     "ResourceQuota": Entry("quotas:RESOURCE_QUOTA"),
     "LimitRange": Entry("quotas:LIMIT_RANGE"),
     "IPAddressPool": Entry("addresspool:ADDRESS_POOL"),

@@ -37,6 +37,7 @@ _ADVICE = {
     "GitSource": "use Flux or Argo CD in the new cluster",
     "Image": "push the image to a registry that the new cluster can reach",
     "Notifier": "use the new cluster's monitoring",
+    "ReplicaPolicy": "use replicated storage in the new cluster",
     "VolumeReplica": "use replicated storage in the new cluster",
     "User": "create credentials in the new cluster, with the same name for its role bindings",
 }
