@@ -46,7 +46,7 @@ class Lack:
 
 
 def has_second_host(snapshot: Snapshot) -> bool:
-    return len(snapshot.list(Node)) > 1
+    return sum(node.metadata.deletion_timestamp is None for node in snapshot.list(Node)) > 1
 
 
 def lacks(snapshot: Snapshot, namespace: str) -> Iterator[Lack]:
