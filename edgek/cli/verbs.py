@@ -88,6 +88,7 @@ SECTIONS = {
         "node": ("cluster.node:node", "Add, upgrade or remove hosts"),
         "voters": ("cluster.voters:voters", "Show or set the hosts that grant fencing leases"),
         "keys": ("cluster.keys:keys", "List or rotate the keys that encrypt gossip"),
+        "protect": ("protect.command:protect", "Set up backups and replicas for every project"),
         "backup": (
             "backup.backup:backup",
             "Write or check a backup file, or list off-site backups",

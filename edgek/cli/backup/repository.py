@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -28,7 +28,7 @@ from edgek.storage.offsite import layout
 from edgek.util.humanize import counted
 
 _VARIABLES = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
-_FILES = (*_VARIABLES, "identity", "known_hosts", "ca.crt")
+SECRET_KEYS = (*_VARIABLES, "identity", "known_hosts", "ca.crt")
 
 
 def source_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -53,13 +53,14 @@ class Repository:
         repository: str | None = None,
         credentials: str | None = None,
         bytes_per_s: int = 0,
+        secret: Mapping[str, str] | None = None,
     ) -> None:
         if bool(schedule) == bool(repository) or (schedule and credentials):
             raise click.UsageError("expected either --schedule, or --repository with --credentials")
         self._body: Doc = {"bandwidth": bytes_per_s}
         if repository:
-            address = repository if ":" in repository else os.path.abspath(repository)
-            self._body |= {"repository": address, "secret": _secret(credentials)}
+            self._body["repository"] = address_of(repository)
+            self._body["secret"] = dict(secret or _secret(credentials))
         else:
             self._body["schedule"] = schedule
 
@@ -69,7 +70,10 @@ class Repository:
 
     def read(self, point: str | None, claim: str | None) -> Backup:
         """Return the objects and the contents of a point in time."""
-        point = _chosen(self.points(), point, claim)
+        return self.contents(_chosen(self.points(), point, claim))
+
+    def contents(self, point: str) -> Backup:
+        """As `read`, for the id of a point that is known to exist."""
         text = b"".join(self.file("Reading the objects", point, layout.OBJECTS))
         try:
             about, keys, *objects = map(json.loads, text.splitlines())
@@ -102,13 +106,20 @@ class Repository:
                 yield record
 
 
-def _secret(folder: str | None) -> dict[str, str]:
-    """Without a folder, restic's own variables are used."""
+def given_credentials(folder: str | None) -> dict[str, str]:
+    """Return the keys of a repository's Secret from a folder, or else from restic's variables."""
     if folder is None:
-        found = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
-    else:
-        paths = (Path(folder, name) for name in set(_FILES).intersection(os.listdir(folder)))
-        found = {path.name: content(path).decode(errors="replace") for path in paths}
+        return {name: os.environ[name] for name in _VARIABLES if name in os.environ}
+    paths = (Path(folder, name) for name in set(SECRET_KEYS).intersection(os.listdir(folder)))
+    return {path.name: content(path).decode(errors="replace") for path in paths}
+
+
+def address_of(repository: str) -> str:
+    return repository if ":" in repository else os.path.abspath(repository)
+
+
+def _secret(folder: str | None) -> dict[str, str]:
+    found = given_credentials(folder)
     if "RESTIC_PASSWORD" not in found:
         hint = "give --credentials a folder with the file RESTIC_PASSWORD, or set that variable"
         raise Failure("the repository's password is missing", hint)

@@ -95,7 +95,8 @@ def _health(part: Part) -> list[str]:
 def _data(part: Part) -> list[str]:
     bare = part["unscheduled"]
     saved = f"{bare} in no BackupSchedule" if bare else "all in a BackupSchedule"
-    return [f"{counted(part['places'], 'place')}, {saved}; see `edgek data -A`"]
+    command = "edgek protect" if bare else "edgek data -A"
+    return [f"{counted(part['places'], 'place')}, {saved}; see `{command}`"]
 
 
 def _role(part: Part) -> list[str]:

@@ -12,6 +12,7 @@ POST objects[?dryRun=All]         JSON lines: a request, and then every object o
 POST repository                   the points in time of a restic repository, oldest first
 POST repository?snapshot=&file=   that file of a snapshot, as "data" records
 POST repository?snapshot=&volume=&directory=    fetches a volume, as POST volumes unpacks one
+POST probe[?node=&create=true]    what that node finds when it tries a repository
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ import orjson
 import trio
 
 from edgek.api.kinds.backupschedule import REPOSITORY, BackupSchedule
-from edgek.backup import images, offsite, repository, restore, volumes
+from edgek.backup import images, offsite, probing, repository, restore, volumes
 from edgek.backup.contents import contents
 from edgek.backup.context import Job, cluster_of
 from edgek.classes import evolve, frozen
@@ -40,6 +41,7 @@ from edgek.server.streams import forward
 from edgek.server.volumes import answers
 from edgek.server.volumes.answers import Records, is_elsewhere, pacer_of, recorded, subject_of
 from edgek.storage.offsite.sender import Access
+from edgek.storage.offsite.states import UNUSABLE
 from edgek.storage.operations import lookup
 from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import Source
@@ -235,6 +237,25 @@ async def _repository(context: Context, request: Request) -> Answer:
     return recorded(lambda records: records.working("Reading", partial(work, records)))
 
 
+async def _probe(context: Context, request: Request) -> Answer:
+    body = await read_fields(request)
+    access = _access(context, body)
+    node = request.query.get("node", context.config.node_name)
+    if is_elsewhere(context, request, node, "the repository's client"):
+        call = Call("POST", request.path, request.query, orjson.dumps(body))
+        return Reply(body=await forward.fetch(context, call, node, ANSWER_BYTES_MAX))
+
+    async def produce(send: Send) -> None:
+        await send(b"")  # restic may take longer than a member waits for the head.
+        try:
+            answer = await probing.probe(context, access, create=bool(request.query.get("create")))
+        except EdgekError as error:
+            answer = {"node": node, "state": UNUSABLE, "message": str(error)}
+        await send(orjson.dumps(answer))
+
+    return Stream(produce)
+
+
 def _access(context: Context, body: dict[str, Any]) -> Access:
     """The body has a `schedule`, or a `repository` and its `secret`, and maybe a `bandwidth`."""
     snapshot, bytes_per_s = context.cache.snapshot, read_number(body, "bandwidth", 0)
@@ -261,4 +282,5 @@ _HANDLERS: dict[tuple[str, str], Callable[[Context, Request], Awaitable[Answer]]
     ("POST", "volumes"): _unpack,
     ("POST", "objects"): _objects,
     ("POST", "repository"): _repository,
+    ("POST", "probe"): _probe,
 }

@@ -109,6 +109,7 @@ class Call(NamedTuple):
     method: str
     path: str
     query: Query = _NO_QUERY
+    body: bytes = b""  # in JSON
 
 
 @frozen

@@ -226,7 +226,7 @@ def _advice(items: Sequence[Document]) -> Iterator[str]:
     kinds = {CLAIM if i["copyable"] else i["kind"] for i in bare if not i["toInclude"]}
     bare = [item for item in bare if not item["copyable"]]
     if CLAIM in kinds:
-        yield "To back up a claim, apply a BackupSchedule that selects it: `edgek help offsite`."
+        yield "To back up every project, run: edgek protect --to REPOSITORY"
     if kinds & {FOLDER, STATIC, SHARE}:
         yield "To back up a share or a folder without a claim, list it in a schedule's `paths`:"
         for item in (item for item in bare if item["kind"] in (FOLDER, STATIC, SHARE)):

@@ -251,7 +251,10 @@ async def _ask(
         user = rights.principal
         plain.append((PRINCIPAL_HEADER, orjson.dumps([user.name, user.groups]).hex()))
     fields = [("host", node), *plain, *headers]
-    await http.ask(h11.Request(method=request.method, target=target, headers=fields))
+    body = request.body if isinstance(request, Call) else b""
+    if body:
+        fields += [("content-type", "application/json"), ("content-length", str(len(body)))]
+    await http.ask(h11.Request(method=request.method, target=target, headers=fields), body)
     with trio.move_on_after(ANSWER_TIMEOUT_S):
         if (status := (await http.head()).status_code) in (101, 200):
             return

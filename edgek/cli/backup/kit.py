@@ -1,0 +1,100 @@
+"""The recovery kit: one private file with all that opens a site's repository.
+
+It is YAML with instructions in its comments. Every value is text. No message quotes the file.
+"""
+
+from __future__ import annotations
+
+import codecs
+import os
+import textwrap
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import yaml
+
+from edgek.cli import person
+from edgek.cli.backup.repository import SECRET_KEYS
+from edgek.cli.failure import Failure
+from edgek.cli.reading import content
+from edgek.util.atomic import draft
+
+FORMAT = "1"
+PASSWORD = "RESTIC_PASSWORD"
+_MARK = "edgek-recovery-kit"
+_HEAD = """\
+# The recovery kit of an edgek site. Keep it away from the site's hosts, as in a password manager.
+# Nobody can open the backups without it. Whoever has it can read all their data and Secrets.
+#
+# To start again on a bare host:
+#
+#   1. Install edgek and restic. Mount the disks that had your projects, and the repository's.
+#   2. Copy this file there, and run:  sudo edgek restore --kit THIS_FILE
+#
+# If the repository has moved, add --repository with its new address. It is an ordinary restic
+# repository: `edgek help offsite` shows how to read it with restic and the values below.
+
+"""
+
+
+class Kit(NamedTuple):
+    repository: str
+    schedule: str  # the name of the BackupSchedule
+    site: str  # the fingerprint of the cluster's CA, which a restore keeps
+    secret: Mapping[str, str]  # the keys of the schedule's Secret
+
+    def opens_the_same(self, other: Kit) -> bool:
+        """Return whether this kit can replace the other without making any backup unreadable."""
+        return self[:3] == other[:3] and self.secret[PASSWORD] == other.secret[PASSWORD]
+
+
+def encode(kit: Kit) -> bytes:
+    fields = {_MARK: FORMAT, "repository": kit.repository, "schedule": kit.schedule}
+    fields |= {"site": kit.site, **{k: kit.secret[k] for k in SECRET_KEYS if k in kit.secret}}
+    fields["end"] = _MARK  # It shows that no copy has cut the file short.
+    return (_HEAD + "".join(_entry(key, text) for key, text in fields.items())).encode()
+
+
+def _entry(key: str, text: str) -> str:
+    if "\n" in text and key != PASSWORD:
+        return f"{key}: |-\n{textwrap.indent(text, '  ')}\n"
+    return str(yaml.safe_dump({key: text}, width=1 << 20))
+
+
+def decode(data: bytes, name: str) -> Kit:
+    """Raises Failure."""
+    hint = "expected the unchanged file that `edgek protect` wrote"
+    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    try:
+        text = data.decode("utf-16" if is_wide else "utf-8-sig").replace("\xa0", " ")
+        fields = yaml.load(text.expandtabs(2), yaml.BaseLoader)
+    except (UnicodeError, yaml.YAMLError, RecursionError) as error:
+        mark = getattr(error, "problem_mark", None)
+        where = f": line {mark.line + 1} cannot be read" if mark else ""
+        raise Failure(f"{name} is no recovery kit{where}", hint) from None
+    if not isinstance(fields, dict) or _MARK not in fields:
+        raise Failure(f"{name} is no recovery kit", hint)
+    if fields[_MARK] != FORMAT:
+        raise Failure(f"{name} is a recovery kit of an unknown format", "install a newer edgek")
+    values = {key: value.strip() for key, value in fields.items() if isinstance(value, str)}
+    for key in ("repository", "schedule", "site", PASSWORD, "end"):
+        if not values.get(key):
+            raise Failure(f"the recovery kit {name} is incomplete: it lacks `{key}`", hint)
+    secret = {key: values[key] for key in SECRET_KEYS if key in values}
+    return Kit(values["repository"], values["schedule"], values["site"], secret)
+
+
+def read(path: Path) -> Kit:
+    """Raises Failure."""
+    return decode(content(path), str(path))
+
+
+def write(path: Path, kit: Kit) -> None:
+    """Write the file durably, for the person alone. Raises OSError."""
+    login = person.login()
+    with draft(path, shared=True) as file:
+        with suppress(PermissionError):  # A memory stick may have no owners.
+            os.fchown(file.fileno(), login.pw_uid, login.pw_gid)
+        file.write(encode(kit))

@@ -1,0 +1,1 @@
+"""`edgek protect`: sets up backups and replicas for a whole site."""

@@ -1,0 +1,232 @@
+"""Sets up the backups: tries the repository from every host, and writes the kit and the objects.
+
+The order is that of what depends on what: the kit, the repository, the Secret, the schedule. A run
+that was interrupted finds its password in the kit or in the Secret.
+"""
+
+from __future__ import annotations
+
+import secrets
+import shlex
+import sys
+from collections.abc import Callable, Iterable
+
+import click
+
+from edgek.cli import options, person
+from edgek.cli.backup import probing, repository
+from edgek.cli.backup.kit import PASSWORD
+from edgek.cli.failure import Failure
+from edgek.cli.protect import kit_file, sftp, site
+from edgek.document import Doc
+from edgek.storage.offsite import states
+from edgek.util.humanize import binary_size
+
+PASSWORD_TRIES = 3
+_S3_KEYS = {"AWS_ACCESS_KEY_ID": "Access key id", "AWS_SECRET_ACCESS_KEY": "Secret access key"}
+
+Agree = Callable[[Iterable[str]], None]  # shows a step that must precede the plan, and asks
+
+
+class Backups:
+    """`check` comes first. `lines` is then the plan, and `set_up` carries it out."""
+
+    def __init__(self, address: str, kit: str | None, credentials: str | None) -> None:
+        self.slot = site.slot(repository.address_of(address))
+        self.address = self.slot.address
+        self.kit_path = kit_file.path_for(self.slot.name, kit)
+        given = site.trimmed(repository.given_credentials(credentials))
+        known = kit_file.secret_in(self.kit_path, self.address) | self.slot.secret
+        self._secret = known | given
+        self._passwords = [each[PASSWORD] for each in (known, given) if PASSWORD in each]
+        self._hosts = site.hosts()
+        self._nodes = list[str]()  # those that can try the repository
+        self._warnings = list[str]()
+        self._command = list[str]()  # It makes the repository's directory.
+        self._is_new = True
+
+    def check(self, data_bytes: int, agree: Agree) -> None:
+        """Get the credentials, and try them from every host. Raises Failure."""
+        answers = self._first_look()
+        self._secret[PASSWORD] = (*self._passwords, secrets.token_urlsafe(24))[0]
+        if self.address.startswith("/"):
+            self._check_disk(answers, agree)
+        elif self.address.startswith("s3:"):
+            self._ask_for_s3_keys()
+        else:
+            self._log_in(agree)
+        if not self._command:
+            self._try_everywhere()
+        used = (self.slot.schedule or {}).get("status", {}).get("repository")
+        if self._is_new and used == self.address:
+            anew = f"edgek delete backupschedule {self.slot.name}"
+            hint = f"mount its disk; or to start a new repository, first run: {anew}"
+            raise Failure(f"the repository that was at {self.address} is gone", hint)
+        free = answers[0].get("disk", {}).get("freeBytes", data_bytes)
+        if self._is_new and free < data_bytes:
+            sizes = f"{binary_size(free)} free, and the data takes {binary_size(data_bytes)}"
+            raise Failure(f"the disk of {self.address} has {sizes}", "name a larger disk")
+        self._warnings += kit_file.check(self.kit_path, kit_file.kit_of(self.slot, self._secret))
+
+    def lines(self) -> list[str]:
+        lines = []
+        if self._command:
+            lines.append(f"Make the directory: {probing.shown(self._command)}")
+        lines.append(f"Write the recovery kit, with the repository's password, to {self.kit_path}.")
+        which = "a new restic repository" if self._is_new else "the restic repository"
+        when = "every night" if self.slot.schedule is None else f"as {self.slot.name} says"
+        lines.append(f"Back up to {which} at {self.address}, now and {when}.")
+        for other in site.every("BackupSchedule"):
+            if site.name_of(other) != self.slot.name:
+                end = f"edgek delete backupschedule {site.name_of(other)}"
+                lines.append(
+                    f"Keep the backups to {other['spec']['repository']}; `{end}` ends them."
+                )
+        return lines + [f"Warning: {warning}" for warning in self._warnings]
+
+    def set_up(self) -> None:
+        """Raises Failure."""
+        kit_file.write(self.kit_path, kit_file.kit_of(self.slot, self._secret))
+        if self._command:
+            probing.run(self._command, self._nodes[0])
+        if self._is_new:
+            made = probing.probe(self._nodes[0], self.address, self._secret, create=True)
+            if made["state"] != states.OPEN:
+                raise self._failure(made)
+            self._require_one([self._probe(node) for node in self._nodes[1:]], made)
+        site.store_secret(self.slot, self._secret)
+        site.start_backup(self.slot)
+
+    def _probe(self, node: str) -> Doc:
+        return probing.probe(node, self.address, self._secret)
+
+    def _first_look(self) -> list[Doc]:
+        """Find the hosts that answer, and check their programs."""
+        answers = list[Doc]()
+        for name in (host["name"] for host in self._hosts):
+            try:
+                answers.append(probing.probe(name, self.address, {}))
+                self._nodes.append(name)
+            except Failure as failure:
+                if not answers and failure.is_unknown_route():
+                    hint = "run: edgek node upgrade"
+                    raise Failure("this agent is too old for `edgek protect`", hint) from None
+                if not answers:
+                    raise
+                self._warnings.append(f"{name} could not try the repository: {failure.message}")
+        probing.require_programs(answers)
+        return answers
+
+    def _check_disk(self, answers: list[Doc], agree: Agree) -> None:
+        first = answers[0]
+        disk = first["disk"]
+        for other in answers[1:]:
+            if any(other["disk"][key] != disk[key] for key in ("nearest", "sizeBytes")):
+                owner = max(first, other, key=lambda answer: len(answer["disk"]["nearest"]))
+                raise self._not_shared(owner["node"])
+        command = probing.directory_command(self.address, first)
+        if first["state"] == states.CLOSED:
+            agree([f"{self.address} must belong to the user edgek: {probing.shown(command)}"])
+            probing.run(command, first["node"])
+        else:
+            self._command = command
+        if disk["holdsData"] or disk["isSystem"]:
+            which = "the same disk as your data" if disk["holdsData"] else "the system's disk"
+            self._warnings.append(
+                f"{self.address} is on {which}, and dies with it. If you meant another disk, "
+                "mount that first."
+            )
+
+    def _not_shared(self, node: str) -> Failure:
+        """Explain why a disk of one host does not do, and give the commands that do."""
+        user = person.login().pw_name
+        host = next(each["address"] or node for each in self._hosts if each["name"] == node)
+        over_sftp = shlex.quote(f"sftp:{user}@{host}:{self.address}")
+        return Failure(
+            f"the hosts do not see the same {self.address}. Each host sends its own data, also "
+            "after a failover, so all must reach the repository",
+            f"if the disk is on {node}, let them reach it over SFTP. Run there:\n"
+            f"    sudo install -d -o {shlex.quote(user)} {shlex.quote(self.address)}\n"
+            f"  and repeat this command with: --to {over_sftp}\n"
+            f"  While {node} is dead, there are then no backups. A NAS or S3 avoids that.",
+        )
+
+    def _ask_for_s3_keys(self) -> None:
+        for key, title in _S3_KEYS.items():
+            if key in self._secret:
+                continue
+            if not options.on_terminal(sys.stdin):
+                hint = f"set {' and '.join(_S3_KEYS)}, or run this in a terminal"
+                raise Failure("the bucket's keys are missing", hint)
+            is_secret = key == "AWS_SECRET_ACCESS_KEY"
+            self._secret[key] = click.prompt(title, hide_input=is_secret, err=True).strip()
+
+    def _log_in(self, agree: Agree) -> None:
+        """Get a key that the server accepts. It is stored first, so a later run has the same."""
+        login = sftp.login_of(self.address)
+        is_known = {"identity", "known_hosts"} <= self._secret.keys()
+        if is_known and self._probe(self._nodes[0]).get("reason") != "Denied":
+            return
+        identity = self._secret.get("identity") or sftp.new_identity()
+        line, host_key = sftp.authorized_line(identity), sftp.host_key(login)
+        trusted = self._secret.get("known_hosts", host_key)
+        if host_key.split()[1] in trusted and host_key.split()[2] not in trusted:
+            hint = "if you know why, put its new `known_hosts` in a folder, and add --credentials"
+            raise Failure(f"{login.host} has another key now: {sftp.fingerprint(host_key)}", hint)
+        agree(
+            [
+                f"{login.host} identifies itself as {sftp.fingerprint(host_key)}.",
+                f"Your ssh now installs a key for {login}, with which every host can read and "
+                "write that login's files.",
+            ]
+        )
+        keys = {"identity": identity, "known_hosts": trusted}
+        self._secret |= keys
+        site.store_secret(self.slot, keys)
+        sftp.install(login, line)
+        answer = self._probe(self._nodes[0])
+        if answer.get("reason") == "Denied":
+            raise Failure(f"on {answer['node']}, {answer['message']}", sftp.by_hand(login, line))
+
+    def _try_everywhere(self) -> None:
+        first = self._with_password()
+        if first["state"] not in (states.OPEN, states.MISSING):
+            raise self._failure(first)
+        self._is_new = first["state"] == states.MISSING
+        self._require_one([self._probe(node) for node in self._nodes[1:]], first)
+
+    def _with_password(self) -> Doc:
+        """Try the known passwords, and then ask for that of a repository that exists."""
+        answer = self._probe(self._nodes[0])
+        others = self._passwords[1:]
+        for _ in range(PASSWORD_TRIES + len(others)):
+            if answer["state"] != states.PASSWORD:
+                return answer
+            if others:
+                self._secret[PASSWORD] = others.pop()
+            elif options.on_terminal(sys.stdin):
+                title = f"The password of the repository at {self.address}"
+                self._secret[PASSWORD] = click.prompt(title, hide_input=True, err=True).strip()
+            else:
+                break
+            answer = self._probe(self._nodes[0])
+        if answer["state"] == states.PASSWORD:
+            hint = f"name its recovery kit with --kit, or set {PASSWORD}"
+            raise Failure(f"{self.address} has a repository, whose password is missing", hint)
+        return answer
+
+    def _require_one(self, answers: list[Doc], first: Doc) -> None:
+        """Raise Failure unless every host has found what the first one has."""
+        for answer in answers:
+            if (answer["state"], answer.get("id")) == (first["state"], first.get("id")):
+                continue
+            if self.address.startswith("/") and answer["state"] in (states.CLOSED, states.BLOCKED):
+                message = f"the user edgek of {answer['node']} may not write to {self.address}"
+                raise Failure(message, "give it the same uid on all hosts, or use SFTP")
+            if self.address.startswith("/"):
+                raise self._not_shared(first["node"])
+            raise self._failure(answer)
+
+    def _failure(self, answer: Doc) -> Failure:
+        problem = answer["message"] or f"{self.address} is not the repository that the others see"
+        return Failure(f"on {answer['node']}, {problem}")

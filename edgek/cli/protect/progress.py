@@ -1,0 +1,81 @@
+"""Follows the first backup and the first replicas. The agents go on if the command ends."""
+
+from __future__ import annotations
+
+import time
+from typing import NamedTuple
+
+from edgek.cli.client.watching import Deadline
+from edgek.cli.failure import INTERRUPTED, Failure
+from edgek.cli.output.live import Live
+from edgek.cli.protect import site
+from edgek.document import Doc
+from edgek.util.humanize import binary_size
+
+POLL_S = 0.5
+PATIENCE_S = 20.0  # A new replica may be Unsettled until the hosts have heard from each other.
+_AGAIN = "`edgek status` follows it, and so does this command if you run it again"
+
+
+class State(NamedTuple):
+    working: list[str]
+    problems: list[str]
+
+
+def follow(schedule: str, *, replicas: bool, deadline: Deadline) -> list[str]:
+    """Wait for the schedule's run, if one is named, and return what has failed. Raises Failure."""
+    live = Live()
+    patience = Deadline(PATIENCE_S)
+    try:
+        while deadline.left_s:
+            backup = _backup(schedule) if schedule else State([], [])
+            copies = _replicas() if replicas else State([], [])
+            working = backup.working + copies.working
+            if not working and not (copies.problems and patience.left_s):
+                return backup.problems + copies.problems
+            live.show(working + copies.problems)
+            time.sleep(POLL_S)
+        raise Failure("timed out, but the agents go on", _AGAIN, reason="Timeout")
+    except KeyboardInterrupt:
+        raise Failure("interrupted, but the agents go on", _AGAIN, code=INTERRUPTED) from None
+    finally:
+        live.clear()
+
+
+def _backup(name: str) -> State:
+    schedule = site.native(f"backupschedules/{name}")
+    status = schedule.get("status", {})
+    if site.has_begun(schedule) and status.get("phase") == "Succeeded":
+        return State([], [])
+    if site.has_begun(schedule) and status.get("phase") == "Failed":
+        return State([], [f"the backup failed: {each}" for each in status["problems"]])
+    if progress := status.get("progress"):
+        done, total = (binary_size(progress.get(key, 0)) for key in ("doneBytes", "totalBytes"))
+        return State([f"backup: {progress['source']} ({done} of {total})"], [])
+    verdict = site.verdict("backupschedules", "", name)
+    if verdict["state"] == "Unsettled" and not site.has_begun(schedule):
+        return State([], [_problem("the backup", verdict)])
+    return State(
+        [f"backup: {verdict['reason']}" if verdict["state"] == "Settling" else "backup"], []
+    )
+
+
+def _replicas() -> State:
+    """The policies come first: once they are Settled, every VolumeReplica exists."""
+    verdicts = {
+        f"replicapolicy/{name}": site.verdict("replicapolicies", "", name)
+        for name in map(site.name_of, site.policies())
+    }
+    for replica in site.every("VolumeReplica"):
+        meta, status = replica["metadata"], replica.get("status", {})
+        if not status.get("copy") or status.get("problem"):
+            title = f"replica of {meta['namespace']}/{replica['spec']['claimName']}"
+            verdicts[title] = site.verdict("volumereplicas", meta["namespace"], meta["name"])
+    return State(
+        [f"{title}: {v['reason']}" for title, v in verdicts.items() if v["state"] == "Settling"],
+        [_problem(title, v) for title, v in verdicts.items() if v["state"] == "Unsettled"],
+    )
+
+
+def _problem(title: str, verdict: Doc) -> str:
+    return "; ".join(filter(None, (f"{title}: {verdict['reason']}", verdict.get("remedy"))))

@@ -1,0 +1,85 @@
+"""Checks that the other hosts have room for the replicas, and says what will be copied."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from edgek.api import levels
+from edgek.api.cluster import Member
+from edgek.api.codec import structure_lenient
+from edgek.api.core import Node
+from edgek.api.kinds import replicapolicy
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.cache import claims
+from edgek.cache.index import Index
+from edgek.cli.client import kinds
+from edgek.cli.failure import Failure
+from edgek.cli.protect import site
+from edgek.controllers.storage import replicas
+from edgek.controllers.storage.space import storage_on
+from edgek.document import Doc
+from edgek.storage.layout.on_disk import SPARE_BYTES
+from edgek.util.humanize import binary_size, counted
+
+_KINDS = ("Node", "Member", "StorageClass", "PersistentVolume", "PersistentVolumeClaim")
+
+
+def plan(places: Sequence[Doc]) -> list[str]:
+    """Return the plan's lines, for the items of `edgek data`. Raises Failure."""
+    snapshot = _snapshot()
+    hosts = site.hosts()
+    if older := levels.lacking(replicapolicy.LEVEL, snapshot.list(Member)):
+        message = f"nothing was changed: {older[0]} runs an older version of edgek"
+        raise Failure(message, "run: edgek node upgrade")
+    reachable = [host["name"] for host in hosts if host["state"] == "alive"]
+    if len(reachable) < 2:
+        how = "bring the other one back" if hosts[1:] else "add one with `edgek node add USER@HOST`"
+        message = "nothing was changed: replicas need a second host"
+        raise Failure(message, f"{how}, or leave out --replicas")
+    due = [
+        place
+        for place in places
+        if place["claim"] and place["copyable"] and not (place["waived"] or place["lastReplica"])
+    ]
+    _check_room(due, [node for node in snapshot.list(Node) if node.key.name in reachable], snapshot)
+    size = binary_size(sum(place["sizeBytes"] or 0 for place in due))
+    first = f" The first copies of {counted(len(due), 'volume')} take {size}." if due else ""
+    return [f"Keep a recent copy of every project's data on another host.{first}"]
+
+
+def _snapshot() -> Index:
+    index = Index()
+    for name in _KINDS:
+        head = {"apiVersion": kinds.find(name).api_version, "kind": name}
+        for doc in site.every(name):
+            index.put(structure_lenient(head | doc))
+    return index
+
+
+def _check_room(due: Sequence[Doc], nodes: Sequence[Node], snapshot: Index) -> None:
+    """Give each copy, the largest first, to the other host with the most room. Raises Failure."""
+    taken = Counter[tuple[str, str | None]]()
+    for place in sorted(due, key=lambda place: -(place["sizeBytes"] or 0)):
+        claim = snapshot.get(PersistentVolumeClaim, place["namespace"], place["name"])
+        if claim is None or not place["node"]:
+            continue
+        of_class = replicas.folder_class(claim, snapshot) or claims.class_name(claim, snapshot)
+        room = {}
+        for node in (node for node in nodes if node.key.name != place["node"]):
+            storage = storage_on(node, of_class)
+            if storage is not None and storage.free_bytes is not None:
+                disk = node.key.name, storage.file_system
+                room[disk] = max(0, storage.free_bytes - SPARE_BYTES - taken[disk])
+        if not room:
+            continue  # The replica's own verdict says why no host can keep it.
+        best = max(room, key=room.__getitem__)
+        size = place["sizeBytes"] or 0
+        if room[best] < size:
+            waive = f"edgek data -n {place['namespace']} --waive {place['name']}"
+            raise Failure(
+                f"nothing was changed: the copy of {place['namespace']}/{place['name']} needs "
+                f"{binary_size(size)}, and {best[0]} has {binary_size(room[best])} left for it",
+                f"free some space there, or go without that replica: {waive}",
+            )
+        taken[best] += size

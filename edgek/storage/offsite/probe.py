@@ -1,0 +1,96 @@
+"""The program that tries a repository from this host, with only the standard library.
+
+It runs as restic does for a backup, and so has the same rights. Its input is a job in JSON, and its
+output a JSON object with a `state`, a `message` for a person, the `id` of a repository that opens,
+and for a /PATH the facts of its `disk`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+from edgek.install import packages
+from edgek.storage.offsite import restic
+from edgek.storage.offsite.states import (
+    BLOCKED,
+    CLOSED,
+    MISSING,
+    NO_DIRECTORY,
+    NO_PROGRAM,
+    OPEN,
+    PASSWORD,
+    UNUSABLE,
+)
+
+LIMIT_S = 25.0  # for each command of restic; two of them take less than a client's minute
+
+
+def main() -> None:
+    job = json.load(sys.stdin)
+    os.umask(0o077)
+    print(json.dumps(probe(**job)))
+
+
+def probe(
+    repository: str, secret: dict[str, str], create: bool, volumes: Sequence[str]
+) -> dict[str, Any]:
+    """Without a `secret`, only look for the programs and the directory. `volumes` are the paths of
+    this host's data."""
+    needed = [packages.RESTIC, packages.SSH] if repository[:5] == "sftp:" else [packages.RESTIC]
+    if absent := [package for package in needed if not packages.locate(package)]:
+        return {"state": NO_PROGRAM, "message": packages.install_command(absent)}
+    answer: dict[str, Any] = {"state": "", "message": ""}
+    if repository.startswith("/"):
+        answer |= {"state": _directory_problem(repository), "disk": _disk(repository, volumes)}
+    if secret and not answer["state"]:
+        answer |= _open(repository, secret, create)
+    return answer
+
+
+def _open(repository: str, secret: dict[str, str], create: bool) -> dict[str, str]:
+    """restic takes a lock to read the configuration, which proves that it may write."""
+    try:
+        with restic.opened(repository, secret) as program:
+            if create:
+                program.run("init", limit_s=LIMIT_S)
+            config = json.loads(program.run("cat", "config", limit_s=LIMIT_S))
+    except restic.Failure as failure:
+        state = {"Missing": MISSING, "Password": PASSWORD}.get(failure.reason, UNUSABLE)
+        return {"state": state, "message": failure.message, "reason": failure.reason}
+    return {"state": OPEN, "id": config["id"]}
+
+
+def _directory_problem(path: str) -> str:
+    try:
+        os.stat(path)
+    except PermissionError:
+        return BLOCKED
+    except OSError:
+        return NO_DIRECTORY
+    config = f"{path}/config"
+    is_readable = not os.path.exists(config) or os.access(config, os.R_OK)
+    return "" if is_readable and os.access(path, os.R_OK | os.W_OK | os.X_OK) else CLOSED
+
+
+def _disk(path: str, volumes: Sequence[str]) -> dict[str, Any]:
+    """Describe the file system of the path, or of the nearest directory above it that exists."""
+    while not os.path.exists(path):
+        path = os.path.dirname(path)
+    devices = set()
+    for volume in volumes:
+        with suppress(OSError):
+            devices.add(os.stat(volume).st_dev)
+    disk = os.statvfs(path)
+    device = os.stat(path).st_dev
+    return {
+        "nearest": path,
+        "sizeBytes": disk.f_blocks * disk.f_frsize,
+        "freeBytes": disk.f_bavail * disk.f_frsize,
+        "holdsData": device in devices,
+        "isSystem": device == os.stat("/").st_dev,
+    }
