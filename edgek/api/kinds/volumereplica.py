@@ -50,6 +50,8 @@ class ReplicaCopy:
     time: datetime  # It has the data of this moment, by the clock of the volume's node.
     epoch: int  # Of the volume that it was taken from. A move or a promotion raises the epoch.
     size_bytes: int = 0  # The total size of its files.
+    # The id of the pass that made it. A project's copies with the same id are of one instant.
+    point: str | None = None
 
 
 @frozen(kw_only=True)

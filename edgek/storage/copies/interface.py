@@ -34,6 +34,7 @@ class Copy:
     size_bytes: int
     written_bytes: int | None = None  # by its latest renewal; 2026.12.1 does not count them
     left_out: tuple[str, ...] = ()  # the volume's sub-folders that it lacks
+    point: str = ""  # the id of the pass that made it together with its project's other replicas
 
 
 @frozen

@@ -1,0 +1,46 @@
+"""Notes that a claim has lost most or all of its files between two copies. The functions are pure.
+
+The note is one of the claim's losses, so the claim is Unsettled and keeps the preceding copy until
+a person dismisses it. An inbox is meant to become empty, and gets no such note.
+"""
+
+from __future__ import annotations
+
+from edgek.api.kinds.persistentvolumeclaim import INBOX, PersistentVolumeClaim
+from edgek.api.machinery import times
+from edgek.controllers.storage import losses
+from edgek.store.api import Write
+
+REASON = "Emptied"  # of such a loss
+
+
+def is_inbox(claim: PersistentVolumeClaim | None) -> bool:
+    """Return whether a person has said that the claim's files come and go."""
+    return claim is not None and claim.metadata.annotations.get(INBOX) == "true"
+
+
+def is_emptied(claim: PersistentVolumeClaim) -> bool:
+    """Return whether the claim has such a note that nobody has dismissed."""
+    return any(loss.reason == REASON for loss in losses.of(claim))
+
+
+def report(
+    claim: PersistentVolumeClaim,
+    before: float,
+    after: float,
+    *,
+    node: str = "",
+    entry: str = "",
+    point: str = "",
+) -> tuple[Write, ...]:
+    """Return the commit which notes that the copy of `after` lacks most files of that of `before`.
+
+    That earlier copy is an `entry` in the trash of `node`, or the restore point `point`. The commit
+    is empty for an inbox, and if the claim has this note already."""
+    if is_inbox(claim):
+        return ()
+    span = f"between {times.epoch_to_wire(before)} and {times.epoch_to_wire(after)}"
+    cause = f"most of its data was removed {span}"
+    # The removed files may be of any age, even older than a restored or imported claim.
+    loss = losses.Loss(cause, losses.BEGINNING, before, node, entry, reason=REASON, point=point)
+    return losses.report(claim, loss)
