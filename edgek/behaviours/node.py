@@ -27,6 +27,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.ipam import member
 from edgek.controllers.nodes import disk_pressure
 from edgek.controllers.nodes.node import make
+from edgek.controllers.partition import switched_off
 from edgek.controllers.runtime.types import Controller
 from edgek.controllers.storage.known_copies import recover_command
 from edgek.controllers.storage.space import room_bytes
@@ -86,6 +87,7 @@ def _controllers(host: Host) -> Iterator[Controller]:
 
 
 def _member_controllers(host: Host) -> Iterator[Controller]:
+    yield switched_off.make(host.config.node_name)
     if host.me is not None and host.allocations is not None:
         yield member.make(host.config, host.me, host.allocations, host.advertised_key)
 
@@ -102,11 +104,9 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
             remedy = "stop this host's agent, or rejoin: edgek join --discard TOKEN"
             return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic="removed")
         message = node_liveness.away_message(name, away)
-        remedy = "check its power, its network and its agent"
-        if recover := _recover_commands(name, snapshot):
-            remedy = f"bring it back: {remedy}; to go on from a copy of its data, see {recover}"
-        remedy += f"; if it is gone for good, run: edgek node remove {name}"
-        return Settled(UNSETTLED, message, since_s, remedy=remedy)
+        if name in snapshot.presence.off:
+            message += ", and the cluster goes on without it"
+        return Settled(UNSETTLED, message, since_s, remedy=_without(name, snapshot))
     since_s = seconds_since(ready.last_transition_time, now)
     if ready.status == "True":
         verdict = _problem(node, snapshot, now)
@@ -119,6 +119,17 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
         return Settled(SETTLING, reason, since_s)
     is_full = disk_pressure.pressure_since(node) is not None
     return Settled(UNSETTLED, reason, since_s, remedy=_FREE_SPACE if is_full else _DOCTOR)
+
+
+def _without(node: str, snapshot: Snapshot) -> str:
+    """Return the remedy for an absent node."""
+    remedy = "bring it back: check its power, its network and its agent"
+    if node not in snapshot.presence.off:
+        remedy += f"; to go on without it, switch it off and run `edgek node failover {node}`"
+    elif recover := _recover_commands(node, snapshot):
+        remedy += f"; for the data that is still on it, see {recover}"
+    replace = f"edgek node add USER@HOST --replace {node}"
+    return f"{remedy}; if it is gone for good, run `{replace}` or `edgek node remove {node}`"
 
 
 def _recover_commands(node: str, snapshot: Snapshot) -> str:

@@ -55,9 +55,10 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return evolve(verdict, reason=f"{said}; earlier, {lost}", causes=())
     dismiss = f"edgek dismiss pvc/{claim.key.name} -n {claim.key.namespace}"
     remedy = f"{_recover(claim)}, or accept the loss with `{dismiss}`"
-    from edgek.explain import groups, rewinds
+    from edgek.explain import failovers, groups, rewinds
 
-    verdict = rewinds.of_claim(claim, snapshot) or Settled(UNSETTLED, lost, remedy=remedy)
+    shared = failovers.of_claim(claim, snapshot) or rewinds.of_claim(claim, snapshot)
+    verdict = shared or Settled(UNSETTLED, lost, remedy=remedy)
     return evolve(verdict, causes=groups.restored_by(claim, snapshot))
 
 
@@ -95,6 +96,10 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
             return Settled(UNSETTLED, problem, remedy=grant)
         advice = f"; {known_copies.advice(claim, snapshot)}" if volume.node() else ""
         remedy = f"bring its host or disk back, or {_recover(claim)}" if advice else _REPAIR
+        if volume.node() in snapshot.presence.away.keys() - snapshot.presence.off:
+            remedy = (
+                f"bring its host back, or go on without it: edgek node failover {volume.node()}"
+            )
         return Settled(UNSETTLED, problem + advice, remedy=remedy, causes=_away(volume, snapshot))
     if reason := holds.of(volume).message():
         return Settled(SETTLING, f"on hold: {reason}")
@@ -115,6 +120,10 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return Settled(UNSETTLED, reason, remedy=remedy)
     where = f" on node {volume.node()}" if volume.node() else ""
     if left := stale(claim, snapshot):
+        from edgek.explain import failovers
+
+        if shared := failovers.left_folders(claim, snapshot):
+            return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=(shared,))
         return Settled(
             SETTLED,
             f"bound to volume {volume.key.name}{where}",

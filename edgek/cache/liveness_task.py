@@ -1,7 +1,7 @@
 """The task that keeps node liveness in the cache up to date.
 
 `node_liveness.py` makes the decisions. The task wakes when the gossip view changes, a Member is
-added or removed, the clock is set, or its timer expires.
+changed, the clock is set, or its timer expires.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 import trio
 
+from edgek.api import failovers
 from edgek.api.cluster import Member
 from edgek.cache.cache import Cache
 from edgek.cache.node_liveness import LivenessTracker
@@ -50,7 +51,9 @@ async def _track(
         staying = (m for m in cache.snapshot.list(Member) if m.metadata.deletion_timestamp is None)
         members = [m.metadata.name for m in staying]
         view = membership.view
-        cache.present(tracker.look(view, members, wall=clock(), mono=trio.current_time()))
+        off = failovers.off_among(cache.snapshot.list(Member))
+        mono = trio.current_time()
+        cache.present(tracker.look(view, members, wall=clock(), mono=mono, said_off=off))
         task_status.started()
         task_status = trio.TASK_STATUS_IGNORED
         due = tracker.due()

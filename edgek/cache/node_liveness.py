@@ -9,6 +9,9 @@ For START_GRACE_S after startup, this applies only to nodes that the agent has a
 node that returns counts as *back* for BACK_S. Its stored statuses are stale, so nothing is removed
 elsewhere because of them until its agent has had time to update them.
 
+A node is *off* while it is unreachable and a person has said that it is switched off
+(`api/failovers.py`). It then counts towards no majority, and gets no time at the start.
+
 Source: Kubernetes' node lifecycle controller (NodeStatusUnknown, the unreachable taint).
 """
 
@@ -78,6 +81,7 @@ class NodeLiveness:
     behind: Behind | None = None  # set by the cache while this node's store catches up
     replaying: frozenset[str] = frozenset()  # likewise, the ids of the peers that catch up
     started: float = field(default=0.0, eq=False)  # when this agent started
+    off: frozenset[str] = frozenset()  # those of `away` that a person has said to be switched off
 
     def stable_in_s(self, wait_s: float, now: float) -> float:
         """Return the seconds until the reachable members have been the same for `wait_s`."""
@@ -91,11 +95,11 @@ class NodeLiveness:
 
     def is_other_for_pods(self, other: NodeLiveness) -> bool:
         """Return whether a pod's evaluation may have changed although no Node did."""
-        was = (other.cut_off is None, other.unheard, other.behind)
-        return (self.cut_off is None, self.unheard, self.behind) != was
+        was = (other.cut_off is None, other.unheard, other.behind, other.removed)
+        return (self.cut_off is None, self.unheard, self.behind, self.removed) != was
 
-    def _of(self, name: str) -> tuple[Away | None, Back | None, bool]:
-        return self.away.get(name), self.back.get(name), name in self.restarting
+    def _of(self, name: str) -> tuple[Away | None, Back | None, bool, bool]:
+        return self.away.get(name), self.back.get(name), name in self.restarting, name in self.off
 
 
 EVERYBODY = NodeLiveness()
@@ -120,7 +124,15 @@ class LivenessTracker:
         self._clock_set = 0.0
         self._due: float | None = None
 
-    def look(self, view: View, members: Iterable[str], *, wall: float, mono: float) -> NodeLiveness:
+    def look(
+        self,
+        view: View,
+        members: Iterable[str],
+        *,
+        wall: float,
+        mono: float,
+        said_off: frozenset[str] = frozenset(),
+    ) -> NodeLiveness:
         """`members`: names of Member objects. `wall`, `mono`: now, on the two clocks."""
         self._follow_clock(wall, mono)
         self._heard |= view.live
@@ -132,7 +144,8 @@ class LivenessTracker:
             if gone is not None:
                 self._back[name] = (mono + BACK_S, Back(wall, gone.for_s(wall)))
         missed = names - view.live
-        unheard = set() if mono >= self._grace_until else missed - self._heard
+        off = said_off & missed
+        unheard = set() if mono >= self._grace_until else missed - self._heard - off
         for name in missed - unheard:
             peer = view.peers.get(name)
             left = peer is not None and peer.state is State.LEFT
@@ -140,7 +153,7 @@ class LivenessTracker:
         self._away = {n: a for n, a in self._away.items() if n in missed}
         self._back = {n: b for n, b in self._back.items() if n in view.live and b[0] > mono}
         # Nodes that left do not count towards a majority. Nodes not yet contacted do.
-        expected = [n for n in names if n not in self._away or not self._away[n].left]
+        expected = [n for n in names - off if n not in self._away or not self._away[n].left]
         # Gossip detects isolation before it declares each member dead.
         answering = frozenset() if view.alone else view.live
         self._heard_most |= 2 * (sum(n in answering for n in expected) + 1) > len(expected)
@@ -171,6 +184,7 @@ class LivenessTracker:
             self._clock_set,
             any(p.stalls for p in view.others()),
             started=wall - (mono - self._started),
+            off=off,
         )
 
     def due(self) -> float | None:

@@ -185,6 +185,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.native.updates import serve
         case "project":
             from edgek.server.native.projects import serve
+        case "failovers":
+            from edgek.server.native.failovers import serve
         case "devices":
             from edgek.server.native.devices import serve
         case "data":

@@ -197,6 +197,7 @@ RULES: dict[str, Rule] = {
     "updates": _for_each_object,
     "volumes": _volumes,
     "backup": _administrator,
+    "failovers": _administrator,
     "rebalance": _administrator,
     "notify": _administrator,
     "credentials": _administrator,

@@ -14,6 +14,7 @@
     /apis/edgek.dev/v1/updates[/check|/take]            the newer images of workloads
     /apis/edgek.dev/v1/updates/{pull|history|next}      the images of `edgek compose`
     /apis/edgek.dev/v1/projects/...                     projects and their restore points
+    /apis/edgek.dev/v1/failovers/NODE                   going on without a dead host
     /apis/edgek.dev/v1/processes/NS/POD/CONTAINER       the processes of a container
     /apis/edgek.dev/v1/data                             the places where workloads keep data
     /apis/edgek.dev/v1/images                           this node's images
@@ -181,7 +182,7 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
             _allow(method, ("GET",))
         case ("loops", *_):
             _allow(method, ("GET", "HEAD"))
-        case ("backup", _) | ("edit", *_):
+        case ("backup" | "failovers", _) | ("edit", *_):
             _allow(method, ("GET", "POST"))
         case ("volumes", *_):
             _allow(method, ("GET", "POST", "DELETE"))

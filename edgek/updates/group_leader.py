@@ -10,7 +10,8 @@
 
 An attempt ends as Passed or RolledBack. A group without claims skips Stopping and Switching, and
 only its changed members are replaced. Each phase is one commit by the same node, which is replaced
-only when it is removed from the cluster. So no partition can make an attempt both pass and fail.
+only when it is removed from the cluster or said to be off. So no partition can make an attempt both
+pass and fail.
 
 In a project with a history, the commit that leaves Stopping creates a restore point, and on a
 single host the unchanged members keep their pods. The rollback is then a restore of that point
@@ -414,11 +415,11 @@ class Leader:
         restore = project_attempts.following(namespace, group, snapshot, self.now)
         return project_attempts.enter(own, restore, STOPPING, self.now, self.me)
 
-    def revert_members(self) -> tuple[Write, ...]:
-        """Return the writes that enter Reverting, where the members have their good templates.
+    def revert_members(self, phase: str = REVERTING) -> tuple[Write, ...]:
+        """Return the writes that enter `phase`, where the members have their good templates.
 
         A Job that ran on the new data is deleted. A migration runs again as it was before."""
-        writes = list(self._enter(REVERTING).writes)
+        writes = list(self._enter(phase).writes)
         if self.group.purpose != RESTORE:
             members = ((part.workload, part.good, part.new) for part in self.attempt.parts)
             writes += versions.roll_back(self.attempt.namespace, members, self.snapshot)

@@ -55,9 +55,9 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
         skipped = groups.skipped_hosts(attempt, snapshot)
         hosts = [name for name in hosts if name not in skipped]
     for name in (group.leader, *hosts):
-        if name in snapshot.presence.away and snapshot.get(Node, "", name):
-            remedy = f"bring it back; if it is gone for good, run `edgek node remove {name}`"
-            yield Wait(f"node {name} is unreachable", remedy)
+        is_away = name in snapshot.presence.away and snapshot.get(Node, "", name)
+        if is_away and not attempt.goes_on_without(name, snapshot):
+            yield Wait(f"node {name} is unreachable", without_node(name))
     yield from for_majority(attempt.namespace, snapshot)
     for part in attempt.changed():
         if isinstance(part.workload, Deployment) and part.workload.spec.paused:
@@ -119,11 +119,17 @@ def for_majority(namespace: str, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield a Wait if too few members are reachable to lead a project that has a history."""
     own = history.of(namespace, snapshot)
     if own and home.lacks_majority(own, snapshot) and not may_lead(own, snapshot):
-        node = min(snapshot.presence.away)
-        yield Wait(
-            f"node {node} is unreachable, and too few hosts are left to decide",
-            f"bring it back; if it is gone for good, run `edgek node remove {node}`",
-        )
+        node = min(snapshot.presence.away, key=lambda name: (name in snapshot.presence.off, name))
+        awaited = f"node {node} is unreachable, and too few hosts are left to decide"
+        yield Wait(awaited, without_node(node))
+
+
+def without_node(node: str) -> str:
+    """Return the remedy for a node that does not answer."""
+    return (
+        f"bring it back, or go on without it: `edgek node failover {node}`; if it is gone for "
+        f"good, then run `edgek node remove {node}`"
+    )
 
 
 def _job_pods(attempt: Attempt, snapshot: Snapshot) -> Iterator[Pod]:

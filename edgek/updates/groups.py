@@ -94,9 +94,10 @@ class Part:
         return with_template(self.workload, self.new)
 
     def pods(self, snapshot: Snapshot) -> list[Pod]:
-        """Return the member's pods of all revisions that have not ended."""
+        """Return the member's pods of all revisions that have not ended, also with their host."""
         pods = (pod for some in probation.pods_of(self.workload, snapshot) for pod in some)
-        return [pod for pod in pods if not podstate.is_terminal(pod)]
+        off = snapshot.presence.off
+        return [pod for pod in pods if not (podstate.is_terminal(pod) or pod.spec.node_name in off)]
 
     def is_up(self, snapshot: Snapshot) -> bool:
         """Return whether the member has active pods, and all of them are available. A service that
@@ -170,6 +171,12 @@ class Attempt:
             name: update_marks.volume_named(self.namespace, name, find) for name in sorted(names)
         }
         return {name: volume for name, volume in volumes.items() if volume}
+
+    def goes_on_without(self, node: str, snapshot: Snapshot) -> bool:
+        """Return whether a person has said that the node is off, and it has none of the data."""
+        if node not in snapshot.presence.off:
+            return False
+        return all(volume.node() != node for volume in self.volumes(snapshot).values())
 
     def hosts(self, snapshot: Snapshot) -> list[str]:
         """Return the nodes with its data, and then those with its pods."""

@@ -14,7 +14,8 @@ def leading_node(attempt: Attempt, snapshot: Snapshot, me: str) -> str:
     """Return the name of the node that leads the attempt.
 
     That is the first that still exists of the recorded leader, the nodes with the group's data,
-    those with its pods, and all others. A new host with a removed leader's name comes last."""
+    those with its pods, and all others. A new host with a removed leader's name comes last,
+    and so does a host that is off, unless it has the data."""
     recorded = attempt.group.leader
     hosts = attempt.hosts(snapshot)
     if attempt.group.purpose:
@@ -24,6 +25,7 @@ def leading_node(attempt: Attempt, snapshot: Snapshot, me: str) -> str:
     names.sort(key=lambda name: name in skipped)
     if _joined_after(recorded, attempt.since, snapshot):
         names.sort(key=lambda name: name == recorded)
+    names.sort(key=lambda name: attempt.goes_on_without(name, snapshot))
     return next((name for name in names if snapshot.get(Node, "", name)), me)
 
 

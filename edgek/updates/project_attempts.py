@@ -93,7 +93,8 @@ def is_restored(volume: PersistentVolume, group: Group) -> bool:
 def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield what keeps the attempt from its next phase."""
     group = attempt.group
-    if group.leader in snapshot.presence.away and snapshot.get(Node, "", group.leader):
+    is_away = group.leader in snapshot.presence.away and snapshot.get(Node, "", group.leader)
+    if is_away and not attempt.goes_on_without(group.leader, snapshot):
         yield unreachable(group.leader)
     yield from group_waits.for_majority(attempt.namespace, snapshot)
     for name, volume in attempt.volumes(snapshot).items():
@@ -136,8 +137,7 @@ def for_data_hosts(namespace: str, snapshot: Snapshot) -> Wait | None:
 
 def unreachable(node: str) -> Wait:
     """Return the Wait for a node that does not answer."""
-    remedy = f"bring it back; if it is gone for good, run `edgek node remove {node}`"
-    return Wait(f"node {node} is unreachable", remedy)
+    return Wait(f"node {node} is unreachable", group_waits.without_node(node))
 
 
 def _awaited_of(

@@ -9,7 +9,16 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from edgek import released_texts
-from edgek.api.groups import PROBATION, REQUESTED, RESTORE, REVERTING, UNDONE, UNGROUPED, Group
+from edgek.api.groups import (
+    PROBATION,
+    REQUESTED,
+    RESTORE,
+    REVERTING,
+    ROLLED_BACK,
+    UNDONE,
+    UNGROUPED,
+    Group,
+)
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.machinery import times
@@ -64,6 +73,20 @@ def begin(
         with_jobs = _with_jobs(attempt, point, snapshot)
         writes += Leader(with_jobs, snapshot, now, me).revert_members()
     return tuple(writes)
+
+
+def at_once(
+    restore: Attempt, point: RestorePoint, ahead: int, snapshot: Snapshot, now: float, me: str
+) -> Iterator[Write]:
+    """Yield the writes that put the versions back and end every update, for a commit that also
+    replaces the data. The numbers of the records are higher by `ahead`."""
+    if own := history.of(restore.namespace, snapshot):
+        yield from overtaken.put_back(own, point)
+    back = versions.put_back(point, snapshot, me)
+    yield from back.writes
+    for attempt in _restored_groups(restore, back, snapshot):
+        ended = evolve(_with_jobs(attempt, point, snapshot), number=attempt.number + ahead)
+        yield from Leader(ended, snapshot, now, me).revert_members(ROLLED_BACK)
 
 
 def _report_losses(restore: Attempt, gaps: list[str], snapshot: Snapshot) -> Iterator[Write]:

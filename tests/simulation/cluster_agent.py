@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING
 import attrs
 from attrs import define, field
 
+from edgek.api import failovers
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
@@ -479,7 +480,8 @@ class Agent:
             d for d in (self.ownership.due(), self.lookout.due(), self.drift.due()) if d is not None
         ]
         replaying = self.exchange.backlog.replaying_peers()
-        looks_at = self.view, self.exchange.current, self.exchange.linked, replaying
+        off = failovers.off_among(self.snapshot.list(Member))
+        looks_at = self.view, self.exchange.current, self.exchange.linked, replaying, off
         if self._looked == looks_at and now < min(dues, default=math.inf):
             return
         self._looked = looks_at
@@ -491,7 +493,8 @@ class Agent:
                 loop.sync(now)
         members = [m.metadata.name for m in self.snapshot.list(Member)]
         with self.waking:
-            self.cache.present(self.lookout.look(self.view, members, wall=self.wall(), mono=now))
+            seen = self.lookout.look(self.view, members, wall=self.wall(), mono=now, said_off=off)
+            self.cache.present(seen)
         self._drift()
         self._shun()
 

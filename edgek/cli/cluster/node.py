@@ -25,12 +25,13 @@ edgek node add pi@attic                install edgek there, and join it to this 
 edgek node add pi@raspberrypi --name attic
 ./edgek-VERSION-ARCH node upgrade      upgrade every member to that file's version
 edgek node upgrade pi@attic --file ~/Downloads
+edgek node failover cellar             go on without a host that has died
 edgek node remove attic                on a terminal, it asks first
 edgek node remove attic --yes
 """)
 )
 def node() -> None:
-    """Add, upgrade and remove hosts.
+    """Add, upgrade, fail over and remove hosts.
 
     See also: edgek members, edgek get nodes, edgek cordon, edgek drain.
     """
@@ -79,6 +80,25 @@ def upgrade(
     from edgek.cli.cluster import builds, node_upgrade
 
     node_upgrade.upgrade(destinations, builds.Builds(file), allow_unsettled, timeout_s)
+
+
+@node.command(short_help="Go on without a host that has died.")
+@click.argument("name", metavar="NAME", shell_complete=complete.nodes)
+@click.option(
+    "-y", "--yes", is_flag=True, help="Say that the host is switched off, and do not ask."
+)
+@click.option("--dry-run", is_flag=True, help="Only say what would happen.")
+@options.timeout_option("0")
+@cluster.form_option
+def failover(name: str, yes: bool, dry_run: bool, timeout_s: float, form: str) -> None:
+    """Run a dead host's projects from their replicas, and take over its backups and other duties.
+
+    It shows what would be lost, and asks whether the host is switched off. That host may return
+    later, and starts nothing on its old data. After an interruption, run it again.
+    """
+    from edgek.cli.cluster.failover import run
+
+    run(name, yes=yes, dry_run=dry_run, timeout_s=timeout_s, form=form)
 
 
 @node.command(short_help="Remove a host from the cluster permanently.")

@@ -10,7 +10,8 @@ While it is unreachable, another node keeps the status current but decides nothi
                                 created: it is pinned to its home node until the sides meet.
     a majority replaces it      when it is unreachable, unless a decision was due: it may have made
                                 that one just before it noticed the partition.
-    any node replaces it        when a person has removed it from the cluster.
+    any node replaces it        when a person has removed it from the cluster, or has said that it
+                                is off. Such a node does not count as a member here.
 
 A node needs seconds to notice that it is cut off, or that it was paused. The home node therefore
 binds a pod only after its peers have acknowledged the pod. A majority then either sees an unbound
@@ -165,7 +166,8 @@ def waiting(obj: Object, snapshot: Snapshot) -> str:
         name = f"{holder.KIND.lower()}/{holder.metadata.name}{where}"
         return (
             f"waiting for its home node {home}, which is unreachable; if that host is switched "
-            f"off, run `edgek annotate {name} {HOME}=NODE --overwrite`"
+            f"off, run `edgek node failover {home}`, or for this alone, "
+            f"`edgek annotate {name} {HOME}=NODE --overwrite`"
         )
     if home in unable(snapshot):
         return f"waiting for its home node {home}, whose disk takes no writes"
@@ -220,7 +222,9 @@ def _is_current(snapshot: Snapshot) -> bool:
 
 def _members(snapshot: Snapshot) -> set[str]:
     members = (member.metadata for member in snapshot.list(Member))
-    return {meta.name for meta in members if meta.deletion_timestamp is None}
+    return {
+        meta.name for meta in members if meta.deletion_timestamp is None
+    } - snapshot.presence.off
 
 
 def _unreachable(snapshot: Snapshot) -> set[str]:
@@ -258,7 +262,8 @@ def _wins_tie(snapshot: Snapshot) -> bool:
     """Of two equal halves, the one with the oldest member wins."""
     unreachable = _unreachable(snapshot)
     half = 2 * len(unreachable) == len(_members(snapshot))
-    return half and oldest(snapshot.list(Member)) not in unreachable
+    counting = (m for m in snapshot.list(Member) if m.key.name not in snapshot.presence.off)
+    return half and oldest(counting) not in unreachable
 
 
 def _may_be_replaced(obj: Object, snapshot: Snapshot) -> bool:
@@ -280,9 +285,9 @@ def _must_stay(obj: Object, snapshot: Snapshot) -> bool:
 
 
 def _is_removed(name: str, snapshot: Snapshot) -> bool:
-    """A member that is merely missing from this store does not count as removed."""
+    """A member that is off counts as removed. One that is merely missing does not."""
     key = ObjectKey(Member.KIND, "", name)
     member = snapshot.find(key)
     if member is not None:
-        return member.metadata.deletion_timestamp is not None
+        return member.metadata.deletion_timestamp is not None or name in snapshot.presence.off
     return not name or snapshot.is_deleted(key)

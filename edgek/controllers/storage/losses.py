@@ -23,6 +23,7 @@ from edgek.controllers.storage.known_copies import problem_of, recover_command
 from edgek.store.api import Write
 
 ROLLBACK = "Rollback"  # the reason of a gap that the rollback of an update leaves
+FAILOVER = "Failover"  # that of a gap which a whole project has, after its volumes were lost
 SHOWN_MAX = 3
 BEGINNING = 1.0  # of time; 0 would pass for no time
 

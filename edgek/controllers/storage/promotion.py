@@ -7,13 +7,16 @@ person must accept the risk.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 
+from edgek.api.failovers import Order
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
 from edgek.controllers.policies import LOST_AFTER_S, ends_by_itself
@@ -201,6 +204,48 @@ def why_unsafe(old_nodes: set[str], me: str, copies: Copies, snapshot: Snapshot)
         f"pods on the old volume until they meet node {me}. Keep {me} running, and start the other "
         "hosts first"
     )
+
+
+def pending(order: Order, snapshot: Snapshot) -> list[str]:
+    """Return the claims that a person's order has yet to switch. It has none once their node has
+    returned."""
+    is_gone = order.lost in snapshot.presence.off or replicas.is_removed(order.lost, snapshot)
+    if order.is_done or not is_gone:
+        return []
+    names = []
+    for name, volume_name in sorted(order.volumes.items()):
+        claim = snapshot.get(PersistentVolumeClaim, order.project, name)
+        volume = claims.volume_of(claim, snapshot) if claim is not None else None
+        is_same = volume and (volume.key.name, volume.node()) == (volume_name, order.lost)
+        if claim is not None and is_same and not claim.metadata.deletion_timestamp:
+            names.append(name)
+    return names
+
+
+def together(held: Iterable[VolumeReplica], snapshot: Snapshot) -> list[list[VolumeReplica]]:
+    """Group those of a node's replicas that have `autoPromote` and whose volumes are in trouble.
+
+    A group is promoted whole or not at all. It has the claims that a Compose project has on one
+    node, or else those that the same pods use."""
+    groups = defaultdict[object, list[VolumeReplica]](list)
+    for replica in held:
+        claim, volume = replicas.claim_of(replica, snapshot), replicas.volume_of(replica, snapshot)
+        if claim is None or volume is None or claim.metadata.deletion_timestamp:
+            continue
+        is_well = replicas.is_intact(volume, snapshot) and not is_given_up(volume, snapshot)
+        automatic = (r for r in replicas.replicas_of(claim.key, snapshot) if r.spec.auto_promote)
+        if is_well or next(automatic, None) != replica:
+            continue
+        users = frozenset(pod.key for pod in consumers(claim, snapshot))
+        scope = claim.metadata.labels.get(COMPOSE_PROJECT) or users or claim.key
+        groups[claim.key.namespace, volume.node(), scope].append(replica)
+    return list(groups.values())
+
+
+def deciding(group: list[VolumeReplica], snapshot: Snapshot) -> list[VolumeReplica]:
+    """Return the replicas of a group that must be due. A claim without pods merely goes along."""
+    used = [r for r in group if (c := replicas.claim_of(r, snapshot)) and consumers(c, snapshot)]
+    return used or group
 
 
 def automatic_in_s(

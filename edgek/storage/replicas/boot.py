@@ -2,7 +2,8 @@
 
 That is needed after the agent has started, and after a stop (`controllers/storage/stops.py`).
 Gossip is not enough: this node must have read the writes of the members that it hears, and they
-must know that the stop has ended. Running containers are left alone, except by `stop`.
+must know that the stop has ended. Running containers are left alone, except by `stop`. Nobody waits
+for a host that a person has said to be off.
 """
 
 from __future__ import annotations
@@ -48,18 +49,24 @@ class BootGate:
             if reason := self.stopped.get(key):
                 return evolve(obstacle, message=reason, stop=reason, is_urgent=True)
             if key in self.waiting:
-                holders = ", ".join(sorted(self._holders(key)))
-                unheard = (
-                    f"the replica of the claim {name} may have been promoted while this node "
-                    f"was not using it; waiting to hear from {holders} "
-                    "or a majority. If it was not, run `edgek volume resume "
-                    f"{key.namespace}/{name}` on this node"
-                )
-                obstacle = evolve(obstacle, unheard=unheard)
+                obstacle = evolve(obstacle, unheard=self._why_waiting(key))
             elif self._has_stop(key):
                 unheard = f"this node has yet to record that it uses the claim {name} again"
                 obstacle = evolve(obstacle, unheard=unheard)
         return obstacle
+
+    def _why_waiting(self, claim: ObjectKey) -> str:
+        """Say whom the claim's pods wait for, and how to go on without that node."""
+        holders = sorted(self._holders(claim))
+        why = (
+            f"the replica of the claim {claim.name} may have been promoted while this node was "
+            f"not using it; waiting to hear from {', '.join(holders)} or a majority"
+        )
+        away = [name for name in holders if name in self._context.snapshot.presence.away]
+        if away:
+            return f"{why}. If {away[0]} is switched off, run `edgek node failover {away[0]}`"
+        resume = f"edgek volume resume {claim.namespace}/{claim.name}"
+        return f"{why}. If it was not, run `{resume}` on this node"
 
     def stop(self, claim: ObjectKey, reason: str) -> None:
         """Stop the claim's containers and passes. An empty reason ends that."""
@@ -123,5 +130,7 @@ class BootGate:
         return volume is not None and stops.of(volume) is not None
 
     def _holders(self, claim: ObjectKey) -> frozenset[str]:
-        """Return the other nodes that may have a replica of the claim."""
-        return replicas.holders(claim, self._context.snapshot, self._context.config.node_name)
+        """Return the other nodes that may have a replica of the claim, and are not off."""
+        snapshot = self._context.snapshot
+        holders = replicas.holders(claim, snapshot, self._context.config.node_name)
+        return holders - snapshot.presence.off

@@ -10,10 +10,13 @@ from typing import Any
 
 import trio
 
+from edgek.api import failovers
 from edgek.api.cluster import Member
 from edgek.api.core import Node
+from edgek.api.failovers import Order
 from edgek.api.kinds.persistentvolume import STOP_ASKED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import Object
@@ -25,6 +28,7 @@ from edgek.errors import Conflict, EdgekError, Unavailable
 from edgek.printers.ages import human
 from edgek.storage.context import Context
 from edgek.storage.replicas.boot import POLL_S, BootGate
+from edgek.storage.replicas.failover import Failovers, Found
 from edgek.storage.replicas.keeper import Keeper
 from edgek.storage.replicas.sender import Sender, described
 from edgek.storage.replicas.stopper import Stopper
@@ -50,6 +54,7 @@ class Replicas:
         self._context, self._volumes = context, volumes
         self._woken: set[trio.Event] = set()
         self._keeper: Keeper
+        self._failovers: Failovers
         self._stopper: Stopper | None = None
         self._seized: set[str] = set()  # the uids of replicas for which leases were requested
         self._started = trio.Event()
@@ -64,6 +69,7 @@ class Replicas:
             await context.pods.adopted.wait()
             await context.cache.wait_joined()
             self._keeper = Keeper(context, self._volumes)
+            self._failovers = Failovers(context, self._volumes, self._keeper)
             self._started.set()
             sender = Sender(context, self._volumes.copies, self.boot, self._wake)
             self._stopper = Stopper(context, self._volumes, self.boot, sender)
@@ -105,6 +111,15 @@ class Replicas:
                 raise Conflict(message, hint=advice)
             await self._require_room(replica)
             return await self._promote(replica, described(local_copy), self._lease_s(), force=force)
+
+    async def examine(self, order: Order) -> Found:
+        """Return the copies that an order would take. Raises EdgekError if it would fail."""
+        await self._started.wait()
+        async with (
+            self._lock,
+            self._failovers.found(order.project, order.lost, order.volumes) as found,
+        ):
+            return found
 
     async def _require_room(self, replica: VolumeReplica) -> None:
         """Raise Unavailable if the copy must go to another disk, and does not fit there."""
@@ -233,67 +248,114 @@ class Replicas:
         try:
             async with self._lock:
                 await self._keeper.step()
-                return trio.current_time() + await self._promote_due()
+                again_s = min(await self._fail_over_due(), await self._promote_due())
+                return trio.current_time() + again_s
         except (EdgekError, OSError) as error:
             log.warning("replicas.check_failed error=%s", error)
             for uid in tuple(self._seized):
                 self._release(uid)
             return trio.current_time() + RETRY_S
 
+    async def _fail_over_due(self) -> float:
+        """Carry out the orders of `edgek node failover`. Return the seconds until the next try."""
+        snapshot = self._context.snapshot
+        member = snapshot.get(Member, "", self._context.config.node_name)
+        again_s = inf
+        for order in failovers.orders_of(member) if member else ():
+            if snapshot.presence.behind:
+                return 0.0
+            if promotion.pending(order, snapshot) and not await self._failovers.carry_out(order):
+                again_s = RETRY_S
+        return again_s
+
     async def _promote_due(self) -> float:
         """Make the automatic promotions that are due. Return the seconds until the next one."""
         snapshot = self._context.snapshot
         again_s = inf
         unwanted = set(self._seized)
-        for replica in snapshot.list(VolumeReplica):
+        held = filter(self._copy_of, snapshot.list(VolumeReplica))
+        for group in promotion.together(held, snapshot):
             if snapshot.presence.behind:
                 return 0.0
-            again_s = min(again_s, await self._promote_if_due(replica, unwanted))
+            again_s = min(again_s, await self._promote_if_due(group, unwanted))
         for uid in unwanted:
             self._release(uid)
         return again_s
 
-    async def _promote_if_due(self, replica: VolumeReplica, unwanted: set[str]) -> float:
-        """Promote this node's copy of a replica if that is due. Return the seconds until the next
-        try, or infinity.
+    async def _promote_if_due(self, group: list[VolumeReplica], unwanted: set[str]) -> float:
+        """Promote this node's copies of a group of replicas if all are due. Return the seconds
+        until the next try, or infinity.
 
-        `unwanted` has the uids of the replicas whose leases the caller will release. This replica's
-        uid is taken out of it while the promotion needs the leases.
+        `unwanted` has the uids of the replicas whose leases the caller will release. The group's
+        uids are taken out of it while the promotion needs the leases.
         """
         snapshot = self._context.snapshot
-        local_copy = self._keeper.copies.get(replicas.copy_name(replica, snapshot))
-        claim = replicas.claim_of(replica, snapshot)
-        volume = replicas.volume_of(replica, snapshot)
-        if not (replica.spec.auto_promote and local_copy and claim and volume):
+        first = group[0]
+        volume = replicas.volume_of(first, snapshot)
+        if volume is None:
             return inf
-        copy = described(local_copy)
-        uid = replica.metadata.uid or ""
-        lease_s = self._lease_s() if volume.node() in snapshot.presence.away else None
-        due = promotion.automatic_in_s(replica, copy, snapshot, time.time(), lease_s)
-        if isinstance(due, str):
-            return inf
-        leases = self._context.leases
-        if due and lease_s and leases is not None:
-            # The leases usually end sooner than they could. Holding them proves that they have.
-            sooner = promotion.automatic_in_s(replica, copy, snapshot, time.time(), 0.0)
-            if sooner == 0:
-                self._seized.add(uid)
-                unwanted.discard(uid)
-                pods = promotion.pods_on(volume.node(), claim, snapshot)
-                sooner = leases.seize(uid, {identity(pod) for pod in pods})
-            if not isinstance(sooner, str):
-                due = min(due, sooner)
-            lease_s = 0.0
-        if due != 0:
+        if due := self._group_due_in_s(group, unwanted):
             return due
         try:
-            await self._require_room(replica)
-        except Unavailable as error:  # The other replicas must not wait for this one.
-            log.warning("replicas.not_promoted replica=%s error=%s", replica.key, error)
-            unwanted.add(uid)
-            return RETRY_S
-        await self._promote(replica, copy, lease_s, force=False)
-        return inf
+            if len(group) == 1 and not snapshot.has(ProjectHistory, first.key.namespace):
+                await self._promote_alone(first, volume.node())
+            else:
+                await self._failovers.promote(
+                    first.key.namespace,
+                    volume.node(),
+                    [replica.spec.claim_name for replica in group],
+                    lambda: self._group_due_in_s(group, unwanted) == 0,
+                )
+            again_s = inf
+        except Unavailable as error:  # The other projects must not wait for this one.
+            log.warning("replicas.not_promoted replica=%s error=%s", first.key, error)
+            again_s = RETRY_S
+        unwanted.update(replica.metadata.uid or "" for replica in group)
+        return again_s
+
+    async def _promote_alone(self, replica: VolumeReplica, lost: str) -> None:
+        """Promote the copy of a claim that belongs with no other. Raises EdgekError."""
+        await self._require_room(replica)
+        is_fenced = lost in self._context.snapshot.presence.away and self._lease_s() is not None
+        if copy := self._copy_of(replica):
+            await self._promote(replica, copy, 0.0 if is_fenced else None, force=False)
+
+    def _group_due_in_s(self, group: list[VolumeReplica], unwanted: set[str]) -> float:
+        """Return the seconds until all of the group may be promoted, or infinity."""
+        deciding = promotion.deciding(group, self._context.snapshot)
+        if any(self._automatic_in_s(replica, self._lease_s()) == inf for replica in deciding):
+            return inf
+        return max(self._due_in_s(replica, unwanted) for replica in deciding)
+
+    def _due_in_s(self, replica: VolumeReplica, unwanted: set[str]) -> float:
+        """Return the seconds until the replica may be promoted, and ask for its pods' leases."""
+        snapshot = self._context.snapshot
+        claim = replicas.claim_of(replica, snapshot)
+        volume = replicas.volume_of(replica, snapshot)
+        due = self._automatic_in_s(replica, self._lease_s())
+        leases = self._context.leases
+        if not (due and leases and claim and volume) or self._automatic_in_s(replica, 0.0):
+            return due
+        # The leases usually end sooner than they could. Holding them proves that they have.
+        uid = replica.metadata.uid or ""
+        self._seized.add(uid)
+        unwanted.discard(uid)
+        pods = promotion.pods_on(volume.node(), claim, snapshot)
+        return min(due, leases.seize(uid, {identity(pod) for pod in pods}))
+
+    def _automatic_in_s(self, replica: VolumeReplica, lease_s: float | None) -> float:
+        """Return `promotion.automatic_in_s` for this node's copy, with infinity for never."""
+        copy = self._copy_of(replica)
+        snapshot = self._context.snapshot
+        due = (
+            promotion.automatic_in_s(replica, copy, snapshot, time.time(), lease_s) if copy else ""
+        )
+        return inf if isinstance(due, str) else due
+
+    def _copy_of(self, replica: VolumeReplica) -> ReplicaCopy | None:
+        """Return this node's copy of the replica, as of the last listing."""
+        copy = self._keeper.copies.get(replicas.copy_name(replica, self._context.snapshot))
+        return described(copy) if copy else None
 
     def _release(self, uid: str) -> None:
         """Give back the leases that were seized to promote the replica with this uid."""

@@ -169,7 +169,7 @@ def _settle_never(self: Ownership, now: float) -> bool:
     return False
 
 
-def _nobody_is_away(self, view, members, *, wall, mono) -> NodeLiveness:
+def _nobody_is_away(self, view, members, **_) -> NodeLiveness:
     return NodeLiveness()
 
 

@@ -46,7 +46,7 @@ def test_the_first_remedy_for_an_absent_host_with_data_is_to_bring_it_back():
     bench = WithHistory()
     bench.see_away(NODE)
     remedy = bench.verdict(bench.snapshot.get(Node, "", NODE)).remedy
-    assert remedy.index("bring it back") < remedy.index("recover") < remedy.index("node remove")
+    assert remedy.index("bring it back") < remedy.index("failover") < remedy.index("node remove")
 
 
 def test_a_crash_loop_is_not_to_be_dismissed_while_it_is_rolled_back():

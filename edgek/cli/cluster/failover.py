@@ -1,0 +1,180 @@
+"""`edgek node failover`: shows the plan, asks, follows it, and gives each project its new home."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from urllib.parse import quote, urlencode
+
+import click
+
+from edgek.cli import options
+from edgek.cli.client.http import Client
+from edgek.cli.client.watching import Deadline
+from edgek.cli.cluster import common as cluster
+from edgek.cli.failure import INTERRUPTED, Failure, printable
+from edgek.cli.output.causes import one_line
+from edgek.cli.output.live import Live
+from edgek.cli.projects import agent, common, local_time
+from edgek.document import Doc
+
+FAILING_S = 120.0  # A service may fail for a while, until the database beside it has started.
+_UNDER_WAY = ("Switching", "Starting")
+
+
+def run(node: str, *, yes: bool, dry_run: bool, timeout_s: float, form: str) -> None:
+    """Carry out the whole command. Raises Failure."""
+    client = Client()
+    planned = plan(client, node)
+    common.say(plan_lines(planned), form)
+    if dry_run:
+        common.say(["Nothing was changed (dry run)."], form)
+        if form != "text":
+            cluster.show(planned, form)
+        return
+    _confirm(node, yes=yes)
+    client.close()  # The agent may have dropped the connection while the person was asked.
+    result = carry_out(client, node, Deadline(timeout_s))
+    common.say(result_lines(result), form)
+    if form != "text":
+        cluster.show(result, form)
+    require_done(result)
+
+
+def plan(client: Client, node: str, keep: Sequence[str] = ()) -> Doc:
+    """Return what a failover would do. `keep` has the claims that stay, as NAMESPACE/NAME."""
+    return _call(client, "POST", node, dryRun="All", keep=",".join(keep))
+
+
+def plan_lines(planned: Doc) -> Iterator[str]:
+    """Yield the plan for a person."""
+    node = planned["node"]
+    for item in planned["projects"]:
+        yield from _project_lines(item)
+    if not planned["projects"]:
+        yield f"No project has data on {node}."
+    if planned["takesOver"]:
+        yield f"The other hosts take over from {node}: {', '.join(planned['takesOver'])}."
+    yield f"Until {node} returns, nothing waits for it, also after a reboot."
+
+
+def _project_lines(item: Doc) -> Iterator[str]:
+    name = item["project"]
+    if item["state"] == "Stays":
+        yield f"{name} cannot fail over:"
+    elif item["state"] == "Planned":
+        taken = local_time.show(item["takenAt"])
+        yield f"{name} goes on from its replica on {item['node']}, taken {taken}:"
+        for claim in item["claims"]:
+            place = claim["folder"] or f"claim {claim['name']}"
+            is_whole = item["final"] or claim["readOnly"]
+            yield f"  {place}: {'nothing' if is_whole else 'what was written since then'} is lost"
+    else:
+        yield f"{name} has already failed over to {item['node']}."
+    yield from (f"  {line}" for line in (item["problem"], *item["lines"]) if line)
+    if item["state"] == "Stays" and item["command"]:
+        yield f"  to go on from its backup afterwards, run: {item['command']}"
+
+
+def _confirm(node: str, *, yes: bool) -> None:
+    """Have the person say that the host is off. Raises Failure otherwise."""
+    if yes:
+        return
+    if not options.on_terminal(sys.stdin):
+        hint = f"make sure that {node} is switched off, and say so with --yes"
+        raise Failure("nothing was changed: there is no terminal to ask", hint)
+    click.echo(printable(f"If {node} is only cut off, it goes on running its projects."), err=True)
+    if not click.confirm(printable(f"Is {node} switched off?"), err=True):
+        raise Failure("nothing was changed")
+
+
+def carry_out(client: Client, node: str, deadline: Deadline, keep: Sequence[str] = ()) -> Doc:
+    """Say that the host is off, and return the state once the projects run or keep failing.
+
+    Raises Failure if it stops waiting. The agents go on."""
+    state = _call(client, "POST", node, keep=",".join(keep))
+    refused = {item["project"]: item for item in state["projects"] if item["problem"]}
+    hint = f"to follow it, run again: edgek node failover {node}"
+    patience = Deadline(FAILING_S)
+    live = Live()
+    try:
+        while busy := [item for item in state["projects"] if item["state"] in _UNDER_WAY]:
+            if not all(any(each["failing"] for each in item["unready"]) for item in busy):
+                patience = Deadline(FAILING_S)
+            elif not patience.left_s:
+                break
+            if not deadline.left_s:
+                raise Failure("timed out, but the agent goes on", hint, reason="Timeout")
+            live.show([f"{item['project']}: {_awaited(item)}" for item in busy])
+            time.sleep(agent.POLL_S)
+            state = _state(client, node)
+    except KeyboardInterrupt:
+        raise Failure("interrupted, but the agent goes on", hint, code=INTERRUPTED) from None
+    finally:
+        live.clear()
+    if not state["switchedOff"] and not any(item["node"] for item in state["projects"]):
+        _call(client, "POST", node, dryRun="All")  # It fails if the host has returned.
+    items = {item["project"]: item for item in state["projects"]} | refused
+    return {**state, "projects": list(items.values())}
+
+
+def _awaited(item: Doc) -> str:
+    names = ", ".join(each["workload"] for each in item["unready"])
+    return f"waiting for {names}" if item["state"] == "Starting" and names else "switching its data"
+
+
+def result_lines(result: Doc) -> Iterator[str]:
+    """Yield what has become of each project."""
+    for item in result["projects"]:
+        name = item["project"]
+        if item["state"] == "Stays":
+            backup = (
+                f"; to go on from its backup, run: {item['command']}" if item["command"] else "."
+            )
+            yield f"{name} waits for {result['node']}{backup}"
+            continue
+        taken = local_time.show(item["takenAt"])
+        verb = "runs" if item["state"] == "Done" and not item["lines"] else "is"
+        yield f"{name} {verb} on {item['node']}, with its data of {taken}."
+        if not item["final"]:
+            yield f"  To accept the loss of later writes, run: edgek project dismiss {name}"
+        if item["command"]:
+            yield f"  To give it a folder there, run: {item['command']}"
+    yield f"The cluster goes on without {result['node']}."
+
+
+def require_done(result: Doc) -> None:
+    """Raise Failure if a project's failover has failed, or its services do not start."""
+    problems = []
+    for item in result["projects"]:
+        if item["problem"]:
+            problems.append(f"{item['project']} has not failed over: {item['problem']}")
+        for each in item["unready"]:
+            problems.append(f"{item['project']}: {each['workload']} is not ready: {each['reason']}")
+    if problems:
+        raise Failure("\n".join(map(one_line, problems)), "see: edgek status")
+
+
+def _state(client: Client, node: str) -> Doc:
+    """Return how far the failover is, also across a restart of the agent. Raises Failure."""
+    patience = Deadline(agent.RECONNECT_S)
+    while True:
+        try:
+            return _call(client, "GET", node)
+        except Failure as failure:
+            if failure.reason not in ("Disconnected", "ServiceUnavailable") or not patience.left_s:
+                raise
+        time.sleep(agent.POLL_S)
+
+
+def _call(client: Client, method: str, node: str, **query: str) -> Doc:
+    stated = urlencode({key: value for key, value in query.items() if value}, errors="replace")
+    path = f"{cluster.BASE}/failovers/{quote(node, safe='', errors='replace')}?{stated}"
+    try:
+        return client.request(method, path).json()
+    except Failure as failure:
+        if failure.reason == "NotFound" and not failure.hint:  # This route always gives one.
+            hint = "upgrade edgek on its host, or use `edgek volume recover`"
+            raise Failure("this agent cannot fail over whole projects", hint) from None
+        raise

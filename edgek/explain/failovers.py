@@ -1,0 +1,87 @@
+"""The verdicts after a project has gone on without its volumes. They make one cause."""
+
+from __future__ import annotations
+
+from edgek.api.advice import command
+from edgek.api.kinds.persistentvolume import ACCOUNTED_UNTIL, PersistentVolume
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.machinery import times
+from edgek.cache import claims
+from edgek.cache.snapshot import Snapshot
+from edgek.controllers.storage import folders, known_copies, losses
+from edgek.controllers.storage.losses import Loss
+from edgek.explain.settled import UNSETTLED, Caution, Settled
+
+
+def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None:
+    """Return the verdict that the claims of a failover share, unless this one has other losses.
+
+    What the lost host wrote to the old volumes after the failover belongs to it too."""
+    project = claim.key.namespace
+    own = snapshot.list(PersistentVolumeClaim, project)
+    every = sorted((loss for each in own for loss in losses.of(each)), key=lambda loss: loss.until)
+    failed_over = [loss for loss in every if loss.reason == losses.FAILOVER]
+    nodes = {loss.node for loss in failed_over}
+
+    def belongs(loss: Loss) -> bool:
+        return loss.reason == losses.FAILOVER or (not loss.reason and loss.node in nodes)
+
+    if not (failed_over and all(map(belongs, losses.of(claim)))):
+        return None
+    lost = list(filter(belongs, every))
+    spans = " and ".join(list(dict.fromkeys(map(_span, lost)))[-losses.SHOWN_MAX :])
+    places = ", ".join(dict.fromkeys(filter(None, (_place(loss, snapshot) for loss in lost))))
+    reason = f"the project {project} lacks any writes {spans}, because {failed_over[-1].cause}"
+    return Settled(
+        UNSETTLED,
+        f"{reason}; they are only in {places}" if places else reason,
+        remedy=f"accept the loss with `edgek project dismiss {project}`; "
+        f"`{known_copies.recover_command(claim.key)}` lists a claim's other copies",
+        topic=f"failed over at {failed_over[-1].until}",
+    )
+
+
+def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | None:
+    """Return the one warning of a project whose folders were left without a move, if this claim
+    is of such a folder."""
+    project = claim.key.namespace
+    left = {
+        each.key: stale
+        for each in snapshot.list(PersistentVolumeClaim, project)
+        for stale in folders.stale(each, snapshot)
+        if each.folder() and ACCOUNTED_UNTIL in stale.metadata.annotations
+    }
+    first = snapshot.get(PersistentVolumeClaim, project, min(left).name) if left else None
+    volume = claims.volume_of(first, snapshot) if first else None
+    if claim.key not in left or first is None or volume is None:
+        return None
+    old = left[first.key]
+    paths = ", ".join(sorted(stale.data_path() for stale in left.values()))
+    text = f"what {project} has left on node {old.node()} is stale, and pods do not use it: {paths}"
+    back = f"`edgek project move {project} {old.node()}`"
+    if not volume.is_folder():
+        here = f"`edgek project move {project} {volume.node()}`"
+        remedy = f"give it a folder where it runs with {here}, or move it back with {back}"
+        return Caution(text, remedy, cause=first.key)
+    forget = f"{command('delete', old.key)}"
+    others = "".join(f" {stale.key.name}" for stale in left.values() if stale is not old)
+    remedy = (
+        f"move it back with {back}, or give that up with `{forget}{others}`, which keeps the files"
+    )
+    return Caution(text, remedy, cause=first.key)
+
+
+def _span(loss: Loss) -> str:
+    until = times.epoch_to_wire(loss.until)
+    if loss.since <= losses.BEGINNING:
+        return f"until {until}"
+    return f"from {times.epoch_to_wire(loss.since)} to {until}"
+
+
+def _place(loss: Loss, snapshot: Snapshot) -> str:
+    """Return the folder or the volume that has the lost writes, or "" if it is gone."""
+    volume = snapshot.get(PersistentVolume, "", loss.copy)
+    if volume is None or known_copies.problem_of(volume, snapshot):
+        return ""
+    name = volume.data_path() if volume.is_folder() else f"pv/{loss.copy}"
+    return f"{name} on node {loss.node}"

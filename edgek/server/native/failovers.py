@@ -1,0 +1,117 @@
+"""The route of `edgek node failover`, /apis/edgek.dev/v1/failovers/NODE. Any member serves it.
+
+POST [?dryRun=&keep=]   records that the node is off, and orders its projects to fail over. `keep`
+                        has the claims that stay, as NAMESPACE/NAME with commas between them.
+GET                     how far each project is
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from edgek.api import failovers, levels
+from edgek.api.cluster import Member
+from edgek.api.failovers import Order
+from edgek.behaviours import failover_reports as reports
+from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage import replicas
+from edgek.document import Doc
+from edgek.errors import Conflict, EdgekError, NotFound
+from edgek.server.context import Context, dry_run
+from edgek.server.http.messages import Answer, Reply, Request
+from edgek.server.native.insight import caught_up
+from edgek.server.routes import Route
+from edgek.storage.operations.replicas import require_current
+from edgek.store.api import Write
+
+
+async def serve(context: Context, route: Route, request: Request) -> Answer:
+    await caught_up(context)
+    (lost,) = route.rest
+    snapshot = context.cache.snapshot
+    if snapshot.get(Member, "", lost) is None and not replicas.is_removed(lost, snapshot):
+        raise NotFound(f"there is no node {lost}", hint="`edgek members` lists them")
+    if request.method == "GET":
+        return Reply.json(_progress(context, lost, []))
+    await require_current(context.cache, context.config.node_name)
+    _require_lost(context, lost)
+    orders = []
+    items = []
+    keep = request.query.get("keep").split(",")
+    for node, order in list(reports.planned(lost, snapshot, context.now(), keep)):
+        items.append(await _checked(context, node, order))
+        if not items[-1]["problem"]:
+            orders.append((node, order))
+    if dry_run(request):
+        return Reply.json(_progress(context, lost, items))
+    _require_lost(context, lost)
+    if writes := _record(lost, orders, snapshot):
+        await context.store.commit(writes)
+        await context.cache.wait_revision(context.store.revision())
+    answer = _progress(context, lost, [item for item in items if item["problem"]])
+    return Reply.json({**answer, "switchedOff": True})
+
+
+def _require_lost(context: Context, lost: str) -> None:
+    """Raise Conflict unless the node is out of reach, and the others can go on without it."""
+    snapshot = context.cache.snapshot
+    me = context.config.node_name
+    if lost == me:
+        raise Conflict(f"{lost} is this host", hint="name the host that has died")
+    if not replicas.is_lost(lost, snapshot):
+        if snapshot.presence.unheard and not snapshot.presence.away:
+            message = f"this host has just started, and is still looking for {lost}"
+            raise Conflict(message, hint="try again in ten seconds")
+        raise Conflict(
+            f"node {lost} is reachable, so nothing was changed",
+            hint=f"to move a project without any loss, run `edgek project move PROJECT {me}`; "
+            f"if {lost} has just died, try again in a few seconds",
+        )
+    older = set(levels.lacking(failovers.LEVEL, snapshot.list(Member), me)) - {lost}
+    if older := older - snapshot.presence.away.keys():
+        hint = f"upgrade edgek on {', '.join(sorted(older))}, or use `edgek volume recover`"
+        raise Conflict(f"a failover needs feature level {failovers.LEVEL}", hint=hint)
+
+
+async def _checked(context: Context, node: str, order: Order) -> Doc:
+    """Return the order's item in the plan. If the copies are on this node, look at them first."""
+    snapshot = context.cache.snapshot
+    task = context.replicas()
+    if node != context.config.node_name or task is None:
+        return reports.plan_item(node, order, (), snapshot)
+    try:
+        found = await task.examine(order)
+    except EdgekError as error:
+        return reports.plan_item(node, evolve(order, problem=error.message), (), snapshot)
+    return reports.plan_item(node, evolve(order, taken_at=found.taken_at), found.ran, snapshot)
+
+
+def _record(lost: str, orders: Sequence[tuple[str, Order]], snapshot: Snapshot) -> list[Write]:
+    """Return the commit with the person's word and the orders, which replace unfinished ones."""
+    writes = list[Write]()
+    for member in snapshot.list(Member):
+        marks: dict[str, str | None] = {
+            old.key: None
+            for old in failovers.orders_of(member)
+            if old.lost == lost and not old.is_done
+        }
+        if member.key.name == lost and not member.metadata.deletion_timestamp:
+            marks[failovers.SWITCHED_OFF] = member.spec.node_id
+        for node, order in orders:
+            marks |= order.annotations() if node == member.key.name else {order.key: None}
+        writes += edit(member, with_annotations(member, marks))
+    return writes
+
+
+def _progress(context: Context, lost: str, planned: list[Doc]) -> Doc:
+    """Return the answer with these items, and with the recorded orders of other projects."""
+    snapshot = context.cache.snapshot
+    listed = {item["project"] for item in planned}
+    items = [
+        reports.progress_item(node, order, snapshot, context.now())
+        for node, order in reports.recorded(lost, snapshot)
+        if order.project not in listed
+    ]
+    return reports.document(lost, [*planned, *items], snapshot)

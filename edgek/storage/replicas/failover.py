@@ -1,0 +1,158 @@
+"""Makes this node's copies of a project the volumes of its claims, all in one commit.
+
+That commit comes before the copies are put in place, and also marks a person's order as done. So
+after a crash, the order is either carried out anew or finished by the volumes' own records.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager
+from typing import NamedTuple
+
+from edgek.api import failovers
+from edgek.api.cluster import Member
+from edgek.api.failovers import Order
+from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import WorkloadVersion
+from edgek.api.machinery import times
+from edgek.classes import evolve
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage import promotion, replicas, switch
+from edgek.controllers.storage.replica_points import Part
+from edgek.errors import Conflict, EdgekError
+from edgek.storage.context import Context
+from edgek.storage.replicas.keeper import Keeper
+from edgek.storage.volumes.mover import with_hint
+from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.store.api import Write
+from edgek.updates import takeover
+
+log = logging.getLogger(__name__)
+
+# After a person's word, the new volumes also outrank any that the lost host has made unheard.
+EPOCHS_AHEAD = 8
+
+
+class Found(NamedTuple):
+    """The copies that a project would go on from, as this node's disk has them."""
+
+    parts: Sequence[Part]
+    ran: Sequence[WorkloadVersion]  # on their data; empty for the copies of older releases
+    taken_at: float
+    is_final: bool
+
+
+class Failovers:
+    """Its caller holds the lock under which copies are freed."""
+
+    def __init__(self, context: Context, volumes: NodeVolumes, keeper: Keeper) -> None:
+        self._context = context
+        self._volumes = volumes
+        self._keeper = keeper
+        self._me = context.config.node_name
+
+    @asynccontextmanager
+    async def found(self, project: str, lost: str, names: Collection[str]) -> AsyncIterator[Found]:
+        """Keep the copies of these claims as they are. Raises EdgekError if one is missing, or has
+        no room to become a volume."""
+        snapshot = self._context.snapshot
+        async with self._keeper.kept_point(project, source=lost) as kept:
+            parts = [part for part in kept.point.parts if part.claim in names] if kept else []
+            missing = sorted(set(names).difference(part.claim for part in parts))
+            if kept is None or missing:
+                raise Conflict(f"node {self._me} has no complete copy of {', '.join(missing)}")
+            for part in parts:
+                name = replicas.copy_name(part.replica, snapshot)
+                await self._volumes.copies.require_room(name, self._successor(part, lost))
+            is_final = all(promotion.is_final(p.replica, p.copy, snapshot) for p in parts)
+            yield Found(parts, kept.workloads, min(part.time for part in parts), is_final)
+
+    async def promote(
+        self, project: str, lost: str, names: Collection[str], is_due: Callable[[], bool]
+    ) -> None:
+        """Switch the claims for `autoPromote`, if that is still due. Raises EdgekError."""
+        async with self.found(project, lost, names) as found:
+            if is_due():
+                await self._switch(project, lost, found)
+
+    async def carry_out(self, order: Order) -> bool:
+        """Switch the order's claims, or note why that has failed. Return whether it succeeded."""
+        snapshot = self._context.snapshot
+        try:
+            async with self.found(
+                order.project, order.lost, promotion.pending(order, snapshot)
+            ) as found:
+                if promotion.pending(order, snapshot) != [part.claim for part in found.parts]:
+                    return False  # The host has returned meanwhile.
+                done = evolve(
+                    order,
+                    taken_at=found.taken_at,
+                    is_final=found.is_final,
+                    is_done=True,
+                    problem="",
+                )
+                await self._switch(order.project, order.lost, found, done)
+        except (EdgekError, OSError) as error:
+            log.warning("replicas.not_failed_over project=%s error=%s", order.project, error)
+            if writes := self._recorded(evolve(order, problem=with_hint(error))):
+                await self._context.store.commit(writes)
+            return False
+        return True
+
+    async def _switch(
+        self, project: str, lost: str, found: Found, done: Order | None = None
+    ) -> None:
+        """Commit the switch. `done` is the person's order that it carries out, if any."""
+        context = self._context
+        snapshot = context.snapshot
+        now = time.time()
+        successors = [self._successor(p, lost, EPOCHS_AHEAD if done else 0) for p in found.parts]
+        claims = filter(None, (replicas.claim_of(part.replica, snapshot) for part in found.parts))
+        since = found.taken_at
+        if not found.is_final:
+            since = min(promotion.complete_until(claim, since, now) for claim in claims)
+        cause = f"it failed over from node {lost} to its replica on node {self._me}"
+        writes = takeover.switch(
+            project,
+            successors,
+            found.ran,
+            since,
+            cause,
+            snapshot,
+            now,
+            self._me,
+            is_final=found.is_final,
+        )
+        await context.store.commit([*writes, *(self._recorded(done) if done else ())])
+        await context.cache.wait_revision(context.store.revision())
+        taken = times.epoch_to_wire(found.taken_at)
+        log.warning("replicas.failed_over project=%s from=%s taken=%s", project, lost, taken)
+        message = f"Replaced node {lost} with the copy on node {self._me}, taken at {taken}"
+        type_ = "Normal" if found.is_final else "Warning"
+        for part in found.parts:
+            context.emit(part.replica, type_, "Promoted", message)
+
+    def _successor(self, part: Part, lost: str, ahead: int = 0) -> PersistentVolume:
+        """Return the volume that the copy becomes. Raises Conflict."""
+        snapshot = self._context.snapshot
+        volume = replicas.volume_of(part.replica, snapshot)
+        if volume is None or volume.node() != lost:
+            raise Conflict(f"the claim {part.claim} has been given another volume meanwhile")
+        if part.copy.epoch > volume.epoch() and not replicas.is_lost(lost, snapshot):
+            raise Conflict(f"node {self._me} does not know the newest volume of {part.claim} yet")
+        epoch = max(volume.epoch(), part.copy.epoch) + ahead
+        model = with_annotations(volume, {pv.EPOCH: str(epoch)})
+        name = replicas.copy_name(part.replica, snapshot)
+        return switch.successor(model, self._me, snapshot, from_copy=name)
+
+    def _recorded(self, order: Order) -> tuple[Write, ...]:
+        """Return the write that updates the order, unless it was withdrawn or given anew."""
+        member = self._context.snapshot.get(Member, "", self._me)
+        orders = failovers.orders_of(member) if member else ()
+        if member is None or not any((o.key, o.at) == (order.key, order.at) for o in orders):
+            return ()
+        return edit(member, with_annotations(member, order.annotations()))

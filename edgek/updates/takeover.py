@@ -1,0 +1,115 @@
+"""Makes the commit in which a project goes on from copies, because its volumes are lost. Pure.
+
+That one commit switches the claims, ends the project's open update or restore, and gives the
+services the images that ran on the copies' data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+
+from edgek.api.groups import PROJECT, RESTORE, ROLLED_BACK, Group
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.restorepoint import RestorePoint, RestorePointSpec, WorkloadVersion
+from edgek.api.machinery import times
+from edgek.api.meta import ObjectKey, ObjectMeta
+from edgek.api.point_requests import REFUSED, open_requests
+from edgek.cache import claims
+from edgek.cache.snapshot import Snapshot
+from edgek.classes import evolve
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.storage import losses, places
+from edgek.controllers.storage import switch as switching
+from edgek.controllers.storage.losses import Gap, Loss
+from edgek.store.api import Write
+from edgek.updates import history, project_attempts, rewind, versions
+from edgek.updates.groups import Attempt
+
+# The numbers of the records exceed all that the lost host may have recorded unheard.
+AHEAD = 100
+
+
+def switch(
+    namespace: str,
+    successors: Sequence[PersistentVolume],
+    ran: Sequence[WorkloadVersion],
+    since: float,
+    cause: str,
+    snapshot: Snapshot,
+    now: float,
+    me: str,
+    *,
+    is_final: bool = False,
+) -> tuple[Write, ...]:
+    """Return the commit. Raises Conflict if a claim is gone or has been switched meanwhile.
+
+    `ran` has the versions that ran on the copies' data, as far as they are known. `since` is the
+    time of that data, and `cause` a clause that says what has happened."""
+    until = since if is_final else max(now, since + 1)
+    writes = [*switching.switch(successors, snapshot, keep=True, gap=Gap(cause, until, until))]
+    names = [key.name for volume in successors if (key := volume.claim_key())]
+    if not is_final:
+        gap = Gap(cause, since, until, reason=losses.FAILOVER)
+        writes += _report_losses(namespace, names, gap, snapshot)
+    writes += _end_requests(namespace, snapshot, now, me)
+    older = older_versions(namespace, names, ran, snapshot)
+    updates = project_attempts.open_updates(namespace, snapshot)
+    if older or any(set(names).intersection(update.group.claims) for update in updates):
+        point = RestorePoint(
+            metadata=ObjectMeta(name=f"failover-{int(now)}", namespace=namespace),
+            spec=RestorePointSpec(
+                taken_at=times.from_epoch(since),
+                workloads=tuple((versions.present(namespace, snapshot) | older).values()),
+            ),
+        )
+        group = Group(policy=PROJECT, purpose=RESTORE, rewound=tuple(names), target=point.key.name)
+        writes += rewind.at_once(Attempt(namespace, group, ()), point, AHEAD, snapshot, now, me)
+    return tuple(writes)
+
+
+def older_versions(
+    namespace: str, names: Collection[str], ran: Sequence[WorkloadVersion], snapshot: Snapshot
+) -> dict[ObjectKey, WorkloadVersion]:
+    """Return the versions in `ran` that come back with the copies of the claims `names`.
+
+    A mere edit stays. So does the image of a workload that may reach data which is not replaced."""
+    if not (history.of(namespace, snapshot) or project_attempts.open_updates(namespace, snapshot)):
+        return {}
+    written = (p for p in places.of(snapshot, namespace=namespace) if p.volume and not p.read_only)
+    staying = {place.name for place in written}.difference(names)
+    present = versions.present(namespace, snapshot)
+    older = {}
+    for version in ran:
+        key = version.key_in(namespace)
+        own = {place.name for place in places.written_by(namespace, version.template.spec)}
+        if key not in present or (staying and (own & staying or own.isdisjoint(names))):
+            continue
+        if not all(history.is_among(image, version.images) for image in present[key].images):
+            older[key] = version
+    return older
+
+
+def _report_losses(
+    namespace: str, names: Collection[str], gap: Gap, snapshot: Snapshot
+) -> Iterator[Write]:
+    """Yield the writes that report the gap on those of the claims that the project writes to."""
+    for place in places.of(snapshot, namespace=namespace):
+        claim = place.claim
+        if claim is None or place.name not in names or place.read_only:
+            continue
+        kept = [(v.node(), v.key.name) for v in claims.volumes_of(claim, snapshot)] or [("", "")]
+        lost = (Loss(gap.cause, gap.since, gap.until, *at, reason=gap.reason) for at in kept)
+        yield from edit(claim, with_annotations(claim, losses.marks(*lost)))
+
+
+def _end_requests(namespace: str, snapshot: Snapshot, now: float, me: str) -> Iterator[Write]:
+    """Yield the writes that give up the project's open snapshots and restores."""
+    own = history.of(namespace, snapshot)
+    if own is None:
+        return
+    if attempt := project_attempts.under_way(namespace, snapshot):
+        ahead = evolve(attempt, number=attempt.number + AHEAD)
+        yield from project_attempts.enter(own, ahead, ROLLED_BACK, now, me)
+    for request in open_requests(own):
+        refused = evolve(request, outcome=REFUSED, problem="the project has failed over")
+        yield from edit(own, with_annotations(own, refused.annotations()))
