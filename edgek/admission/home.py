@@ -24,9 +24,8 @@ def choose(
     With `oldest_node`, the home node is the oldest reachable node that runs pods. That is for a
     witness, and for a manifest file, which many hosts may have.
     """
-    names = {
-        m.metadata.name for m in members if m.metadata.deletion_timestamp is None
-    } - presence.off
+    names = {m.metadata.name for m in members if m.metadata.deletion_timestamp is None}
+    names -= presence.off
     away = names.intersection(presence.away)
     there = (m for m in members if not (m.spec.witness or m.metadata.name in presence.away))
     home = (oldest(there) if oldest_node else "") or me

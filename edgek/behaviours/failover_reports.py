@@ -176,9 +176,8 @@ def _waiting(
         pods = [p for p in project.pods(workload) if p.spec.node_name == lost]
         pods = list(filter(podstate.is_active, pods))
         used = {name for pod in pods for name in pod.claim_names()}
-        used.update(
-            v.persistent_volume_claim.claim_name for v in spec.volumes if v.persistent_volume_claim
-        )
+        sources = (volume.persistent_volume_claim for volume in spec.volumes)
+        used.update(source.claim_name for source in sources if source)
         if used & staying:
             yield workload, f"it needs the claim {min(used & staying)}"
         elif lost in (spec.node_name, spec.node_selector.get("kubernetes.io/hostname")):

@@ -97,9 +97,7 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         advice = f"; {known_copies.advice(claim, snapshot)}" if volume.node() else ""
         remedy = f"bring its host or disk back, or {_recover(claim)}" if advice else _REPAIR
         if volume.node() in snapshot.presence.away.keys() - snapshot.presence.off:
-            remedy = (
-                f"bring its host back, or go on without it: edgek node failover {volume.node()}"
-            )
+            remedy = f"bring its host back, or run `edgek node failover {volume.node()}`"
         return Settled(UNSETTLED, problem + advice, remedy=remedy, causes=_away(volume, snapshot))
     if reason := holds.of(volume).message():
         return Settled(SETTLING, f"on hold: {reason}")

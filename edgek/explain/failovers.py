@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from edgek.api.advice import command
 from edgek.api.kinds.persistentvolume import ACCOUNTED_UNTIL, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
@@ -63,11 +62,8 @@ def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | 
         here = f"`edgek project move {project} {volume.node()}`"
         remedy = f"give it a folder where it runs with {here}, or move it back with {back}"
         return Caution(text, remedy, cause=first.key)
-    forget = f"{command('delete', old.key)}"
-    others = "".join(f" {stale.key.name}" for stale in left.values() if stale is not old)
-    remedy = (
-        f"move it back with {back}, or give that up with `{forget}{others}`, which keeps the files"
-    )
+    forget = f"`edgek delete pv {' '.join(stale.key.name for stale in left.values())}`"
+    remedy = f"move it back with {back}, or give that up with {forget}, which keeps the files"
     return Caution(text, remedy, cause=first.key)
 
 

@@ -129,10 +129,9 @@ def result_lines(result: Doc) -> Iterator[str]:
     for item in result["projects"]:
         name = item["project"]
         if item["state"] == "Stays":
-            backup = (
-                f"; to go on from its backup, run: {item['command']}" if item["command"] else "."
-            )
-            yield f"{name} waits for {result['node']}{backup}"
+            yield f"{name} waits for {result['node']}."
+            if item["command"]:
+                yield f"  To go on from its backup, run: {item['command']}"
             continue
         taken = local_time.show(item["takenAt"])
         verb = "runs" if item["state"] == "Done" and not item["lines"] else "is"

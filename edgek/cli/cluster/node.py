@@ -84,9 +84,7 @@ def upgrade(
 
 @node.command(short_help="Go on without a host that has died.")
 @click.argument("name", metavar="NAME", shell_complete=complete.nodes)
-@click.option(
-    "-y", "--yes", is_flag=True, help="Say that the host is switched off, and do not ask."
-)
+@click.option("-y", "--yes", is_flag=True, help="Do not ask: the host is switched off.")
 @click.option("--dry-run", is_flag=True, help="Only say what would happen.")
 @options.timeout_option("0")
 @cluster.form_option

@@ -222,9 +222,8 @@ def _is_current(snapshot: Snapshot) -> bool:
 
 def _members(snapshot: Snapshot) -> set[str]:
     members = (member.metadata for member in snapshot.list(Member))
-    return {
-        meta.name for meta in members if meta.deletion_timestamp is None
-    } - snapshot.presence.off
+    staying = {meta.name for meta in members if meta.deletion_timestamp is None}
+    return staying - snapshot.presence.off
 
 
 def _unreachable(snapshot: Snapshot) -> set[str]:

@@ -82,11 +82,10 @@ class Failovers:
     async def carry_out(self, order: Order) -> bool:
         """Switch the order's claims, or note why that has failed. Return whether it succeeded."""
         snapshot = self._context.snapshot
+        names = promotion.pending(order, snapshot)
         try:
-            async with self.found(
-                order.project, order.lost, promotion.pending(order, snapshot)
-            ) as found:
-                if promotion.pending(order, snapshot) != [part.claim for part in found.parts]:
+            async with self.found(order.project, order.lost, names) as found:
+                if promotion.pending(order, snapshot) != names:
                     return False  # The host has returned meanwhile.
                 done = evolve(
                     order,

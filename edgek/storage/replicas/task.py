@@ -346,10 +346,9 @@ class Replicas:
     def _automatic_in_s(self, replica: VolumeReplica, lease_s: float | None) -> float:
         """Return `promotion.automatic_in_s` for this node's copy, with infinity for never."""
         copy = self._copy_of(replica)
-        snapshot = self._context.snapshot
-        due = (
-            promotion.automatic_in_s(replica, copy, snapshot, time.time(), lease_s) if copy else ""
-        )
+        if copy is None:
+            return inf
+        due = promotion.automatic_in_s(replica, copy, self._context.snapshot, time.time(), lease_s)
         return inf if isinstance(due, str) else due
 
     def _copy_of(self, replica: VolumeReplica) -> ReplicaCopy | None:

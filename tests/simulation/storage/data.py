@@ -22,6 +22,8 @@ from typing import TYPE_CHECKING
 
 from attrs import define, frozen
 
+from edgek.api import failovers
+from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -154,6 +156,9 @@ class Data:
         policy = marks.get(pv.FROM_COPY, "").startswith(replicas.PREFIX) and any(
             each.spec.auto_promote for each in replicas.replicas_of(claim.key, agent.snapshot)
         )
+        member = agent.snapshot.get(Member, "", agent.name)
+        orders = failovers.orders_of(member) if member else ()
+        policy = policy or any(claim.key.name in o.volumes and not o.is_done for o in orders)
         deleted = any(volume.metadata.uid in self.world.ledger.released for volume in before)
         placed = [v for v in before if pv.INTO_FOLDER in v.metadata.annotations]
         if placed and pv.PROVISIONED_BY not in marks:  # The folder must have what was chosen.

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from tests.simulation.cluster_world import ClusterWorld
 
 COMMAND = re.compile(r"`((?:edgek|sudo) [^`]+)`|(?<!`)\b(edgek volume \w+ [\w/-]+)$")
+PROJECT_REMEDY = re.compile(r"`edgek (?:node failover|project dismiss) [^`]+`")
 READING = (
     "edgek why",
     "edgek help",
@@ -42,6 +43,7 @@ READING = (
 LATE_S = (5.0, 60.0, 400.0)  # until a disk comes up
 LEFT_BYTES = (0, 1 << 29)  # of a disk that fills up: nothing, or less than edgek wants free
 CHECKED_S = 65.0  # A node looks at its disks once a minute.
+OFF_S = (30.0, 120.0)  # until a host that a person has switched off is started again
 SNAPSHOTS = ("monday", "friday")
 
 
@@ -60,6 +62,7 @@ def _messages(agent: Agent) -> Iterator[str]:
         for obj in snapshot.list(kind):
             if (verdict := behaviours.settled(obj, snapshot, now)).state == UNSETTLED:
                 yield verdict.reason
+                yield from PROJECT_REMEDY.findall(verdict.remedy)
                 yield from behaviours.explain(obj, snapshot, now)
     for pod in snapshot.on_node(agent.name):
         yield agent.volumes.obstacle(pod).unheard
@@ -85,6 +88,7 @@ class Keepers:
             "edgek volume delete-snapshot": lambda a, _: self._use_snapshot(a, "delete-snapshot"),
             "edgek patch pv ": self._last_resort, "edgek delete pv ": self._last_resort,
             "edgek annotate pv ": self._last_resort,
+            "edgek node failover ": self._fail_over, "edgek project dismiss ": self._dismiss_all,
             "edgek annotate pv/": self._choose_other_node,
             "edgek annotate statefulset/": lambda *_: None,  # It is for a host that stays off.
         }  # fmt: skip
@@ -143,6 +147,27 @@ class Keepers:
         if claim is not None:
             ends = (map(times.to_epoch, map(times.from_wire, span)) for span in spans)
             self.world.data.shown(claim, *(Loss("it was dismissed", *each) for each in ends))
+
+    def _dismiss_all(self, agent: Agent, command: str) -> None:
+        lines = terminal.run(agent, command).output.splitlines()
+        for claim in agent.snapshot.list(PersistentVolumeClaim):
+            own = " ".join(line for line in lines if line.startswith(f"{claim.key.name}: "))
+            spans = re.findall(r"from (\S+) to (\S+)", own)
+            ends = (map(times.to_epoch, map(times.from_wire, span)) for span in spans)
+            self.world.data.shown(claim, *(Loss("it was dismissed", *each) for each in ends))
+
+    def _fail_over(self, agent: Agent, command: str) -> None:
+        """The person says that a host is off only if it is, and if the other hosts hear that."""
+        world = self.world
+        dead = world.machines[command.split()[-1]]
+        others = {machine.name for machine in world.staying if machine is not dead}
+        if world.is_calm or not others <= agent.view.live:
+            return
+        if dead.place not in world.net.down:
+            world.stop(dead, power=True)
+            world.start_later(dead, self.rng.choice(OFF_S))
+        if dead.place in world.net.down:  # A host whose agent is away cannot be switched off here.
+            terminal.run(agent, f"{command} --yes --timeout 20s")
 
     def _last_resort(self, agent: Agent, command: str) -> None:
         """It is one of several remedies, so the person first sees whether it is still needed."""

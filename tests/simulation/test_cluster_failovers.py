@@ -1,0 +1,52 @@
+"""Simulated failovers of a whole project. `updates/failovers.py` lists the checks."""
+
+from random import Random
+
+import pytest
+
+from tests.simulation.seeds import seeds
+from tests.simulation.test_cluster_groups import long, name_of
+from tests.simulation.updates import failovers, trials
+from tests.simulation.updates.failovers import FENCED, THREE, TWO
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize(
+    ("site", "trial"),
+    [
+        (TWO, failovers.one_cause),
+        (TWO, failovers.dead_spare),
+        (TWO, failovers.during_an_update),
+        (FENCED, failovers.by_itself),
+        long(TWO, failovers.alone_after_a_boot),
+        long(TWO, failovers.only_cut_off),
+        long(THREE, failovers.one_cause),
+        long(THREE, failovers.during_an_update),
+    ],
+    ids=name_of,
+)
+def test_a_failover_ends_well(site, trial):
+    for seed in seeds(1):
+        assert failovers.run(seed, site, trial) == "", seed
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("site", "accident"),
+    [
+        (TWO, trials.power_cut),
+        (TWO, trials.crash),
+        (TWO, failovers.host_returns),
+        (THREE, trials.partition),
+    ],
+    ids=name_of,
+)
+def test_a_failover_survives_an_accident_at_any_step(site, accident):
+    """Each seed picks another step, so EDGEK_SEEDS=0..99 tries them all."""
+    counts = []
+    assert failovers.run(0, site, lambda world: counts.append(failovers.dead_host(world))) == ""
+    order = Random(0).sample(range(counts[0]), counts[0])
+    chosen = seeds(5)
+    for step in order[chosen.start : chosen.stop]:
+        assert failovers.run(0, site, failovers.dead_host, accident, step) == "", step
