@@ -10,6 +10,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import RESTORED, VolumeReplica
 from edgek.api.meta import ObjectKey
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.behaviours.base import Behaviour
 from edgek.cache import claims
 from edgek.cache.snapshot import Snapshot
@@ -82,6 +83,8 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         return Settled(SETTLED, "it was restored, and has no copy until a host joins", made_s)
     if failure := replicas.target(replica, volume, snapshot, now)[1] or replica.status.problem:
         nodes = {volume.node(), replica.status.node or ""} & snapshot.presence.away.keys()
+        if not (nodes or replica.status.node):  # After a failover, it waits for the old host.
+            nodes = set(snapshot.presence.away)
         causes = tuple(ObjectKey(Node.KIND, "", node) for node in sorted(nodes))
         remedy = f"give it a second host with room for the copy, or change it: {edit}"
         return Settled(UNSETTLED, f"{failure}; {line}", since_s, remedy=remedy, causes=causes)
@@ -123,6 +126,8 @@ def _why(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str
             yield f"it is promoted in {human(due)} at the earliest, unless the node returns"
         else:
             yield "it is promoted as soon as no pod can run on the old volume"
+        if COMPOSE_PROJECT in claim.metadata.labels:
+            yield "its project's claims are promoted together, once that is possible for each"
     yield known_copies.advice(claim, snapshot)
 
 

@@ -206,7 +206,9 @@ def one_cause(world: FailoverWorld) -> None:
 
 def alone_after_a_boot(world: FailoverWorld) -> None:
     """The survivor has booted alone. It then leads everything, also after another boot."""
-    world.operators.apply(world.home.agent, manifests.cron_job("report"))
+    report = manifests.cron_job("report")
+    report["spec"]["suspend"] = True
+    world.operators.apply(world.home.agent, report)
     world.net.run(2.0)
     for machine in world.staying:
         world.stop(machine, power=True)
