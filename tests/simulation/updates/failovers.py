@@ -26,7 +26,7 @@ from edgek.updates import groups, project_attempts, versions
 from tests.simulation import cluster_manifests as manifests
 from tests.simulation.cluster_agent import Agent, Machine
 from tests.simulation.cluster_manifests import Doc
-from tests.simulation.cluster_pods import Container
+from tests.simulation.cluster_pods import Container, Pods
 from tests.simulation.cluster_stateful_trials import SEEN_S, expect
 from tests.simulation.cluster_world import small_limits
 from tests.simulation.host import Broken
@@ -56,7 +56,7 @@ class WholeData(Data):
         self.writers += [image_of(box.pod)] * (len(self.writes) - len(self.writers))
 
     def mounted(self, agent: Agent, mount: Mount, volume: PersistentVolume) -> None:
-        image = image_of(self.world.starting)
+        image = image_of(self.world.starting) if self.world.starting else FIRST
         found = drive.read(agent.machine.drive.real(mount.path))
         if later := {self.writers[n] for n in found if self.writers[n] > image}:
             raise Broken(f"old data: {agent.name} starts {image} on what {later} wrote")
@@ -68,6 +68,8 @@ class FailoverWorld(UpdateWorld):
 
     def __init__(self, seed: int, site: str) -> None:
         self.site = site
+        if site == FENCED:
+            self.PODS = Pods  # Only these report their leases.
         super().__init__(seed, FOLDERS)
 
     def set_up(self) -> None:
