@@ -51,7 +51,7 @@ def plan_lines(planned: Doc) -> Iterator[str]:
     """Yield the plan for a person."""
     node = planned["node"]
     for item in planned["projects"]:
-        yield from _project_lines(item)
+        yield from project_lines(item)
     if not planned["projects"]:
         yield f"No project has data on {node}."
     if planned["takesOver"]:
@@ -59,7 +59,8 @@ def plan_lines(planned: Doc) -> Iterator[str]:
     yield f"Until {node} returns, nothing waits for it, also after a reboot."
 
 
-def _project_lines(item: Doc) -> Iterator[str]:
+def project_lines(item: Doc) -> Iterator[str]:
+    """Yield the plan of one project."""
     name = item["project"]
     if item["state"] == "Stays":
         yield f"{name} cannot fail over:"

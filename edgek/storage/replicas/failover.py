@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from typing import NamedTuple
 
 from edgek.api import failovers
@@ -18,6 +18,7 @@ from edgek.api.failovers import Order
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import WorkloadVersion
+from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.classes import evolve
 from edgek.controllers.runtime.writes import edit, with_annotations
@@ -26,6 +27,7 @@ from edgek.controllers.storage.replica_points import Part
 from edgek.errors import Conflict, EdgekError
 from edgek.storage.context import Context
 from edgek.storage.replicas.keeper import Keeper
+from edgek.storage.replicas.sender import described
 from edgek.storage.volumes.mover import with_hint
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.store.api import Write
@@ -60,8 +62,13 @@ class Failovers:
         """Keep the copies of these claims as they are. Raises EdgekError if one is missing, or has
         no room to become a volume."""
         snapshot = self._context.snapshot
-        async with self._keeper.kept_point(project, source=lost) as kept:
-            parts = [part for part in kept.point.parts if part.claim in names] if kept else []
+        await self._keeper.list()
+        with nullcontext(self._keeper.copies) as kept:
+            named = {
+                replicas.copy_name(r, snapshot): r for r in snapshot.list(VolumeReplica, project)
+            }
+            parts = [Part(r, described(kept[n])) for n, r in named.items() if n in kept]
+            parts = [part for part in parts if part.claim in names]
             missing = sorted(set(names).difference(part.claim for part in parts))
             if kept is None or missing:
                 raise Conflict(f"node {self._me} has no complete copy of {', '.join(missing)}")
@@ -69,7 +76,7 @@ class Failovers:
                 name = replicas.copy_name(part.replica, snapshot)
                 await self._volumes.copies.require_room(name, self._successor(part, lost))
             is_final = all(promotion.is_final(p.replica, p.copy, snapshot) for p in parts)
-            yield Found(parts, kept.workloads, min(part.time for part in parts), is_final)
+            yield Found(parts, (), min(part.time for part in parts), is_final)
 
     async def promote(
         self, project: str, lost: str, names: Collection[str], is_due: Callable[[], bool]
