@@ -12,6 +12,15 @@ A point in time is written after its parts. A snapshot that no point names is a 
 inconsistent. A volume or path without files also has the tag `empty`. A point that lacks a
 consistent copy of some places has `gaps=COUNT`, and names them with `without=` or `inconsistent=`.
 It is still complete, which means that it has all that its schedule asked for.
+
+Once every member has feature level 5, a point is also a restore point of each project:
+
+    on a volume   instant=TOKEN    shared by the volumes of a project that one attempt has sent
+                  versions=HASH    of what ran on them
+                  draft=ID         the snapshot that is the next run's parent in its place
+    on a point    project=NS       for each project of which it has all that was asked for
+
+The point's first line then has "projects": a RestorePointSpec for each namespace.
 """
 
 from __future__ import annotations
@@ -19,16 +28,20 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
 
 from edgek import released_texts
 from edgek.document import Document
 
+if TYPE_CHECKING:
+    from edgek.api.kinds.restorepoint import RestorePointSpec
+
 NO_REPOSITORY_CODE = 10  # The worker ends with it if there is no repository at the address.
 FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
 POINT, PARTIAL, EMPTY = "point", "partial", "empty"
+REASON = "Backup"  # of a project's RestorePointSpec
 ID_CHARS = 8  # restic 0.14 reports no more of a new snapshot's id.
 DRAFT_S = 86400.0  # A younger draft may belong to a run on the other side of a partition.
 NAMED_MAX, NAME_CHARS_MAX = 50, 200  # of a point's gaps, since its tags are one argument
@@ -57,6 +70,20 @@ class Point(NamedTuple):
     saved: Saved
     parts: tuple[Saved, ...]  # those that the repository has
     complete: bool
+
+
+class ProjectPoint(NamedTuple):
+    """One project's share of a point in time."""
+
+    point: Saved  # Its file has the objects.
+    taken_at: float  # the instant; of the oldest part, if there are several instants
+    parts: dict[str, Saved]  # by the claim's name. A part's `host` is the node that had the claim.
+    is_whole: bool  # It has every volume of the project that the schedule asked for.
+    is_one_instant: bool  # The parts of each host are of one instant, and fit the objects.
+
+    def spans_hosts(self) -> bool:
+        """Return whether the parts are from several hosts, each of which had its own instant."""
+        return len({part.host for part in self.parts.values()}) > 1
 
 
 def parse(listing: bytes) -> list[Saved]:
@@ -120,6 +147,54 @@ def points(saved: Sequence[Saved]) -> list[Point]:
         is_complete = len(parts) == len(named) and PARTIAL not in point.tags
         all_points.append(Point(point, parts, is_complete))
     return all_points
+
+
+def project_points(saved: Sequence[Saved], namespace: str) -> list[ProjectPoint]:
+    """Return the points that have something of a project, oldest first. A point of an older release
+    counts only if it has one of the project's claims."""
+    found = []
+    for point in points(saved):
+        own = [part for part in point.parts if part.get("claim").partition("/")[0] == namespace]
+        is_named = namespace in point.saved.all("project")
+        if not (own or is_named):
+            continue
+        has_all_parts = len(point.parts) == len(point.saved.all("part"))
+        tokens = {part.get("instant") for part in own}
+        found.append(
+            ProjectPoint(
+                point=point.saved,
+                taken_at=instant_of(own) if own else point.saved.time,
+                parts={part.get("claim").partition("/")[2]: part for part in own},
+                is_whole=point.complete or (is_named and has_all_parts),
+                is_one_instant=len(tokens) <= 1 and "" not in tokens,
+            )
+        )
+    return found
+
+
+def instant_of(parts: Sequence[Saved]) -> float:
+    """Return the time after which some write may be missing from a project's parts.
+
+    A part may be older than the others of its instant, if its files have not changed since."""
+    instants = dict[tuple[str, str], float]()
+    for part in parts:
+        key = part.host, part.get("instant") or part.id
+        instants[key] = max(part.time, instants.get(key, 0.0))
+    return min(instants.values())
+
+
+def projects_of(about: Document) -> dict[str, RestorePointSpec]:
+    """Return each project's restore point from the first line of a point's file. A point of an
+    older release has none."""
+    from edgek.api.codec import structure_lenient  # The worker has only the standard library.
+    from edgek.api.kinds.restorepoint import RestorePoint
+
+    specs = {}
+    for namespace, spec in about.get("projects", {}).items():
+        point = structure_lenient({"kind": RestorePoint.KIND, "spec": spec})
+        assert isinstance(point, RestorePoint)
+        specs[namespace] = point.spec
+    return specs
 
 
 def expired(
