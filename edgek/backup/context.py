@@ -26,14 +26,32 @@ class Job:
     image: str = ""
 
 
+@frozen
+class ProjectJob:
+    """The volumes that a project has on one node, which are saved as of one instant."""
+
+    schedule: str
+    tags: str  # that all its snapshots get
+    project: str
+    versions: str  # the `projects.versions_id` of the objects that the data must fit
+    parents: dict[str, str]  # by volume, in the order of sending
+
+
+# Gets the title of a source, the bytes of it that are done, and all its bytes or 0.
+Progress = Callable[[str, int, int], Awaitable[None]]
+
+
 class Members(Protocol):
-    """Calls `images.local` or `offsite.send` on another member. Raises EdgekError."""
+    """Calls `images.local` or a function of `offsite` on another member. Raises EdgekError."""
 
     async def images(self, node: str) -> Sequence[Document]:
         """Return the images that the node has."""
 
     async def send(self, node: str, job: Job) -> str:
         """Have the node save one source to the repository, and return the snapshot's id."""
+
+    async def send_project(self, node: str, job: ProjectJob, show: Progress) -> dict[str, str]:
+        """Have the node save a project's volumes, and return the snapshot of each."""
 
 
 class Cluster(Protocol):

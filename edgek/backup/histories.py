@@ -15,6 +15,7 @@ from edgek.api.groups import REVERTING
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.meta import Object, ObjectKey
+from edgek.backup import open_updates
 from edgek.backup.plan import key_of
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import frozen
@@ -34,7 +35,10 @@ def select(docs: Sequence[Document], namespace: str, snapshot: Snapshot) -> Sele
     """Choose among a backup's objects, for the restore of one namespace or with "" of all."""
     with_claims = {key_of(d).namespace for d in docs if d["kind"] == PersistentVolumeClaim.KIND}
     selection = Selection([], {}, [])
-    for doc in docs:
+    restored = (doc for doc in docs if namespace in ("", key_of(doc).namespace))
+    new = (doc for doc in restored if snapshot.find(key_of(doc)) is None)
+    selection.warnings.extend(sorted(set(map(open_updates.warning, new)) - {""}))
+    for doc in map(open_updates.closed, docs):
         key = key_of(doc)
         if _belongs_to_point(doc):
             continue

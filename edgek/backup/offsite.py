@@ -1,35 +1,38 @@
-"""Sends one source of a BackupSchedule from this node to its repository."""
+"""Sends the sources of a BackupSchedule from this node to its repository."""
 
 from __future__ import annotations
 
 import os
 from collections import defaultdict
 from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-import orjson
 import trio
 from attrs import evolve
 
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.backup import images
-from edgek.backup.context import Context, Job
+from edgek.backup import images, projects
+from edgek.backup.context import Context, Job, Progress, ProjectJob
+from edgek.classes import frozen
 from edgek.errors import NotFound, Unavailable
 from edgek.mounts.protected import Protected
 from edgek.storage.layout import checks
 from edgek.storage.layout.on_disk import MARKER
 from edgek.storage.offsite import layout, sender
-from edgek.storage.offsite.sender import Access
+from edgek.storage.offsite.sender import Access, Show
+from edgek.storage.offsite.volumes import Part, Sender
 from edgek.storage.operations import lookup
 from edgek.storage.operations.context import node_volumes
-from edgek.storage.programs import Source
+from edgek.storage.programs import Send, Source
 
 CACHE = "restic-cache"  # in the state directory
 _OF_THE_KERNEL = ("/dev", "/sys")
 
+# By volume. Each schedule would take the other's pass for a change.
 _turns = defaultdict[str, trio.Lock](trio.Lock)
 
 
@@ -55,36 +58,107 @@ def _args(context: Context, tags: str, parent: str) -> Sequence[str]:
     return f"--host={host}", f"--tag={tags}", f"--parent={parent}" if parent else "--force"
 
 
-async def send(context: Context, job: Job) -> str:
+async def _unwatched(*_: object) -> None:
+    """Ignore a report of progress."""
+
+
+async def send(context: Context, job: Job, show: Show = _unwatched) -> str:
     """Save the job's image, path or volume to the repository, and return the snapshot's id."""
-    snapshot = context.cache.snapshot
-    tags = job.tags
-    schedule = lookup.named(snapshot, BackupSchedule, job.schedule)
-    if image := job.image:
-        export = partial(images.export, context, image)
-        return await put(context, schedule, layout.IMAGE, tags, export)
-
-    async def save(do: str, source: Path, parent: str, **more: Any) -> Any:
-        """Run one backup pass over the directory `source`, and return the worker's answer."""
-        more |= {"do": do, "source": str(source), "had_files": job.filled}
-        more["args"] = _args(context, tags, parent)
+    schedule = lookup.named(context.cache.snapshot, BackupSchedule, job.schedule)
+    if job.image:
+        export = partial(_export, context, job.image, show)
+        return await put(context, schedule, layout.IMAGE, job.tags, export)
+    if job.path:
+        source, excluded = await _listed(context, job.path, schedule.spec.repository)
+        task = {"do": "path", "source": str(source), "excluded": excluded, "had_files": job.filled}
+        task["args"] = _args(context, job.tags, job.parent)
         start = context.pod_io.start_as_root
-        return orjson.loads(await sender.work(start, access(context, schedule), more))
-
-    if path := job.path:
-        source, excluded = await _listed(context, path, schedule.spec.repository)
-        return str((await save("path", source, job.parent, excluded=excluded))["snapshot"])
+        return str((await sender.watch(start, access(context, schedule), task, show))["snapshot"])
     local = await node_volumes(context)
-    limit = schedule.spec.freeze_limit
-    volume = snapshot.get(PersistentVolume, "", job.volume)
+    part = Part(_volume(context, job.volume), job.parent)
+    limit_s = _limit_s(schedule)
+    work = _Work(context, schedule, job.tags, lambda _, *size: show(*size), had_files=job.filled)
+    freeze = partial(local.copies.freeze, part.volume, limit_s)
+    async with _turns[job.volume]:
+        await Sender(local, [part], work.run, freeze, limit_s).send(keeps_drafts=False)
+    return part.snapshot
+
+
+async def send_project(context: Context, job: ProjectJob, show: Progress) -> dict[str, str]:
+    """Save a project's volumes as of one instant, and return the snapshot of each.
+
+    An error's facts name the `volume` that is to blame, or have `projects.CHANGED` as `cause`."""
+    schedule = lookup.named(context.cache.snapshot, BackupSchedule, job.schedule)
+    local = await node_volumes(context)
+    parts = [Part(_volume(context, name), parent) for name, parent in job.parents.items()]
+    limit_s = _limit_s(schedule)
+    work = _Work(context, schedule, job.tags, show)
+    freeze = partial(local.copies.freeze_project, job.project, limit_s)
+    check = partial(projects.check, job.project, job.versions, context.cache.snapshot)
+    async with AsyncExitStack() as stack:
+        for name in sorted(job.parents):
+            await stack.enter_async_context(_turns[name])
+        await Sender(local, parts, work.run, freeze, limit_s, check).send(keeps_drafts=True)
+    return {part.volume.key.name: part.snapshot for part in parts}
+
+
+@frozen
+class _Work:
+    """Runs the worker's jobs for the volumes of one Job or ProjectJob."""
+
+    context: Context
+    schedule: BackupSchedule
+    tags: str
+    show: Progress
+    had_files: bool = False
+
+    async def run(self, do: str, part: Part, is_frozen: bool = False, **task: Any) -> Any:
+        """Implement `volumes.Work`. Nothing that could wait for another host runs in a freeze."""
+        volume = part.volume
+        _, namespace, name = volume.claim_key() or ("", "", "")
+        claim = f"{namespace}/{name}"
+        task |= {"do": do, "aside": part.aside, "only": volume.only()}
+        task |= {"draft": part.snapshot} if do == "view" else {"source": part.source}
+        if do == "record":
+            task["spare_bytes"] = part.spare_bytes
+        else:
+            own = f"volume={volume.key.name}", f"claim={claim}"
+            origin = f"origin={volume.claim_uid()}:{volume.epoch()}"
+            tags = ",".join(dict.fromkeys((*self.tags.split(","), *own, origin)))
+            task |= {"args": _args(self.context, tags, part.snapshot), "had_files": self.had_files}
+        show = _unwatched if is_frozen else partial(self.show, f"claim {claim}")
+        start = self.context.pod_io.start_as_root
+        return await sender.watch(start, access(self.context, self.schedule), task, show)
+
+
+def _volume(context: Context, name: str) -> PersistentVolume:
+    """Return the volume of this name. Raises NotFound."""
+    volume = context.cache.snapshot.get(PersistentVolume, "", name)
     if volume is None:
-        message = f"its volume {job.volume} was moved, restored or deleted during the backup"
-        raise NotFound(message, hint="edgek tries again by itself")
-    assert limit is not None, "it has a default"
-    tags += f",origin={volume.claim_uid()}:{volume.epoch()}"
-    one_pass = partial(save, "volume", only=volume.only())
-    async with _turns[volume.key.name]:  # Each schedule would take the other's pass for a change.
-        return await sender.send_volume(one_pass, local, volume, job.parent, limit.seconds)
+        message = f"its volume {name} was moved, restored or deleted during the backup"
+        error = NotFound(message, hint="edgek tries again by itself")
+        raise error.with_facts(cause=projects.CHANGED)
+    return volume
+
+
+def _limit_s(schedule: BackupSchedule) -> float:
+    """Return for how long the schedule may freeze containers."""
+    assert schedule.spec.freeze_limit is not None, "it has a default"
+    return schedule.spec.freeze_limit.seconds
+
+
+async def _export(context: Context, image: str, show: Show, send: Send) -> None:
+    """Stream an archive of the image to `send`, and show how many bytes have passed."""
+    done_bytes = 0
+
+    async def counted(data: bytes) -> None:
+        """Send a chunk."""
+        nonlocal done_bytes
+        await send(data)
+        done_bytes += len(data)
+        await show(done_bytes, 0)
+
+    await images.export(context, image, counted)
 
 
 async def _listed(context: Context, path: str, repository: str) -> tuple[Path, list[str]]:

@@ -9,10 +9,9 @@ from __future__ import annotations
 
 import logging
 import math
-import os
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any, NamedTuple
-from urllib.parse import quote, unquote
+from collections.abc import Callable, Collection, Sequence
+from typing import Any
+from urllib.parse import unquote
 
 import orjson
 import trio
@@ -21,18 +20,20 @@ from attrs import asdict, evolve
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Secret
 from edgek.api.home import HOME
-from edgek.api.kinds.backupschedule import FAILED, NO_FILES, RUN, RUNNING, SUCCEEDED, BackupSchedule
+from edgek.api.kinds.backupschedule import FAILED, NO_FILES, RUN, RUNNING, SUCCEEDED, BackupProgress, BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.backup import offsite
 from edgek.backup.contents import contents
-from edgek.backup.context import Context, Job, Members
+from edgek.backup.context import Context, Job, Members, Progress, ProjectJob
+from edgek.backup.parts import Parts
+from edgek.backup.run import Run
 from edgek.cache.cache import Cache
 from edgek.controllers.partition.home import may_act
-from edgek.controllers.storage import places
 from edgek.errors import EdgekError, RepositoryMissing, Unavailable
 from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.layout import Saved
+from edgek.storage.offsite.sender import Show
 from edgek.store.api import Document, PutStatus, Store
 from edgek.util.backoff import next_backoff_s
 from edgek.util.safe_text import shown
@@ -44,7 +45,9 @@ RETRY_S_MAX = 3 * 3600.0
 RECHECK_S = 300.0  # A change of the wall clock is noticed within this time.
 ATTEMPT_S = 86400.0  # after which a run that may hang is interrupted, and then continued
 LISTED_MAX = 20  # problems and warnings in the status
-GAPS_MAX = 10  # of those warnings, about places without a consistent copy
+ROUNDS_MAX = 12  # in which a run takes the objects again, because a project has changed
+CHANGED_S = 10.0  # between those rounds
+PROGRESS_S = 0.9
 
 
 class Hosts:
@@ -59,11 +62,17 @@ class Hosts:
         """Return a backup's documents: a list of images and volumes, the CA, and every object."""
         return await contents(self._context, self._members)
 
-    async def send(self, node: str, job: Job) -> str:
+    async def send(self, node: str, job: Job, show: Show) -> str:
         """Have the node save one source to the repository, and return the snapshot's id."""
         if node == self._context.config.node_name:
-            return await offsite.send(self._context, job)
+            return await offsite.send(self._context, job, show)
         return await self._members.send(node, job)
+
+    async def send_project(self, node: str, job: ProjectJob, show: Progress) -> dict[str, str]:
+        """Have the node save a project's volumes, and return the snapshot of each."""
+        if node == self._context.config.node_name:
+            return await offsite.send_project(self._context, job, show)
+        return await self._members.send_project(node, job, show)
 
     async def put(self, schedule: BackupSchedule, tags: str, docs: Sequence[Document]) -> str:
         """Save the documents as a snapshot in the repository, and return its id."""
@@ -110,16 +119,6 @@ async def run(me: str, store: Store, cache: Cache, hosts: Hosts, wall: Callable[
                 await changes.wait()
 
 
-class _Source(NamedTuple):
-    """A volume, a path or an image that a run saves as one snapshot."""
-
-    group: str  # its list in the point's first line
-    item: Document
-    title: str
-    tags: tuple[str, ...]  # The first is its own. A volume's successor shares the second.
-    job: Job
-
-
 class _Leader:
     """Carries out the runs of one BackupSchedule."""
 
@@ -138,6 +137,7 @@ class _Leader:
         self._hosts = hosts
         self._wall = wall
         self._schedule = schedule
+        self._shown_at = 0.0
 
     async def run(self, scope: trio.CancelScope) -> None:
         """Begin a run whenever one is due or requested, and retry failures, until cancelled."""
@@ -156,6 +156,7 @@ class _Leader:
                         start_time=self._now(),
                         requested=requested,
                         sent=(),
+                        progress=None,
                         point=None,
                         problems=() if requested else problems,
                         request=meta.annotations.get(RUN),
@@ -185,7 +186,7 @@ class _Leader:
             problems.append("it has taken a day, and is continued")
         if problems:
             log.warning("offsite.failed key=%s error=%s", key, shown(problems[0]))
-            await self._report(phase=FAILED, problems=_listed(problems))
+            await self._report(phase=FAILED, problems=_listed(problems), progress=None)
         else:
             log.info("offsite.succeeded key=%s point=%s", key, self._schedule.status.point)
             await self._report(phase=SUCCEEDED, problems=(), sent=())
@@ -193,53 +194,32 @@ class _Leader:
     async def _back_up(self, missing: list[str]) -> None:
         """Send the sources that are not saved yet, and write the point in time. What could not be
         saved is added to `missing`. If nothing is missing, check and prune the repository."""
-        schedule = self._schedule
-        hosts = self._hosts
-        await self._until_allowed()
-        saved = await self._open()
-        about, *docs = await hosts.contents()
-        gaps = places.gaps_of(schedule, self._cache.snapshot)
-        own = f"cluster={about['header']['cluster']}", f"schedule={schedule.key.name}"
-        saved = [each for each in saved if set(own) <= set(each.tags)]
-        tags = ("edgek", *own, f"run={os.urandom(6).hex()}")
-        points = layout.points(saved)
-        earlier = [part for point in points for part in point.parts]
-        done = [each for each in saved if each.id in schedule.status.sent]
-        done += (each for each in earlier if each.get("image"))
-        ids = {tag: each.id for each in done for tag in each.tags}
-        facts = about["missingFacts"] | _absent(schedule, docs[1:])
-        missing += facts.keys()
-        parts: dict[str, list[Document]] = {"volumes": [], "paths": [], "images": []}
-        for source in _sources(schedule, about, docs[1:]):
-            try:
-                name = source.tags[0]
-                if name not in ids:
-                    ids[name] = await self._send(source, tags, earlier)
-                parts[source.group].append({**source.item, "snapshot": ids[name]})
-            except EdgekError as error:
-                problem = f"{source.title} on node {source.item['node']}: {error}"
-                missing.append(problem)
-                facts[problem] = layout.subject(source.group, source.item)
-        named = {f"part={item['snapshot']}": None for items in parts.values() for item in items}
-        marks = [layout.POINT, *named]
-        if missing:
-            marks.append(layout.PARTIAL)
-        marks += layout.gap_tags([(place.title(), as_path) for place, as_path in gaps])
-        same = (p.saved for p in points if p.saved.id == schedule.status.point)
-        if not any(set(marks) == set(each.tags[len(tags) :]) for each in same):  # of a retry
-            header = {**about["header"], "format": layout.FORMAT, "withVolumes": True}
-            lines = [{"header": header, **parts, "missing": missing, "missingFacts": facts}, *docs]
-            point = await hosts.put(schedule, ",".join((*tags, *marks)), lines)
-            warnings = [places.lack(schedule, *gap) for gap in gaps[:GAPS_MAX]]
-            if more := len(gaps[GAPS_MAX:]):
-                warnings.append(f"{more} more have no consistent copy; see `edgek data -A`")
-            warned_of = {place.volume for place, _ in gaps}
-            warnings += (*about["warnings"], *layout.other_notes(about, warned_of))
-            if schedule.spec.selector is not None and not _claims(schedule, docs[1:]):
-                warnings.insert(0, "no claim matches spec.selector")
-            await self._report(point=point, warnings=_listed(warnings), facts={"emptyPaths": ""})
+        for left in reversed(range(ROUNDS_MAX)):
+            await self._until_allowed()
+            saved = await self._open()
+            run = Run(self._schedule, await self._hosts.contents(), self._cache.snapshot)
+            job = Job(schedule=self._schedule.key.name, tags=",".join(run.tags))
+            sent = self._schedule.status.sent
+            parts = Parts(self._hosts, job, run.own(saved), sent, self._note, self._show)
+            await parts.send(run.sources, run.versions)
+            if not (left and parts.has_project_changed()):
+                break
+            await trio.sleep(CHANGED_S)
+        await self._put_status(progress=None)
+        facts = run.missing(parts.errors)
+        missing += facts
+        if run.versions:  # The repository tells the instants, and which volumes are empty.
+            saved = await self._hosts.listing(self._schedule)
+            await self._mark_emptied(run.own(saved), set(parts.ids.values()))
+        marks = run.marks(parts.ids, facts)
+        same = (each for each in run.own(saved) if each.id == self._schedule.status.point)
+        if not any(set(marks) == set(each.tags[len(run.tags) :]) for each in same):  # of a retry
+            lines = run.lines(parts.ids, facts, saved)
+            point = await self._hosts.put(self._schedule, ",".join((*run.tags, *marks)), lines)
+            warnings = _listed(run.warnings())
+            await self._report(point=point, warnings=warnings, facts={"emptyPaths": ""})
         if not missing:
-            await self._maintain(set(own))
+            await self._maintain(run)
 
     async def _open(self) -> list[Saved]:
         """Return the repository's snapshots, and create the repository at the first run only. A
@@ -257,24 +237,34 @@ class _Leader:
             await self._report(repository=repository, last_success_time=None, last_check_time=None)
         return saved
 
-    async def _send(self, source: _Source, tags: Sequence[str], earlier: Sequence[Saved]) -> str:
-        """Have the source's node save it. Note the snapshot's id in the status, and return it."""
-        job = evolve(source.job, schedule=self._schedule.key.name)
-        job = evolve(job, tags=",".join((*tags, *source.tags)))
-        parents = (each for tag in source.tags for each in reversed(earlier) if tag in each.tags)
-        if parent := next(parents, None):
-            job = evolve(job, parent=parent.id, filled=layout.EMPTY not in parent.tags)
-        id_ = await self._hosts.send(source.item["node"], job)
-        await self._report(sent=(*self._schedule.status.sent, id_))
-        return id_
+    async def _note(self, ids: Sequence[str]) -> None:
+        """Note in the status, all at once, that these snapshots are done."""
+        if ids:
+            await self._report(sent=(*self._schedule.status.sent, *ids), progress=None)
 
-    async def _maintain(self, own: set[str]) -> None:
+    async def _show(self, source: str, done_bytes: int, total_bytes: int) -> None:
+        """Put the progress into the status. That waits for no other host and for no disk."""
+        last = self._schedule.status.progress
+        now = trio.current_time()
+        if last and last.source == shown(source) and now - self._shown_at < PROGRESS_S:
+            return
+        self._shown_at = now
+        await self._put_status(
+            progress=BackupProgress(
+                source=shown(source), done_bytes=done_bytes, total_bytes=total_bytes or None
+            )
+        )
+
+    async def _mark_emptied(self, saved: Sequence[Saved], ids: Collection[str]) -> None:
+        """MARK"""
+
+    async def _maintain(self, run: Run) -> None:
         """Check the repository, and then remove what has expired."""
         schedule = self._schedule
         hosts = self._hosts
         spec = schedule.spec
         status = schedule.status
-        saved = [each for each in await hosts.listing(schedule) if own <= set(each.tags)]
+        saved = run.own(await hosts.listing(schedule))
         new = next((p for p in layout.points(saved) if p.saved.id == status.point), None)
         if new is None or not new.complete:
             await self._report(point=None)
@@ -302,14 +292,20 @@ class _Leader:
             await hosts.restic(schedule, "forget", "--prune", *(each.id for each in old))
 
     async def _report(self, **changes: Any) -> None:
-        """Write these fields of the schedule's status. A failed write is only logged."""
+        """Write these fields of the schedule's status to the disk."""
         await self._until_allowed()
+        await self._put_status(durable=True, **changes)
+
+    async def _put_status(self, *, durable: bool = False, **changes: Any) -> None:
+        """Change these fields of the status, if this node may. A failed write is only logged."""
         schedule = self._schedule
-        status = evolve(self._schedule.status, **changes)
+        status = evolve(schedule.status, **changes)
         self._schedule = evolve(schedule, status=status)
+        if not may_act(schedule, self._cache.snapshot, self._me):
+            return
         uid = schedule.metadata.uid
         try:
-            write = PutStatus(schedule.key, unstructure_part(status), uid, durable=True)
+            write = PutStatus(schedule.key, unstructure_part(status), uid, durable=durable)
             await self._store.commit([write])
         except EdgekError as error:  # A host whose disk is full still needs its backup.
             log.warning("offsite.unreported key=%s %s", schedule.key, error)
@@ -328,59 +324,6 @@ class _Leader:
     def _now(self) -> Any:
         """Return the present time in whole seconds, as a status holds it."""
         return times.from_epoch(int(self._wall()))
-
-
-def _claims(schedule: BackupSchedule, docs: Sequence[Document]) -> dict[str, Document]:
-    """Return the selected claims by their volumes' names."""
-    return {
-        doc["spec"].get("volumeName", ""): doc["metadata"]
-        for doc in docs
-        if doc["kind"] == PersistentVolumeClaim.KIND and _selects(schedule, doc["metadata"])
-    }
-
-
-def _selects(schedule: BackupSchedule, meta: Document) -> bool:
-    """Return whether the schedule covers a claim with this namespace and these labels."""
-    return places.selects(schedule, meta["namespace"], meta.get("labels", {}))
-
-
-def _absent(schedule: BackupSchedule, docs: Sequence[Document]) -> dict[str, Document]:
-    """Return a problem and its facts for each selected namespace or claim's volume that is gone."""
-    problems = dict[str, Document]()
-    known = {(doc["kind"], doc["metadata"]["name"]) for doc in docs}
-    for name in schedule.spec.namespaces:
-        if ("Namespace", name) not in known:
-            problems[f"the namespace {name} of spec.namespaces does not exist"] = {}
-    for volume, meta in _claims(schedule, docs).items():
-        if volume and ("PersistentVolume", volume) not in known:
-            problem = f"claim {meta['namespace']}/{meta['name']}: its volume {volume} is lost"
-            problems[problem] = {"namespace": meta["namespace"]}
-    return problems
-
-
-def _sources(
-    schedule: BackupSchedule, about: Document, docs: Sequence[Document]
-) -> Iterator[_Source]:
-    """Yield the volumes, paths and images that the schedule saves.
-
-    Volumes come first, so that their data is as close as possible to the objects in time."""
-    claims = _claims(schedule, docs)
-    used = {d["spec"].get("volumeName") for d in docs if d["kind"] == PersistentVolumeClaim.KIND}
-    for item in about["volumes"]:
-        name = item["name"]
-        claim = f"{item['namespace']}/{item['claim']}"
-        if "folder" in item and not schedule.saves_folders():
-            continue
-        if name in claims or (name not in used and _selects(schedule, item)):  # or it is retained
-            tags = f"volume={name}", f"claim={claim}"
-            yield _Source("volumes", item, f"claim {claim}", tags, Job(volume=name))
-    for each in schedule.spec.paths:
-        tag = f"path={each.node}:{quote(each.path, errors='replace')}"
-        yield _Source("paths", asdict(each), f"path {each.path}", (tag,), Job(path=each.path))
-    for item in about["images"]:
-        tag = f"image={item['id']}"
-        title = f"image {item['name']}"
-        yield _Source("images", item, title, (tag,), Job(image=item["id"]))
 
 
 def _listed(lines: Sequence[str]) -> tuple[str, ...]:

@@ -73,6 +73,15 @@ class BackupScheduleSpec:
 
 
 @frozen(kw_only=True)
+class BackupProgress:
+    """What a run is sending."""
+
+    source: str = ""  # A claim, a path or an image.
+    done_bytes: int | None = None  # How much of it has been read or found unchanged.
+    total_bytes: int | None = None  # Its size, if that is known.
+
+
+@frozen(kw_only=True)
 class BackupScheduleStatus:
     """The latest run, and what earlier ones have achieved."""
 
@@ -80,6 +89,7 @@ class BackupScheduleStatus:
     start_time: datetime | None = None  # When the run began.
     requested: bool | None = None  # A person has started it, and not the schedule.
     sent: tuple[str, ...] = ()  # The restic snapshots that an unfinished run has completed.
+    progress: BackupProgress | None = None  # It is renewed about once a second.
     point: str | None = None  # The restic snapshot that is the run's point in time.
     problems: tuple[str, ...] = ()  # Why it failed. They stay until a run succeeds.
     warnings: tuple[str, ...] = ()  # What it leaves out.

@@ -5,6 +5,8 @@ GET  images[?node=&id=]           this node's images, or the archive of one on a
 GET  volumes?volume=              a tar archive of a consistent copy of that volume
 GET  replicas?volume=             if that is lost: a JSON line about its replica, and its archive
 POST offsite?schedule=...         sends one source of a BackupSchedule to its repository
+POST instant?schedule=...         the same for a project's volumes: JSON lines with the progress,
+                                  and then the snapshots
 POST authority                    makes the CA of a backup that of this empty host
 POST volumes?volume=&directory=   unpacks a tar archive, which no pod sees yet. With &backup=,
                                   it continues what was unpacked of the same one
@@ -29,8 +31,8 @@ import trio
 from edgek.api.kinds.backupschedule import REPOSITORY, BackupSchedule
 from edgek.backup import images, offsite, probing, repository, restore, volumes
 from edgek.backup.contents import contents
-from edgek.backup.context import Job, cluster_of
-from edgek.classes import evolve, frozen
+from edgek.backup.context import Job, Progress, ProjectJob, cluster_of
+from edgek.classes import asdict, evolve, frozen
 from edgek.errors import BadRequest, EdgekError, Unavailable, UnknownRoute
 from edgek.security.authority import Authority
 from edgek.server.context import Context, dry_run
@@ -65,7 +67,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
 
 @frozen
 class Members:
-    """Implements `edgek.backup.context.Members` with the routes `images` and `offsite`."""
+    """Implements `edgek.backup.context.Members` with `images`, `offsite` and `instant`."""
 
     _context: Context
     _asked_by: str = ""  # a member, whose request is not passed on
@@ -83,6 +85,25 @@ class Members:
         if "error" in answer:
             raise Unavailable(answer["error"])
         return str(answer["snapshot"])
+
+    async def send_project(self, node: str, job: ProjectJob, show: Progress) -> dict[str, str]:
+        answer: Any = {"error": "it ended the connection", "facts": {}}
+
+        async def take(line: bytes) -> None:
+            nonlocal answer
+            record = orjson.loads(line)
+            if "progress" in record:
+                await show(*record["progress"])
+            else:
+                answer = record
+
+        fields = asdict(job) | {"parents": orjson.dumps(job.parents).decode()}
+        call = Call("POST", f"{PATH}/instant", Query(tuple(fields.items())))
+        answers.require_reachable(self._context, node, "it", self._asked_by)
+        await forward.follow(self._context, call, node, take, ANSWER_BYTES_MAX)
+        if "error" in answer:
+            raise Unavailable(answer["error"]).with_facts(**answer["facts"])
+        return dict(answer["snapshots"])
 
     async def _ask(self, node: str, call: Call, bytes_max: int) -> Any:
         answers.require_reachable(self._context, node, "it", self._asked_by)
@@ -168,6 +189,29 @@ async def _offsite(context: Context, request: Request) -> Answer:
         await send(orjson.dumps(answer))
 
     return Stream(produce)
+
+
+async def _instant(context: Context, request: Request) -> Answer:
+    get = request.query.get
+    try:
+        parents = {name: str(id_) for name, id_ in orjson.loads(get("parents")).items()}
+    except (ValueError, AttributeError):
+        raise BadRequest("back up a project: parents must be a JSON object") from None
+    job = ProjectJob(get("schedule"), get("tags"), get("project"), get("versions"), parents)
+
+    async def produce(send: Send) -> None:
+        async def show(*progress: object) -> None:
+            await send(orjson.dumps({"progress": progress}) + b"\n")
+
+        await send(b"")  # The rest may take hours.
+        answer: Document
+        try:
+            answer = {"snapshots": await offsite.send_project(context, job, show)}
+        except EdgekError as error:
+            answer = {"error": str(error), "facts": error.facts}
+        await send(orjson.dumps(answer) + b"\n")
+
+    return Stream(produce, "application/jsonl")
 
 
 async def _authority(context: Context, request: Request) -> Answer:
@@ -278,6 +322,7 @@ _HANDLERS: dict[tuple[str, str], Callable[[Context, Request], Awaitable[Answer]]
     ("GET", "volumes"): _volume,
     ("GET", "replicas"): _replica,
     ("POST", "offsite"): _offsite,
+    ("POST", "instant"): _instant,
     ("POST", "authority"): _authority,
     ("POST", "volumes"): _unpack,
     ("POST", "objects"): _objects,

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from edgek.api.kinds.restorepoint import RestorePointSpec
 
 NO_REPOSITORY_CODE = 10  # The worker ends with it if there is no repository at the address.
+CONFINED = ("volume", "record", "view")  # The worker needs a mount namespace for these jobs.
 FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
 POINT, PARTIAL, EMPTY = "point", "partial", "empty"
@@ -172,6 +173,18 @@ def project_points(saved: Sequence[Saved], namespace: str) -> list[ProjectPoint]
     return found
 
 
+def emptied(saved: Sequence[Saved], ids: Collection[str]) -> list[Saved]:
+    """Return the new parts of these ids that have no files, although their claim's last one had."""
+    parts = (part for point in points(saved) for part in point.parts)
+    last = {part.get("origin").partition(":")[0]: part for part in parts}
+    found = []
+    for part in (each for each in saved if each.id in ids and EMPTY in each.tags):
+        before = last.get(part.get("origin").partition(":")[0])
+        if part.get("origin") and before and EMPTY not in before.tags:
+            found.append(part)
+    return found
+
+
 def instant_of(parts: Sequence[Saved]) -> float:
     """Return the time after which some write may be missing from a project's parts.
 
@@ -198,13 +211,18 @@ def projects_of(about: Document) -> dict[str, RestorePointSpec]:
 
 
 def expired(
-    saved: Sequence[Saved], new: Saved, keep: Mapping[str, int], claims: Collection[str]
+    saved: Sequence[Saved],
+    new: Saved,
+    keep: Mapping[str, int],
+    claims: Collection[str],
+    emptied: Mapping[str, float] = {},
 ) -> list[Saved]:
     """Return the snapshots of one schedule that can be removed under the retention counts in
     `keep`, now that the point `new` is complete.
 
     The newest copy of each of the existing `claims` stays. A point that is dated after `new` also
-    stays, and does not count towards `keep`."""
+    stays, and does not count towards `keep`. So does the last point in which a claim had files
+    before the time that `emptied` has for it."""
     all_points = points(saved)
     counted = [point for point in all_points if point.saved.time <= new.time]
     later = all_points[len(counted) :]
@@ -216,15 +234,27 @@ def expired(
         kept += (best[period] for period in sorted(best, reverse=True)[: keep[name]])
     newest = {part.get("claim"): point for point in counted for part in point.parts}
     kept += (point for claim, point in newest.items() if claim in claims)
+    for claim, time in emptied.items():
+        kept += [point for point in counted if _has_files(point, claim, time)][-1:]
     needed = {new, *(snapshot for point in kept for snapshot in (point.saved, *point.parts))}
+    drafts = {part.get("draft") for part in needed if part.id in new.all("part")}
+    needed.update(snapshot for snapshot in saved if snapshot.id in drafts)
     named = {snapshot for point in all_points for snapshot in (point.saved, *point.parts)}
+    former_drafts = {part.get("draft") for part in named}
     return [
         snapshot
         for snapshot in saved
         if snapshot not in needed
         and (
             snapshot in named
+            or snapshot.id in former_drafts
             or snapshot.get("run") == new.get("run")
             or snapshot.time < new.time - DRAFT_S
         )
     ]
+
+
+def _has_files(point: Point, claim: str, before: float) -> bool:
+    """Return whether the point has files of the claim from before that time."""
+    parts = (part for part in point.parts if part.get("claim") == claim)
+    return any(part.time < before and EMPTY not in part.tags for part in parts)

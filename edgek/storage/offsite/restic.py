@@ -6,18 +6,21 @@ import json
 import os
 import re
 import subprocess
+import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from datetime import datetime
 from pathlib import Path
+from typing import NamedTuple
 
 from edgek.install import packages
 
 UNREAD = 3  # restic's exit code for a snapshot that lacks files
 _LOCK_S = 1800  # after which restic counts a lock that was not renewed as abandoned
 MISSING = "holds no restic repository"
-_ENV = {"PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C"}
+_ENV = {"PATH": packages.PROGRAM_DIRECTORIES, "HOME": "/nonexistent", "LC_ALL": "C", "TZ": "UTC"}
+_PROGRESS = {"RESTIC_PROGRESS_FPS": "1"}  # It overrides --quiet.
 _HIDDEN = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _SSH = (
     "ssh -F/dev/null -oBatchMode=yes -oLogLevel=ERROR -oConnectTimeout=30 -oServerAliveInterval=20"
@@ -77,6 +80,14 @@ class Failure(Exception):
         self.reason = reason
 
 
+class Backup(NamedTuple):
+    """What `restic backup --json` has ended with."""
+
+    code: int
+    summary: bytes
+    errors: bytes
+
+
 class Restic:
     def __init__(self, name: str, argv: list[str], env: dict[str, str], ssh_log: Path) -> None:
         self._name = name
@@ -122,6 +133,32 @@ class Restic:
             raise failure
         self.call("unlock", limit_s=limit_s, unlock=False)  # It removes only abandoned locks.
         return self.call(*args, limit_s=limit_s, stdout=stdout, allowed=allowed, unlock=False)
+
+    def back_up(self, *args: str, show: Callable[[int, int], None]) -> Backup:
+        """Run `restic backup`. About once a second, `show` gets the bytes done and all bytes."""
+        reader, writer = os.pipe()
+        summary = b""
+
+        def read() -> None:
+            """Pass on restic's progress, and keep its summary."""
+            nonlocal summary
+            with open(reader, "rb") as lines:
+                for line in lines:
+                    if line.startswith(b'{"message_type":"summary"'):
+                        summary = line
+                    elif line.startswith(b'{"message_type":"status"'):
+                        status = json.loads(line)
+                        show(status.get("bytes_done", 0), status.get("total_bytes", 0))
+
+        thread = threading.Thread(target=read)
+        thread.start()
+        watched = Restic(self._name, self._argv, self._env | _PROGRESS, self._ssh_log)
+        try:
+            done = watched.call("backup", "--json", *args, stdout=writer, allowed=UNREAD)
+        finally:
+            os.close(writer)
+            thread.join()
+        return Backup(done.returncode, summary, done.stderr)
 
     def _has_lock_of_other_user(self, limit_s: float | None) -> bool:
         """Return whether another user's live process on this host has locked the repository.

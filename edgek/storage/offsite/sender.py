@@ -1,4 +1,4 @@
-"""Starts the worker, and so sends this node's volumes and paths. All failures are EdgekErrors."""
+"""Starts the worker that runs restic. All failures are EdgekErrors."""
 
 from __future__ import annotations
 
@@ -6,32 +6,26 @@ import base64
 import json
 import sys
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Any
-
-import trio
 
 import edgek
 from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
-from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cache.snapshot import Snapshot
 from edgek.classes import asdict, field, frozen
 from edgek.errors import RepositoryMissing, Unavailable
 from edgek.storage import programs
 from edgek.storage.offsite import layout
 from edgek.storage.programs import Send, Source, Start
-from edgek.storage.volumes import room
-from edgek.storage.volumes.volumes import NodeVolumes
 
 LISTING_S = 120.0  # restic 0.18 would try for a quarter of an hour.
-PASSES_AHEAD_MAX = 3
 _START = (
     "import sys; sys.path.append(sys.argv.pop(1)); "
     "from edgek.storage.offsite.worker import main; main()"
 )
+
+Show = Callable[[int, int], Awaitable[None]]  # gets the bytes that are done, and all bytes or 0
 
 
 @frozen
@@ -86,7 +80,7 @@ async def work(
 ) -> bytes:
     """Run `worker.py` with a job, and return its output unless `output` takes that."""
     head = json.dumps({**job, "access": asdict(access)}).encode()
-    argv = ["unshare", "--mount", "--propagation=slave"] if job["do"] == "volume" else []
+    argv = ["unshare", "--mount", "--propagation=slave"] if job["do"] in layout.CONFINED else []
     argv += [sys.executable, "-I", "-S", "-c", _START, str(Path(edgek.__file__).parents[1])]
 
     async def feed(send: Send) -> None:
@@ -104,57 +98,18 @@ async def work(
     return stdout
 
 
-async def send_volume(
-    save: Callable[..., Awaitable[Mapping[str, Any]]],
-    local: NodeVolumes,
-    volume: PersistentVolume,
-    parent: str,
-    limit_s: float,
-) -> str:
-    """Return a snapshot that shows the volume at one moment. `save(source, parent)` is one pass.
+async def watch(start: Start, access: Access, job: Mapping[str, Any], show: Show) -> Any:
+    """Run a job of the worker that answers in JSON, and pass on its progress. Return the answer."""
+    rest = b""
+    answer = None
 
-    restic reads the volume itself. If that was written to meanwhile, a last pass sends the changes
-    while its containers are frozen. Only if that would take too long is a copy made and sent."""
-    source = await local.ensure(volume)
-    copies = local.copies
-    if volume.is_folder():
-        source = Path(await local.as_pods_see(str(source)))
-    freeze = partial(copies.freeze, volume, limit_s)
-    outside_writer = Unavailable(
-        "its files changed while its containers were frozen",
-        hint="stop whatever writes to it outside of its pods",
-    )
-    for _ in range(PASSES_AHEAD_MAX):
-        began = trio.current_time()
-        result = await save(source, parent)
-        local.check_not_rewound(volume)
-        parent = str(result["snapshot"])
-        if not (result["changed"] or result["unstable"]):
-            return parent
-        is_short = trio.current_time() - began <= limit_s / 2
-        if is_short:
-            break
-    if is_short or not await _has_room(local, volume, source):
-        async with freeze():
-            result = await save(source, parent)
-        local.check_not_rewound(volume)
-        if result["changed"]:
-            raise outside_writer
-        return str(result["snapshot"])
-    name = f"offsite-{parent}"
-    async with local.snapshots.temporary(name):
-        copy = await copies.send(volume, volume.node(), name, pause=freeze)
-        if not copy.atomic:
-            raise outside_writer
-        result = await save(await copies.path(name), parent)
-        return str(result["snapshot"])
+    async def take(data: bytes) -> None:
+        """Read the complete lines of the output."""
+        nonlocal rest, answer
+        *lines, rest = (rest + data).split(b"\n")
+        for answer in map(json.loads, lines):
+            if "total_bytes" in answer:
+                await show(answer["done_bytes"], answer["total_bytes"])
 
-
-async def _has_room(local: NodeVolumes, volume: PersistentVolume, source: Path) -> bool:
-    """Return whether the disk has room for a temporary copy of the volume."""
-    with suppress(Unavailable):  # `trashes` keeps the copy from making the disk short of space.
-        home = local.directory_for(volume)
-        data = source / volume.only()
-        await room.require(local, home, data, "copy it", trashes=True)
-        return True
-    return False
+    await work(start, access, job, None, take)
+    return answer

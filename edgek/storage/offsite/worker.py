@@ -10,18 +10,20 @@ import ctypes
 import json
 import os
 import re
+import shutil
 import stat
 import struct
 import sys
 import time
-from collections.abc import Iterator, Sequence
-from itertools import islice
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from edgek.storage.copies import host, listing
 from edgek.storage.copies.wire import Failed
-from edgek.storage.offsite import layout, restic
+from edgek.storage.offsite import layout, restic, set_aside
 from edgek.storage.offsite.restic import Failure, Restic
 
 _AT_FDCWD, _AT_SYMLINK_NOFOLLOW = -100, 0x100
@@ -53,16 +55,20 @@ def main() -> None:
         if text := job.pop("text", ""):  # It is whole, whereas restic would save half a stream.
             os.dup2(os.memfd_create("text"), 0)
             os.pwrite(0, text.encode(), 0)
-        if do == "volume":
-            _confine(job.pop("source"), access)
+        if do == "record":
+            host.confine(**{layout.DATA: job.pop("source"), set_aside.NAME: job.pop("aside")})
+            os.chdir(host.SCRATCH)
+            print(json.dumps({"differs": set_aside.record(**job)}))
+            return
+        if do in layout.CONFINED:
+            _confine(job.pop("source", ""), job.pop("aside"), access)
         elif job["args"][0] == "init" and place.startswith("/") and not os.path.isdir(place):
             raise Failed(f"there is no directory {place}", "mount its disk, or create it")
         with restic.opened(**access) as program:
             if do == "run":
                 program.run(*job["args"], limit_s=job["limit_s"], stdout=1)
             else:
-                back_up = _volume if do == "volume" else _path
-                print(json.dumps(back_up(program, **job)))
+                print(json.dumps(_BACKUPS[do](program, **job)))
     except Failure as error:
         print(error.message, file=sys.stderr)
         sys.exit(layout.NO_REPOSITORY_CODE if error.reason == "Missing" else 1)
@@ -72,12 +78,17 @@ def main() -> None:
         sys.exit(f"{os.fsdecode(error.filename or 'restic')}: {error.strerror}")
 
 
-def _confine(source: str, access: dict[str, Any]) -> None:
-    """Mount the volume, the cache and a local repository in SCRATCH, and point `access` there.
+def _confine(source: str, aside: str, access: dict[str, Any]) -> None:
+    """Mount the volume, the directory `aside`, the cache and a local repository in SCRATCH, and
+    point `access` there.
 
     SCRATCH then holds restic's temporary files in memory, and hides what the host has there.
     """
-    trees = {layout.DATA: source}
+    trees = {layout.DATA: source} if source else {}
+    with suppress(OSError):  # It may exist, be "", or be on a full disk. A pass does without.
+        os.mkdir(aside)
+    if os.path.isdir(aside):
+        trees[set_aside.NAME] = aside
     cache = access["cache"]
     repository = access["repository"]
     if cache:
@@ -96,33 +107,62 @@ def _confine(source: str, access: dict[str, Any]) -> None:
 
 def _volume(program: Restic, args: Sequence[str], had_files: bool, only: str) -> dict[str, Any]:
     """Make one pass over a volume. Say whether a file has `changed` meanwhile, and whether one was
-    `unstable`, which means that it may have changed unnoticed.
+    `unstable`, which means that it may have changed unnoticed. `changed_bytes` is what another pass
+    could save from being set aside.
 
     restic skips a file whose ctime is that in the parent snapshot. Each file that this snapshot may
     not match therefore gets a new ctime, so that the next pass reads it."""
 
-    def walk() -> Iterator[listing.Entry]:
-        """List the files to back up. The directory of a single file is left out, because it changes
-        with its other files."""
-        entries = listing.walk(only=os.fsencode(only))
-        return islice(entries, 1, None) if only else entries
-
+    walk = partial(listing.walk, only=os.fsencode(only))
     listing.write(walk(), _BEFORE)
     has_files = any(not stat.S_ISDIR(entry.mode) for entry in listing.read(_BEFORE))
-    source = f"{layout.DATA}/{only}" if only else layout.DATA
-    snapshot, gone = _save(program, args, source, has_files, had_files)
+    args = [*args, f"--exclude={host.SCRATCH}/{layout.DATA}/{listing.SNAPSHOTS}"]
+    snapshot, gone = _save(program, args, _source(only), has_files, had_files)
     changed = gone
     unstable = False
+    changed_bytes = 0
     doubtful = []
     for old, new in listing.pairs(listing.read(_BEFORE), walk()):
+        if only and new is not None and new.path == listing.ROOT:
+            continue  # The directory of a single file changes with its other files.
         differs = old is None or new is None or not old.is_same_version(new)
         unsure = any(entry is not None and entry.unstable for entry in (old, new))
         changed = changed or differs
         unstable = unstable or unsure
         if new is not None and stat.S_ISREG(new.mode) and (differs or unsure):
             doubtful.append(new.path)
+            changed_bytes += 0 if new.unstable else new.used
     _renew_ctimes(doubtful)  # not during the walk, in which a file's other names would seem changed
-    return {"snapshot": snapshot, "changed": changed, "unstable": unstable}
+    with suppress(OSError):  # `set_aside.record` then fails, since the listing is missing or cut.
+        Path(set_aside.DRAFTED).unlink(missing_ok=True)
+        shutil.copyfile(_BEFORE, set_aside.DRAFTED)
+    return {
+        "snapshot": snapshot,
+        "changed": changed,
+        "unstable": unstable,
+        "changed_bytes": changed_bytes,
+    }
+
+
+def _view(
+    program: Restic, args: Sequence[str], had_files: bool, only: str, draft: str, instant: float
+) -> dict[str, Any]:
+    """Save the instant that `set_aside.record` has kept. `args` make the draft its parent."""
+    os.chdir(set_aside.PLACE)
+    changed = set_aside.build()
+    args = [*args, "--ignore-inode", "--ignore-ctime", f"--tag=draft={draft}"]
+    args.append(time.strftime("--time=%F %T", time.gmtime(instant)))
+    snapshot, gone = _save(program, args, _source(only), set_aside.has_files(), had_files)
+    diff = program.call("diff", "--json", "--quiet=false", "--no-lock", draft, snapshot)
+    if gone or re.search(rb"^error", diff.stderr, re.MULTILINE):
+        raise Failed("restic could not compare the snapshot with its draft", "")
+    set_aside.check(diff.stdout, changed)
+    return {"snapshot": snapshot}
+
+
+def _source(only: str) -> str:
+    """Return the relative path of a volume, or of its single file."""
+    return f"{layout.DATA}/{only}" if only else layout.DATA
 
 
 def _renew_ctimes(paths: Sequence[bytes]) -> None:
@@ -156,14 +196,19 @@ def _save(
     # restic 0.14 reports a file that it sends again after a repair like one that it cannot read.
     for _ in range(1 if "--force" in args else 2):
         began = time.time()
-        done = program.call("backup", "--json", *args, "--", source, allowed=restic.UNREAD)
-        errors = (e for e in done.stderr.splitlines() if e.startswith(b'{"message_type":"error"'))
+        done = program.back_up(*args, "--", source, show=_show)
+        errors = (e for e in done.errors.splitlines() if e.startswith(b'{"message_type":"error"'))
         paths = filter(None, (json.loads(error).get("item") for error in errors))
         path = next((item for item in paths if not _was_replaced(item, began)), "")
         if not path:
-            return _Backup(layout.new_id(done.stdout), lost_files=bool(done.returncode))
+            return _Backup(layout.new_id(done.summary), lost_files=bool(done.code))
     path = path.removeprefix(f"{host.SCRATCH}/{source}/")
     raise Failed(f"{path} cannot be read", "check its disk, and that edgek may read it")
+
+
+def _show(done_bytes: int, total_bytes: int) -> None:
+    """Tell the agent how far restic is."""
+    print(json.dumps({"done_bytes": done_bytes, "total_bytes": total_bytes}), flush=True)
 
 
 def _was_replaced(path: str, since: float) -> bool:
@@ -175,3 +220,10 @@ def _was_replaced(path: str, since: float) -> bool:
         return os.lstat(path).st_ctime >= since and os.access(path, os.R_OK)
     except OSError as error:
         return listing.is_gone(error) and "\ufffd" not in path  # JSON garbles what is not UTF-8.
+
+
+_BACKUPS: dict[str, Callable[..., dict[str, Any]]] = {
+    "volume": _volume,
+    "view": _view,
+    "path": _path,
+}
