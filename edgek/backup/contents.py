@@ -27,6 +27,8 @@ async def contents(context: Context, members: Members) -> list[Document]:
     # There is no await between these reads, so they show one revision.
     kinds = (kind for kind in KINDS.kinds if not kind.volatile)
     docs = [doc for kind in kinds for doc in context.store.list(kind.name).docs]
+    is_saved = images.saved_names(context.cache.snapshot)
+    docs = [doc for doc in docs if doc["kind"] != "Image" or is_saved(doc["spec"]["name"])]
     found_volumes, not_saved = volumes.listing(docs, context.cache.snapshot)
     header = {
         "cluster": cluster_of(context).describe()["cluster"],

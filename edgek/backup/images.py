@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 import trio
 
 from edgek.backup.context import Context, Members
 from edgek.backup.plan import Plan, strings
+from edgek.cache.snapshot import Snapshot
 from edgek.errors import EdgekError, RuntimeUnavailable
-from edgek.images import architectures
+from edgek.images import adopted, architectures
 from edgek.runtime import image_names
 from edgek.storage.programs import Send
 from edgek.store.api import Document
@@ -26,7 +27,8 @@ class Listing(NamedTuple):
 
 async def listing(context: Context, members: Members) -> Listing:
     """Return each imported image with a node that has it, those that no node in reach has, and
-    warnings. An imported name without an Image object is known only to its own node."""
+    warnings. An imported name without an Image object is known only to its own node. An adopted
+    image that nothing needs is left out."""
     me = context.config.node_name
     held = dict[str, Sequence[Document]]()
     warnings = []
@@ -49,10 +51,11 @@ async def listing(context: Context, members: Members) -> Listing:
         for node in sorted(held, key=lambda node: (node != me, node))
         for item in held[node]
     ]
+    is_saved = saved_names(context.cache.snapshot)
     chosen = dict[tuple[str, str], Document]()
     missing = dict[str, Document]()
     shared = _shared(context)
-    for spec in shared:
+    for spec in (spec for spec in shared if is_saved(spec["name"])):
         holder = next((copy["node"] for copy in copies if copy["id"] == spec["id"]), "")
         if holder:
             item = {field: spec[field] for field in ("name", "id", "architecture")}
@@ -62,9 +65,15 @@ async def listing(context: Context, members: Members) -> Listing:
             missing[f"image {spec['name']}: {problem}"] = {"image": spec["name"]}
     published = set(map(_key, shared))
     for copy in copies:
-        if copy.pop("imported") and _key(copy) not in published:
+        if copy.pop("imported") and _key(copy) not in published and is_saved(copy["name"]):
             chosen.setdefault(_key(copy), copy)
     return Listing(list(chosen.values()), missing, sorted(warnings))
+
+
+def saved_names(snapshot: Snapshot) -> Callable[[str], bool]:
+    """Return a function that says whether a backup has the imported image of a name."""
+    needed = adopted.needed(snapshot)
+    return lambda name: name in needed or not name.startswith(image_names.BY_DIGEST)
 
 
 async def wanted(

@@ -93,7 +93,7 @@ async def send_project(context: Context, job: ProjectJob, show: Progress) -> dic
     parts = [Part(_volume(context, name), parent) for name, parent in job.parents.items()]
     limit_s = _limit_s(schedule)
     work = _Work(context, schedule, job.tags, show)
-    freeze = partial(local.copies.freeze_project, job.project, limit_s)
+    freeze = partial(local.freeze_project, job.project, limit_s)
     check = partial(projects.check, job.project, job.versions, context.cache.snapshot)
     async with AsyncExitStack() as stack:
         for name in sorted(job.parents):

@@ -66,7 +66,9 @@ class Parts:
         for source in (source for source in sources if source.project not in versions):
             name = source.tags[0]
             try:
-                self.ids[name] = self.ids.get(name) or done.get(name) or await self._send(source)
+                if name not in done:  # An image may have several names.
+                    done[name] = await self._send(source)
+                self.ids[name] = done[name]
             except EdgekError as error:
                 self.errors[name] = error
 
@@ -92,8 +94,8 @@ class Parts:
         If it has sent only some, the others are tried first. While they still fail, the earlier
         ones stay, so that a lasting fault does not freeze the project again and again."""
         kept = self._last_instant(sources, versions_id)
-        self.ids |= kept
         if len(kept) == len(sources):
+            self.ids |= kept
             return
         tags = f"{self._job.tags},instant={os.urandom(6).hex()},versions={versions_id}"
         job = ProjectJob(self._job.schedule, tags, sources[0].project, versions_id, {})
@@ -102,17 +104,12 @@ class Parts:
             by_node.setdefault(source.item["node"], []).append(source)
         new = dict[str, str]()
         for node, own in by_node.items():
-            new |= await self._send_together(node, job, own, tries_others=not kept)
-            if kept and any(source.tags[0] not in new for source in own):
-                break
-        if len(new) == len(sources) or not kept:
-            self.ids |= new
-            await self._note(list(new.values()))
-            return
-        error = next(self.errors[s.tags[0]] for s in sources if s.tags[0] in self.errors)
-        self.errors |= {s.tags[0]: error for s in sources if s.tags[0] not in kept}
-        for name in kept:
+            if new or own[0].tags[0] not in kept:
+                new |= await self._send_together(node, job, own, tries_others=not kept)
+        self.ids |= new or kept
+        for name in new or kept:
             self.errors.pop(name, None)
+        await self._note(list(new.values()))
 
     async def _send_together(
         self, node: str, job: ProjectJob, sources: Sequence[Source], *, tries_others: bool

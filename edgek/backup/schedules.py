@@ -20,7 +20,15 @@ from attrs import asdict, evolve
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Secret
 from edgek.api.home import HOME
-from edgek.api.kinds.backupschedule import FAILED, NO_FILES, RUN, RUNNING, SUCCEEDED, BackupProgress, BackupSchedule
+from edgek.api.kinds.backupschedule import (
+    FAILED,
+    NO_FILES,
+    RUN,
+    RUNNING,
+    SUCCEEDED,
+    BackupProgress,
+    BackupSchedule,
+)
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.backup import offsite
@@ -30,6 +38,7 @@ from edgek.backup.parts import Parts
 from edgek.backup.run import Run
 from edgek.cache.cache import Cache
 from edgek.controllers.partition.home import may_act
+from edgek.controllers.storage import emptied, losses
 from edgek.errors import EdgekError, RepositoryMissing, Unavailable
 from edgek.storage.offsite import layout, sender
 from edgek.storage.offsite.layout import Saved
@@ -256,7 +265,15 @@ class _Leader:
         )
 
     async def _mark_emptied(self, saved: Sequence[Saved], ids: Collection[str]) -> None:
-        """MARK"""
+        """Note on each claim whose new part is the first without files that it was emptied."""
+        for part, before, point in layout.emptied(saved, ids):
+            namespace, _, name = part.get("claim").partition("/")
+            claim = self._cache.snapshot.get(PersistentVolumeClaim, namespace, name)
+            # A replica, or an earlier attempt, may have noted it already.
+            if claim is None or any(since > before.time for since in _emptied_after(claim)):
+                continue
+            if writes := emptied.report(claim, before.time, part.time, point=point.id):
+                await self._store.commit(writes)
 
     async def _maintain(self, run: Run) -> None:
         """Check the repository, and then remove what has expired."""
@@ -275,9 +292,10 @@ class _Leader:
         warnings = dict.fromkeys((*(f"path {p} {NO_FILES}" for p in empty), *status.warnings))
         time = times.from_epoch(int(new.saved.time))
         await self._report(last_success_time=time, warnings=_listed([*warnings]), facts=facts)
-        claims = (claim.key for claim in self._cache.snapshot.list(PersistentVolumeClaim))
-        names = {f"{key.namespace}/{key.name}" for key in claims}
-        old = layout.expired(saved, new.saved, asdict(spec.keep), names)
+        every = self._cache.snapshot.list(PersistentVolumeClaim)
+        claims = {f"{claim.key.namespace}/{claim.key.name}": claim for claim in every}
+        held = [(name, time) for name, claim in claims.items() for time in _emptied_after(claim)]
+        old = layout.expired(saved, new.saved, asdict(spec.keep), claims, held)
         last = status.last_check_time
         checks = status.checks or 0
         since_s = abs(self._wall() - times.to_epoch(last)) if last else math.inf
@@ -324,6 +342,12 @@ class _Leader:
     def _now(self) -> Any:
         """Return the present time in whole seconds, as a status holds it."""
         return times.from_epoch(int(self._wall()))
+
+
+def _emptied_after(claim: PersistentVolumeClaim) -> list[float]:
+    """Return when the claim last had its files, for each emptying that nobody has dismissed. The
+    times are rounded up, so that the copy which they come from is older."""
+    return [loss.until + 1 for loss in losses.of(claim) if loss.reason == emptied.REASON]
 
 
 def _listed(lines: Sequence[str]) -> tuple[str, ...]:

@@ -89,12 +89,17 @@ class ImageStore:
         return not set(image_names.meanings(reference)).isdisjoint(self._imported.names)
 
     async def list_cluster(self) -> Sequence[dict[str, Any]]:
-        """This host's entries, and those of the images that only other hosts have."""
-        from edgek.images import listing
+        """This host's entries, and those of the images that only other hosts have. One that is
+        named after its digest alone is also `knownAs` what its registry calls it."""
+        from edgek.images import adopted, listing
 
-        local = await self.list()
-        sharing = self._shared()
-        return listing.with_cluster(local, sharing.snapshot, self._node) if sharing else local
+        items = await self.list()
+        if sharing := self._shared():
+            items = listing.with_cluster(items, sharing.snapshot, self._node)
+        names = adopted.true_names(self._snapshot) if self._snapshot else {}
+        for item in (item for item in items if item["name"] in names):
+            item["knownAs"] = names[item["name"]]
+        return items
 
     def _shared(self) -> Sharing | None:
         sharing = self._sharing()
@@ -184,6 +189,8 @@ class ImageStore:
         from edgek.images import listing, point_images
 
         sharing = self._shared()
+        if "@" in reference and self.is_imported(image_names.storable(reference)):
+            reference = image_names.storable(reference)  # as `list_cluster` shows it
         if sharing and (found := listing.named(reference, sharing.snapshot)):
             _refuse_if_used(reference, listing.users(found, sharing.snapshot))
             for shared in found:

@@ -9,6 +9,7 @@ from edgek.api.meta import ObjectKey
 from edgek.backup import schedules
 from edgek.behaviours.registry import settled
 from edgek.controllers.partition.home import home_of
+from edgek.storage.offsite import layout
 from edgek.store.api import Apply
 from tests.simulation.cluster_agent import Alarm
 from tests.simulation.cluster_operators import _admit
@@ -17,19 +18,22 @@ from tests.simulation.cluster_volumes import Store
 from tests.simulation.cluster_world import ClusterWorld
 from tests.simulation.seeds import seeds
 from tests.simulation.storage.tasks import Patched, Tasks
-from tests.support.offsitekit import ONLY_ONE, FakeHosts, Repository, backup_schedule
+from tests.support.offsitekit import ONLY_ONE, FakeHosts, Repository, backup_schedule, bound, web
 
 KEY = ObjectKey("BackupSchedule", "", "nightly")
 
 
 class Site(ClusterWorld):
-    """Each host has one volume. One point is kept, so a wrong removal leaves none."""
+    """A project has two volumes on each host. One point is kept, so a wrong removal leaves none."""
 
     def __init__(self, seed):
         self.repository = repository = Repository({})
         super().__init__(seed, 3)
-        self.net.weather, repository.delay_s = self.fair, lambda: self.rng.uniform(0, 6)
-        repository.volumes = {name: name for name in self.machines}
+        self.net.weather, repository.delay_s = self.fair, lambda: self.rng.uniform(0, 4)
+        repository.volumes = {f"{name}-{n}": name for name in self.machines for n in (1, 2)}
+        repository.docs = [{}, *bound(*repository.volumes)]
+        self.versions = []  # each image, with the first snapshot that can have its data
+        self.update()
         repository.after_forget = self.check_repository
         agent = self.rng.choice(self.agents)
         doc = _admit(agent, backup_schedule(schedule="@every 1m", keep=ONLY_ONE), None, apply=True)
@@ -69,9 +73,22 @@ class Site(ClusterWorld):
 
     def check_repository(self):
         points = self.repository.points()
-        assert any(point.complete and len(point.parts) == 3 for point in points)
+        assert any(point.complete and len(point.parts) == 6 for point in points)
         files = {self.repository.files[part.id] for point in points for part in point.parts}
         assert files == {"consistent"}
+        for point in layout.project_points(self.repository.saved, "default"):
+            assert point.is_one_instant
+            first, _, deployment, *_ = self.repository.files[point.point.id]
+            (version,) = layout.projects_of(first)["default"].workloads
+            assert deployment == web(version.images[0].image)
+            for part in point.parts.values():
+                ran = [image for image, since in self.versions if since <= int(part.id, 16)]
+                assert ran[-1] == version.images[0].image
+
+    def update(self):
+        image = f"web:{len(self.versions)}"
+        self.versions.append((image, len(self.repository.files)))
+        self.repository.docs[0] = web(image)
 
     def recover(self):
         self.heal_links()
@@ -101,7 +118,7 @@ def test_another_host_leads_the_runs_and_says_whose_volume_is_missing():
 
 
 @pytest.mark.slow
-def test_crashes_and_partitions_never_leave_the_repository_without_a_complete_point():
+def test_crashes_and_partitions_and_updates_leave_a_complete_point_and_mix_no_instants():
     for seed in seeds(3):
         with Site(seed) as site:
             for _ in range(12):
@@ -113,6 +130,9 @@ def test_crashes_and_partitions_never_leave_the_repository_without_a_complete_po
                     site.stop(machine, power=site.rng.random() < 0.5)
                 elif site.rng.random() < 0.6:
                     isolate(site, machine.agent)
-                site.net.run(site.rng.uniform(0, 40))
+                site.net.run(site.rng.uniform(0, 20))
+                if site.rng.random() < 0.4:
+                    site.update()
+                site.net.run(site.rng.uniform(0, 20))
                 site.check_repository()
             site.recover()

@@ -4,6 +4,8 @@ import trio
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
+from edgek.api.machinery import times
+from edgek.backup import projects
 from edgek.errors import RepositoryMissing, Unavailable
 from edgek.storage.offsite import layout, restic
 
@@ -53,12 +55,30 @@ def static_claim(path="/srv/app/data", *, project=False, read_only=False, marks=
     ]
 
 
+def web(image):
+    template = {"spec": {"containers": [{"name": "c", "image": image}]}}
+    meta = {"name": "web", "namespace": "default"}
+    return {"kind": "Deployment", "metadata": meta, "spec": {"template": template}}
+
+
+def bound(*claims):
+    """The objects of these claims of a Repository, which make them the project "default"."""
+    docs = []
+    for name in claims:
+        meta = {"name": name, "namespace": "default", "uid": f"uid-{name}"}
+        claim = {"metadata": meta, "spec": {"volumeName": f"pvc-{name}"}}
+        docs.append({"apiVersion": "v1", "kind": "PersistentVolumeClaim", **claim})
+        docs.append({"kind": "PersistentVolume", "metadata": {"name": f"pvc-{name}"}})
+    return docs
+
+
 class Repository:
     """`failing` has an error by command or by source. `volumes` has each claim's node."""
 
     def __init__(self, volumes):
         self.volumes, self.images, self.cluster, self.docs = volumes, [], "one", []
         self.exists, self.saved, self.files, self.failing = False, [], {}, {}
+        self.project_jobs = []
         self.calls, self.jobs, self.delay_s = [], [], lambda: 1
         self.after_forget, self.empty, self.folders = lambda: None, set(), set()
 
@@ -79,7 +99,8 @@ class FakeHosts:
             | ({"folder": f"/srv/{claim}"} if claim in it.folders else {})
             for claim, node in it.volumes.items()
         ]
-        about = {"header": {"cluster": it.cluster}, "volumes": volumes, "images": it.images}
+        header = {"cluster": it.cluster, "created": times.epoch_to_wire(self.wall())}
+        about = {"header": header, "volumes": volumes, "images": it.images}
         return [
             about | {"missing": [], "missingFacts": {}, "warnings": [], "volumeWarnings": []},
             {},
@@ -92,14 +113,14 @@ class FakeHosts:
         if error := self.repository.failing.get(what):
             raise Unavailable(error)
 
-    def _add(self, tags, file):
+    def _add(self, tags, file, host=""):
         it = self.repository
         id_ = f"{len(it.files):08x}"
         it.files[id_] = file
-        it.saved.append(layout.Saved(id_, self.wall(), "", tuple(tags.split(","))))
+        it.saved.append(layout.Saved(id_, self.wall(), host, tuple(tags.split(","))))
         return id_
 
-    async def send(self, node, job):
+    async def send(self, node, job, show):
         self.repository.jobs.append(job)
         self._add(job.tags, "a pass ahead")
         await self._call(job.volume or job.path or "image")
@@ -107,6 +128,27 @@ class FakeHosts:
             raise Unavailable("it is unreachable")
         empty = f",{layout.EMPTY}" * (job.path in self.repository.empty)
         return self._add(job.tags + empty, "consistent")
+
+    async def send_project(self, node, job, show):
+        it = self.repository
+        it.project_jobs.append(job)
+        for volume in job.parents:
+            await show(volume, 1, 2)
+            try:
+                await self._call(volume)
+            except Unavailable as error:
+                raise error.with_facts(volume=volume) from None
+        if not self.reaches(node):
+            raise Unavailable("it is unreachable")
+        projects.check(job.project, job.versions, projects.objects_of(it.docs))
+        ids = {}
+        for volume in job.parents:
+            claim = volume.removeprefix("pvc-")
+            tags = f"{job.tags},volume={volume},claim=default/{claim},origin=uid-{claim}:1"
+            tags += f",{layout.EMPTY}" * (volume in it.empty)
+            draft = self._add(tags, "a pass ahead", node)
+            ids[volume] = self._add(f"{tags},draft={draft}", "consistent", node)
+        return ids
 
     async def put(self, schedule, tags, docs):
         await self._call("point")

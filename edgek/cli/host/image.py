@@ -17,6 +17,7 @@ from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
 from edgek.cli.output.bar import Bar, progress_bar
+from edgek.runtime.image_names import BY_DIGEST
 from edgek.util.humanize import binary_size
 
 PATH = f"{cluster.BASE}/images"
@@ -134,9 +135,15 @@ def ls(form: str) -> None:
         size, imported = binary_size(item["sizeBytes"]), "yes" if item["imported"] else "no"
         away = item.get("unreachable", ())
         nodes = ",".join(f"{n}(unreachable)" if n in away else n for n in item.get("nodes", ()))
-        first = (item["name"] or "<none>", _id(item), size, imported, str(len(item["pods"])))
+        first = (_shown_name(item), _id(item), size, imported, str(len(item["pods"])))
         rows.append((*first, item.get("architecture", ""), nodes or "<none>"))
     output.write(printable(output.table(rows)) if rows[1:] else "This host has no images.\n")
+
+
+def _shown_name(item: dict[str, Any]) -> str:
+    """Return an image's name. Of an adopted one, only its digest may still be known."""
+    name: str = item.get("knownAs") or item["name"].replace(BY_DIGEST, "<none>@")
+    return name or "<none>"
 
 
 image.add_command(click.Command("list", callback=ls.callback, params=ls.params, hidden=True))

@@ -156,6 +156,8 @@ def project_points(saved: Sequence[Saved], namespace: str) -> list[ProjectPoint]
     found = []
     for point in points(saved):
         own = [part for part in point.parts if part.get("claim").partition("/")[0] == namespace]
+        # A retained volume of a deleted claim has no instant, and is no part of the project.
+        own = [part for part in own if part.get("instant")] or own
         is_named = namespace in point.saved.all("project")
         if not (own or is_named):
             continue
@@ -173,15 +175,19 @@ def project_points(saved: Sequence[Saved], namespace: str) -> list[ProjectPoint]
     return found
 
 
-def emptied(saved: Sequence[Saved], ids: Collection[str]) -> list[Saved]:
-    """Return the new parts of these ids that have no files, although their claim's last one had."""
-    parts = (part for point in points(saved) for part in point.parts)
-    last = {part.get("origin").partition(":")[0]: part for part in parts}
+def emptied(saved: Sequence[Saved], ids: Collection[str]) -> list[tuple[Saved, Saved, Saved]]:
+    """Return each new part of these ids that has no files, although its claim's last part had some.
+    That part and its point follow it."""
+    last = {
+        part.get("origin").partition(":")[0]: (part, point.saved)
+        for point in points(saved)
+        for part in point.parts
+    }
     found = []
     for part in (each for each in saved if each.id in ids and EMPTY in each.tags):
-        before = last.get(part.get("origin").partition(":")[0])
-        if part.get("origin") and before and EMPTY not in before.tags:
-            found.append(part)
+        uid = part.get("origin").partition(":")[0]
+        if uid and uid in last and EMPTY not in last[uid][0].tags:
+            found.append((part, *last[uid]))
     return found
 
 
@@ -215,14 +221,14 @@ def expired(
     new: Saved,
     keep: Mapping[str, int],
     claims: Collection[str],
-    emptied: Mapping[str, float] = {},
+    held: Collection[tuple[str, float]] = (),
 ) -> list[Saved]:
     """Return the snapshots of one schedule that can be removed under the retention counts in
     `keep`, now that the point `new` is complete.
 
     The newest copy of each of the existing `claims` stays. A point that is dated after `new` also
-    stays, and does not count towards `keep`. So does the last point in which a claim had files
-    before the time that `emptied` has for it."""
+    stays, and does not count towards `keep`. For each emptied claim and time in `held`, so do the
+    last point with files from before that time, and the last one with files at all."""
     all_points = points(saved)
     counted = [point for point in all_points if point.saved.time <= new.time]
     later = all_points[len(counted) :]
@@ -234,8 +240,9 @@ def expired(
         kept += (best[period] for period in sorted(best, reverse=True)[: keep[name]])
     newest = {part.get("claim"): point for point in counted for part in point.parts}
     kept += (point for claim, point in newest.items() if claim in claims)
-    for claim, time in emptied.items():
-        kept += [point for point in counted if _has_files(point, claim, time)][-1:]
+    for claim, time in held:
+        for before in (time, new.time):
+            kept += [point for point in counted if _has_files(point, claim, before)][-1:]
     needed = {new, *(snapshot for point in kept for snapshot in (point.saved, *point.parts))}
     drafts = {part.get("draft") for part in needed if part.id in new.all("part")}
     needed.update(snapshot for snapshot in saved if snapshot.id in drafts)

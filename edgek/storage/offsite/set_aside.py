@@ -222,7 +222,7 @@ def build() -> set[str]:
         else:
             copy = _copy_of(entry)
             if copy in copied:  # restic would skip it if it had the draft's size and time.
-                entry = entry._replace(mtime_ns=entry.mtime_ns + 1)  # noqa: PLW2901
+                entry = entry._replace(mtime_ns=entry.mtime_ns + 1)
             else:
                 with suppress(FileExistsError):
                     _make_placeholder(copy, entry.size)

@@ -78,6 +78,7 @@ class Sender:
         Unless the schedule's leader `keeps_drafts` as parents, the next run must read all files
         again after some were set aside. So that is then only done for a slow volume."""
         self._check()
+        is_stale = False  # whether a failure has followed the drafts
         async with AsyncExitStack() as stack:
             for part in self._parts:
                 with _blaming(part):
@@ -89,10 +90,11 @@ class Sender:
                     return await self._save_set_aside()
                 except _NotSetAside as error:
                     log.warning("offsite.read_while_frozen error=%s", error)
-                await stack.aclose()
-                for part in self._parts:
-                    part.aside = ""
-                await self._draft()
+                is_stale = True
+        for part in self._parts:
+            part.aside = ""
+        if is_stale:
+            await self._draft()
         if not self._is_done():
             await self._save_frozen()
         return None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -67,6 +67,12 @@ class NodeVolumes(Directories):
         from edgek.storage.volumes.point_room import PointRoom
 
         return PointRoom(self._context, self, self.snapshots, self.points)
+
+    def freeze_project(self, namespace: str, limit_s: float) -> AbstractAsyncContextManager[None]:
+        """Return a context in which all of a project's containers on this node are frozen."""
+        from edgek.storage.copies.freeze import freeze_project
+
+        return freeze_project(self._context, namespace, limit_s)
 
     async def trash(self) -> list[Entry]:
         """List the trash, oldest first. Disks that are missing are left out."""

@@ -6,7 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from types import SimpleNamespace
 
@@ -16,12 +16,13 @@ import trio
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.manifest import load
-from edgek.backup import offsite
-from edgek.backup.context import Job
-from edgek.errors import RepositoryMissing, Unavailable
+from edgek.backup import offsite, projects
+from edgek.backup.context import Job, ProjectJob
+from edgek.errors import Conflict, RepositoryMissing, Unavailable
 from edgek.runtime.exec.nsexec import open_zygote
 from edgek.server.context import Context
 from edgek.storage.offsite import layout, restic, sender
+from edgek.storage.offsite.volumes import Part, Sender
 from edgek.storage.volumes import disks
 from edgek.store.api import Apply, Replace
 from tests.integration.pods.test_copies import Side
@@ -62,16 +63,42 @@ def run(repository, *args, secret=SECRET):
 
 
 class Node:
+    restic_runs_frozen = 0
+    before_freeze = after_thaw = staticmethod(lambda: None)
+
     async def send(self, **job):
         return await offsite.send(
             self.context, Job(**{"schedule": "nightly", "tags": "edgek", **job})
         )
 
+    async def send_project(self, *volumes, versions=""):
+        async def show(*_):
+            pass
+
+        versions = versions or projects.versions_id("default", self.context.cache.snapshot)
+        job = ProjectJob("nightly", "edgek", "default", versions, dict.fromkeys(volumes, ""))
+        return await offsite.send_project(self.context, job, show)
+
+    @contextmanager
+    def held_open(self, path):
+        """Have a process of Podman's user namespace hold the file open, as a database does."""
+        argv = ["nsenter", f"--target={self.pause}", "--user", "cat"]
+        with path.open("r+b") as file, subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=file):
+            yield file
+
+    async def add_volume(self, name):
+        self.rig.claim(name)
+        await self.context.cache.wait_revision(self.rig.store.revision())
+        return await self.volumes.ensure(self.rig.volume(f"pvc-{name}"))
+
     @asynccontextmanager
-    async def freeze(self, _volume, _limit_s):
+    async def freeze(self, _what, _limit_s):
         self.before_freeze()
         self.freezes += 1
+        before = len(list(self.repository.glob("snapshots/*")))
         yield
+        self.restic_runs_frozen += len(list(self.repository.glob("snapshots/*"))) - before
+        self.after_thaw()
 
 
 @pytest.fixture
@@ -95,6 +122,7 @@ async def node(tmp_path, monkeypatch, nursery, repository):
         rig.claim()
         node.source, node.freezes = await side.volumes.ensure(rig.volume()), 0
         side.volumes.copies, side.copies.freeze = side.copies, node.freeze
+        side.volumes.freeze_project, node.repository = node.freeze, repository
         cache = side.volumes._context.cache
         await cache.wait_revision(rig.store.revision())
         node.rig, node.volumes, node.context = rig, side.volumes, Context(
@@ -157,32 +185,122 @@ async def test_a_single_file_is_saved_without_its_neighbours(node, repository):
     assert [line for line in listed if line.startswith("/")] == ["/data", "/data/app.conf"]
 
 
-@pytest.mark.parametrize("room", [True, False])
-async def test_passes_that_stay_long_end_with_a_copy_if_there_is_room(node, room, monkeypatch):
-    sources, node.before_freeze = [], lambda: None
+def described(top):
+    """All that a restore must bring back of each file. A copied file's time is 1 ns later."""
+    found = {}
+    for path in (top, *top.rglob("*")):
+        status = path.lstat()
+        content = os.readlink(path) if path.is_symlink() else path.is_file() and path.read_bytes()
+        extended = (
+            {} if path.is_symlink() else {n: os.getxattr(path, n) for n in os.listxattr(path)}
+        )
+        links = path.is_file() and status.st_nlink
+        times = not path.is_symlink() and (status.st_mtime_ns // 10**9)
+        found[path.relative_to(top)] = status.st_mode, content, extended, links, times
+    return found
+
+
+def own(top):
+    for path in (top, *top.rglob("*")):
+        os.lchown(path, 100998, 100998)
+
+
+async def test_a_project_is_saved_as_it_was_frozen_whatever_follows_the_thaw(
+    node, repository, tmp_path
+):
+    db, uploads = node.source, await node.add_volume("uploads")
+    (uploads / "album").mkdir(mode=0o750)
+    for name in ("album/kept", "edited later", "removed later", "removed", os.fsdecode(b"\xff")):
+        (uploads / name).write_bytes(os.urandom(100))
+    os.setxattr(uploads / "removed later", "user.note", b"mine")
+    (uploads / "link").symlink_to("album/kept")
+    (uploads / "same").hardlink_to(uploads / "album/kept")
+    os.mkfifo(uploads / "pipe")
+    (db / "table").write_bytes(b"0" * (1 << 20))
+    own(db)
+    own(uploads)
+    frozen = {}
+
+    def before_freeze():
+        table.write(b"1")
+        table.flush()
+        os.utime(db / "table", ns=(0, drafted))  # as after a write through a mapping
+        (uploads / "removed").unlink()
+        (uploads / "album").rename(uploads / "renamed")
+        (uploads / os.fsdecode(b"new \xfe")).write_text("new")
+        os.chown(uploads / os.fsdecode(b"new \xfe"), 100998, 100998)
+        frozen.update({"pvc-data": described(db), "pvc-uploads": described(uploads)})
+
+    def after_thaw():
+        table.write(b"2")
+        table.flush()
+        (uploads / "edited later").write_text("too late")
+        (uploads / "removed later").unlink()
+        (uploads / "too late").touch()
+        (uploads / "link").unlink()
+
+    node.before_freeze, node.after_thaw = before_freeze, after_thaw
+    drafted = (db / "table").stat().st_mtime_ns
+    with node.held_open(db / "table") as table:
+        ids = await node.send_project("pvc-data", "pvc-uploads")
+    assert (node.freezes, node.restic_runs_frozen) == (1, 0)
+    for volume, id_ in ids.items():
+        run(repository, "restore", id_, f"--target={tmp_path / volume}")
+        assert described(tmp_path / volume / "data") == frozen[volume]
+    assert (tmp_path / "pvc-data/data/table").stat().st_uid == 999
+    assert not list(db.parent.glob(".edgek/import-*"))
+
+
+async def test_a_quiet_project_is_not_frozen_and_an_emptied_volume_is_saved(node, repository):
     (node.source / "table").write_text("row")
+    await node.add_volume("inbox")
+    await trio.sleep(0.1)  # A file that has just changed counts as being written.
+    ids = await node.send_project("pvc-data", "pvc-inbox")
+    saved = {each.id: each for each in layout.parse(run(repository, "snapshots", "--json"))}
+    assert node.freezes == 0
+    assert [layout.EMPTY in saved[id_].tags for id_ in ids.values()] == [False, True]
 
-    async def save(source, _parent):
-        sources.append((source == node.source, (source / "table").read_text()))
-        return {"snapshot": "1", "changed": not node.freezes, "unstable": True}
 
-    async def require(*_, **__):
-        if not room:
-            raise Unavailable("the disk is full")
+@pytest.mark.parametrize("fault", ["no room", "wrong draft"])
+async def test_restic_reads_a_frozen_project_if_nothing_can_be_set_aside(
+    node, repository, monkeypatch, fault
+):
+    (node.source / "photo").write_text("photo")
+    (node.source / "table").write_text("row")
+    await trio.sleep(0.1)
+    watch = sender.watch
 
-    monkeypatch.setattr(sender.room, "require", require)
-    await sender.send_volume(save, node.volumes, node.rig.volume(), "", 0)
-    assert (sources, node.freezes) == ([(True, "row")] * 3 + [(not room, "row")], 1)
-    assert await node.volumes.copies.list() == []
+    async def with_fault(start, access, job, show):
+        if fault == "no room" and job["do"] == "record":
+            job["spare_bytes"] = 1 << 60
+        elif fault == "wrong draft" and job["do"] == "view":  # restic then reads the placeholder.
+            job["args"] = [a if "--parent" not in a else "--force" for a in job["args"]]
+        return await watch(start, access, job, show)
+
+    monkeypatch.setattr(sender, "watch", with_fault)
+    node.before_freeze = lambda: (node.source / "table").write_text("ROW")
+    with node.held_open(node.source / "table"):
+        (id_,) = (await node.send_project("pvc-data")).values()
+    assert node.restic_runs_frozen == 1
+    dumped = [run(repository, "dump", id_, f"/data/{name}") for name in ("photo", "table")]
+    assert dumped == [b"photo", b"ROW"]
 
 
 async def test_a_writer_that_the_freeze_does_not_stop_fails_the_volume(node):
-    async def save(_source, _parent):
-        return {"snapshot": "1", "changed": True, "unstable": False}
+    async def work(do, _part, **_):
+        if do == "record":
+            raise Unavailable("a file has changed during the freeze")
+        return {"snapshot": "1", "changed": True, "unstable": False, "changed_bytes": 0}
 
-    node.before_freeze = lambda: None
-    with pytest.raises(Unavailable, match="outside of its pods"):
-        await sender.send_volume(save, node.volumes, node.rig.volume(), "", 600)
+    parts, freeze = [Part(node.rig.volume(), "")], partial(node.freeze, None, 600)
+    with pytest.raises(Unavailable, match="outside of its pods") as caught:
+        await Sender(node.volumes, parts, work, freeze, 600).send(keeps_drafts=True)
+    assert caught.value.facts == {"volume": "pvc-data"}
+
+
+async def test_data_is_not_saved_under_other_versions_than_the_objects_have(node):
+    with pytest.raises(Conflict, match="has changed during the backup"):
+        await node.send_project("pvc-data", versions="other")
 
 
 async def test_a_listed_path_is_saved_without_protected_places(node, repository):

@@ -9,6 +9,7 @@ import trio
 from edgek.admission.batch import Batch
 from edgek.api.home import HOME
 from edgek.api.kinds.backupschedule import RUN
+from edgek.api.kinds.persistentvolumeclaim import INBOX
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
 from edgek.backup import repository, schedules
@@ -16,10 +17,20 @@ from edgek.behaviours.registry import explain, settled
 from edgek.cache.cache import Cache
 from edgek.cli.backup.repository import _gaps, _row
 from edgek.config import Config
+from edgek.controllers.storage import emptied, losses
 from edgek.errors import Invalid
-from edgek.store.api import Apply
+from edgek.storage.offsite import layout
+from edgek.store.api import Apply, Replace
 from tests.fakes.store import MemoryStore
-from tests.support.offsitekit import ONLY_ONE, FakeHosts, Repository, backup_schedule, writer
+from tests.support.offsitekit import (
+    ONLY_ONE,
+    FakeHosts,
+    Repository,
+    backup_schedule,
+    bound,
+    web,
+    writer,
+)
 
 KEY, DAY = ObjectKey("BackupSchedule", "", "nightly"), 86400
 
@@ -52,6 +63,11 @@ class World:
 
     def verdict(self):
         return settled(self.cache.snapshot.find(KEY), self.cache.snapshot, self.wall())
+
+    def project(self):
+        """The newest point of the project "default", by its tags and by its first line."""
+        point = layout.project_points(self.repository.saved, "default")[-1]
+        return point, layout.projects_of(self.repository.files[point.point.id][0])["default"]
 
     def complete(self):
         return [point.complete for point in self.repository.points()]
@@ -136,7 +152,7 @@ async def test_only_selected_claims_are_sent_and_an_absent_one_fails_the_run(it)
     volume = {"kind": "PersistentVolume", "metadata": {"name": "pvc-a"}}
     it.repository.docs = [claim("a", save="yes"), claim("b"), claim("c", save="yes"), volume]
     await it.apply(selector={"matchLabels": {"save": "yes"}}, namespaces=["default", "shop"])
-    assert [job.volume for job in it.repository.jobs] == ["pvc-a"]
+    assert [call for call in it.repository.calls if call.startswith("pvc-")] == ["pvc-a"]
     problems = it.cache.snapshot.find(KEY).status.problems
     assert "the namespace shop of spec.namespaces does not exist" in problems
     assert "claim default/c: its volume pvc-c is lost" in problems
@@ -226,3 +242,97 @@ async def test_only_a_new_schedule_saves_folders_unasked(it, is_older):
         await it.apply(run=run)
     assert ("pvc-b" in it.repository.calls) is not is_older
     assert it.cache.snapshot.find(KEY).saves_folders() is not is_older
+
+
+@pytest.fixture
+def project(it):
+    it.repository.volumes = {"a": "n", "b": "n", "c": "far"}
+    it.repository.docs = [web("web:1"), *bound("a", "b", "c")]
+    return it
+
+
+async def test_a_project_is_sent_together_and_its_drafts_are_the_next_parents(project):
+    repository = project.repository
+    await project.apply(keep=ONLY_ONE)
+    await trio.sleep(3 * DAY)
+    assert [list(job.parents) for job in repository.project_jobs[:2]] == [
+        ["pvc-a", "pvc-b"],
+        ["pvc-c"],
+    ]
+    parents = [id_ for job in repository.project_jobs[2:] for id_ in job.parents.values()]
+    assert {repository.files[id_] for id_ in parents} == {"a pass ahead"}
+    assert len(repository.saved) == 1 + 3 + 3, "only the newest drafts stay"
+    point, spec = project.project()
+    assert (point.is_whole, point.is_one_instant, point.spans_hosts()) == (True, True, True)
+    assert [(c.name, c.node) for c in spec.claims] == [("a", "n"), ("b", "n"), ("c", "far")]
+    assert spec.taken_at.timestamp() == int(point.parts["a"].time)
+
+
+@pytest.mark.parametrize("failing", ["b", "c"])
+async def test_a_retry_never_mixes_two_instants_and_freezes_nothing_in_vain(project, failing):
+    repository = project.repository
+    repository.failing[f"pvc-{failing}"] = "it is broken"
+    await project.apply()
+    point, spec = project.project()
+    assert (point.is_whole, len(point.parts), spec.lacks) == (False, 2, (failing,))
+    before = list(repository.saved)
+    await trio.sleep(3600)
+    assert repository.saved == before
+    assert [text.split(" on ")[0] for text in project.cache.snapshot.find(KEY).status.problems] == [
+        f"claim default/{failing}"
+    ]
+    repository.failing.clear()
+    await trio.sleep(schedules.RETRY_S_MAX)
+    point, spec = project.project()
+    assert (point.is_whole, point.is_one_instant, spec.lacks) == (True, True, ())
+    assert not set(point.parts.values()) & set(before)
+
+
+@pytest.mark.parametrize("when", ["before the freeze", "before a retry"])
+async def test_the_objects_have_the_versions_that_ran_at_the_instant(project, when):
+    repository = project.repository
+    if when == "before a retry":
+        repository.failing["point"] = "it is full"
+    await project.apply(wait_s=3.5 if when == "before the freeze" else 20)
+    repository.docs[0], updated_at = web("web:2"), project.wall()
+    repository.failing.clear()
+    await trio.sleep(60)
+    assert project.complete() == [True]
+    point, spec = project.project()
+    assert point.taken_at > updated_at
+    assert web("web:2") in repository.files[point.point.id]
+    assert [image.image for image in spec.workloads[0].images] == ["web:2"]
+
+
+async def test_a_run_shows_its_progress(project):
+    await project.apply(wait_s=2.5)
+    progress = project.cache.snapshot.find(KEY).status.progress
+    assert (progress.source, progress.done_bytes, progress.total_bytes) == ("pvc-a", 1, 2)
+    await trio.sleep(20)
+    assert project.cache.snapshot.find(KEY).status.progress is None
+
+
+@pytest.mark.parametrize("is_inbox", [False, True])
+async def test_an_emptied_claim_keeps_its_preceding_point_until_that_is_dismissed(
+    project, is_inbox
+):
+    key, doc = ObjectKey("PersistentVolumeClaim", "default", "a"), bound("a")[0]
+    del doc["metadata"]["uid"]
+    doc["metadata"]["annotations"] = {INBOX: "true"} if is_inbox else {}
+    await project.store.commit([Apply(key, doc)])
+    await project.apply(keep=ONLY_ONE)
+    full = project.repository.points()[0]
+    project.repository.empty = {"pvc-a"}
+    await trio.sleep(2 * DAY)
+    project.repository.empty = set()  # The application starts anew.
+    await trio.sleep(2 * DAY)
+    claim = project.cache.snapshot.find(key)
+    assert project.verdict().state == "Settled"
+    assert emptied.is_emptied(claim) is not is_inbox
+    assert [loss.point for loss in losses.of(claim)] == ([] if is_inbox else [full.saved.id])
+    assert (full in project.repository.points()) is not is_inbox
+    stored = project.store.get(key)
+    dismissed = {**stored, "metadata": {**stored["metadata"], "annotations": {}}}
+    await project.store.commit([Replace(key, dismissed, base=stored)])
+    await trio.sleep(DAY)
+    assert project.complete() == [True]

@@ -47,6 +47,8 @@ class Restic:
 
     def __init__(self, drive: Drive, repository: Repository) -> None:
         self.drive, self.repository = drive, repository
+        self._drafted: dict[str, set[int]] = {}  # the writes in each draft, by its directory
+        self._aside: dict[str, tuple[set[int], float]] = {}
 
     async def start_as_root(self, argv: Sequence[str]) -> _Session:
         await self.drive.work()
@@ -54,6 +56,8 @@ class Restic:
 
     async def answer(self, job: dict[str, Any]) -> Any:
         """Raises OSError with the worker's message."""
+        if job["do"] == "record":
+            return self._record(job)
         drive, repository, args = self.drive, self.repository, job["args"]
         if repository.is_down:
             raise OSError("the repository does not answer")
@@ -64,6 +68,9 @@ class Restic:
             raise OSError(restic.MISSING)
         if job["do"] == "volume":
             return await self._save(job)
+        if job["do"] == "view":
+            more = [f"--tag=draft={job['draft']}"]
+            return await self._add([*args, *more], job["instant"], *self._aside.pop(job["aside"]))
         match args:
             case ["snapshots", *_]:
                 return [*repository.snapshots.values()]
@@ -89,18 +96,34 @@ class Restic:
         await trio.sleep(rng.uniform(0, rng.choice(COPY_S)))
         await self.drive.work()
 
-    async def _save(self, job: dict[str, Any]) -> Any:
+    def _read(self, job: dict[str, Any]) -> tuple[set[int], float]:
         """A volume is read in one instant, as by the workers that copy."""
-        drive, source = self.drive, self.drive.real(job["source"])
+        source = self.drive.real(job["source"])
         os.stat(source)
-        drive.world.data.check_whole(source, "a backup")
-        at, writes, modified = drive.wall(), read(source), modified_at(source)
+        self.drive.world.data.check_whole(source, "a backup")
+        return read(source), modified_at(source)
+
+    async def _save(self, job: dict[str, Any]) -> Any:
+        """Nothing is frozen here, so a pass counts as unchanged unless it can be set aside."""
+        at, (writes, modified) = self.drive.wall(), self._read(job)
         if job["had_files"] and not writes:
             raise OSError("it has no files, but had some in its last backup")
+        self._drafted[job["aside"]] = writes
+        answer = await self._add(job["args"], at, writes, modified)
+        changed = bool(job["aside"]) and read(self.drive.real(job["source"])) != writes
+        return answer | {"changed": changed, "unstable": False, "changed_bytes": 0}
+
+    def _record(self, job: dict[str, Any]) -> Any:
+        writes, _ = self._aside[job["aside"]] = self._read(job)
+        if not self.drive.free:
+            raise OSError("no space left on device")
+        return {"differs": writes != self._drafted[job["aside"]]}
+
+    async def _add(self, args: list[str], at: float, writes: set[int], modified: float) -> Any:
         await self._transfer()
-        id_ = self.repository.add([*job["args"], *[f"--tag={layout.EMPTY}"] * (not writes)], at)
+        id_ = self.repository.add([*args, *[f"--tag={layout.EMPTY}"] * (not writes)], at)
         fill(self._saved(id_), sorted(writes), modified)
-        return {"snapshot": id_, "changed": False, "unstable": False}
+        return {"snapshot": id_}
 
     async def _restore(self, id_: str, target: str) -> None:
         writes, modified = sorted(read(self._saved(id_))), modified_at(self._saved(id_))
@@ -140,7 +163,9 @@ class _Session:
             return None
         self._has_answered = True
         try:
-            return STDOUT, json.dumps(await self._program.answer(json.loads(self._input))).encode()
+            return STDOUT, json.dumps(
+                await self._program.answer(json.loads(self._input))
+            ).encode() + b"\n"
         except OSError as error:
             self._code = layout.NO_REPOSITORY_CODE if error.args == (restic.MISSING,) else 1
             return STDERR, (error.strerror or str(error)).encode()
