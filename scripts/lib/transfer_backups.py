@@ -7,6 +7,9 @@ a first backup, each round overwrites 1 MB of each large file. Both repositories
           The peer: `restic backup` of the volume's directory, which is not crash-consistent.
   bytes   how much the repository has grown by then
   freeze  the longest gap in the pod's file
+
+Then the volume has 100,000 files of 1 kB instead, and a file of 100 MB that the pod keeps open for
+writing. After one more backup, the measured one follows.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from transfer_volumes import longest_gap, manifest, one_gigabyte, path_of
+from transfer_volumes import BEAT, longest_gap, manifest, one_gigabyte, path_of, small_files
 from transferkit import Bench, Host, Row, run
 
 NAME = "saved"
@@ -53,11 +56,31 @@ def measure(bench: Bench) -> list[Row]:
             (source / "beats").write_text("")
             with bench.watching_agents():
                 rounds.append((*one_run(first, ours, number), *theirs, longest_gap(source)))
+        many = many_files(first, source, ours)
     took, grew, their_took, their_grew, gap = map(statistics.median, zip(*rounds, strict=True))
     return [
         Row("a second backup of 1 GB with 1 % changed, MB", grew, their_grew, "<= 1.2x"),
         Row("  its time, s", took, their_took, "<= 1.5x"),
         Row("  its freeze, s", gap, None, ""),
+        *many,
+    ]
+
+
+def many_files(host: Host, source: Path, repository: Path) -> list[Row]:
+    for file in source.glob("[0-9]"):
+        file.unlink()
+    small_files(source)
+    (source / "table").write_bytes(os.urandom(100_000_000))
+    run("chown", "-R", f"--reference={source}", source)
+    host.edgek("apply", "-f", "-", input=manifest(NAME, f"exec 3<>/data/table; {BEAT}"))
+    host.edgek("rollout", "status", f"deployment/{NAME}")
+    one_run(host, repository, 100)
+    (source / "beats").write_text("")
+    took, grew = one_run(host, repository, 101)
+    return [
+        Row("a second backup of 100,000 files, MB", grew, None, ""),
+        Row("  its time, s", took, None, ""),
+        Row("  its freeze with an open file of 100 MB, s", longest_gap(source), None, "< 3"),
     ]
 
 

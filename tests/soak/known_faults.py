@@ -123,7 +123,7 @@ def restart_retries_failed_tag(violation: Violation, owner: "Owner") -> bool:
 
 
 # Which of the two claims is saved first differs from cluster to cluster.
-@known("no-upload", "back-up restore-backup", "two-folders", tries=10)
+@known("no-upload", "back-up restore-backup", "two-folders", is_mended=True, tries=3)
 def copies_are_from_different_moments(violation: Violation, owner: "Owner") -> bool:
     if "recovered" not in owner.events or "two-folders" not in owner.shape:
         return False

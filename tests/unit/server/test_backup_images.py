@@ -2,8 +2,14 @@
 
 from types import SimpleNamespace
 
+from edgek.api import digests
+from edgek.api.codec import structure_lenient
+from edgek.api.digests import FIRST
 from edgek.backup import images
 from edgek.backup.plan import Plan
+from edgek.cache.index import Index
+from edgek.images import adopted
+from edgek.runtime.image_names import BY_DIGEST
 
 NAME = "docker.io/library/app:1"
 
@@ -23,6 +29,7 @@ def host(**ids):
     docs = {"Node": [{"metadata": {"name": "n1"}}], "Image": []}
     return SimpleNamespace(
         config=SimpleNamespace(node_name="n1"), images=store,
+        cache=SimpleNamespace(snapshot=Index()),
         store=SimpleNamespace(list=lambda kind: SimpleNamespace(docs=docs[kind])),
     )  # fmt: skip
 
@@ -36,3 +43,34 @@ async def test_each_architecture_is_saved_and_restored():
     assert await images.wanted(host(amd64="c"), saved, plan, "shop") == (
         ["b"], [f"another image {NAME}"],
     )  # fmt: skip
+
+
+def adopted_service(name, digest, **marks):
+    template = {"spec": {"containers": [{"name": "c", "image": f"{name}:1"}]}}
+    marks[FIRST] = f"{name}:1={digest}"
+    meta = {"name": name, "namespace": "shop", "annotations": marks}
+    return structure_lenient(
+        {"kind": "Deployment", "metadata": meta, "spec": {"template": template}}
+    )
+
+
+async def test_an_adopted_image_is_saved_only_while_something_needs_it():
+    runs, updated, down, point, gone = (f"sha256:{digit * 64}" for digit in "12345")
+    context = host(amd64="a")
+    objects = context.cache.snapshot
+    objects.put(adopted_service("db", runs))
+    objects.put(digests.taken(adopted_service("web", updated), {"web:1": "sha256:9"}, "n1"))
+    for kind, digest in (("ProjectHistory", down), ("RestorePoint", point)):
+        spec = {"workloads": [{"images": [{"image": "old:1", "digests": [digest]}]}]}
+        meta = {"name": "history", "namespace": "shop"}
+        objects.put(structure_lenient({"kind": kind, "metadata": meta, "spec": spec}))
+    specs = [
+        {"name": BY_DIGEST + digest, "id": "a" if digest != gone else "b", "architecture": "amd64"}
+        for digest in (runs, updated, down, point, gone)
+    ]
+    context.store.list("Image").docs.extend({"spec": spec} for spec in specs)
+    found, missing, _ = await images.listing(context, None)
+    assert [item["name"].removeprefix(BY_DIGEST) for item in found] == [runs, down, point, NAME]
+    assert missing == {}
+    names = adopted.true_names(objects)
+    assert names[BY_DIGEST + updated] == f"docker.io/library/web@{updated}"
