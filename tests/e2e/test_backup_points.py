@@ -48,7 +48,7 @@ def apply(node: Node, version: str, tmp_path: Path) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "compose.yaml").write_text(COMPOSE.replace("diary:1", f"diary:{version}"))
     node.edgek("apply", "-f", str(folder))
-    until(f"version {version} runs", lambda: found(node)[:1] == [version], 180)
+    until(lambda: found(node)[:1], [version], 180)
 
 
 def found(node: Node) -> list[str]:
@@ -89,7 +89,7 @@ def test_a_backup_on_probation_runs_the_new_version_on_data_of_one_instant(tmp_p
         source = f"--repository={copied}/repository", f"--credentials={copied}/credentials"
         restored = bare.run("edgek", "restore", *source)
         assert "during an update of the project diary" in restored.stdout + restored.stderr
-        until("the project runs", lambda: found(bare), 180)
+        until(lambda: len(found(bare)), 3, 180)
         version, rows, uploads = map(int, found(bare))
         assert version == 2
         assert 0 < rows <= uploads <= rows + 1
