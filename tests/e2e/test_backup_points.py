@@ -73,7 +73,11 @@ def test_a_backup_on_probation_runs_the_new_version_on_data_of_one_instant(tmp_p
             "apiVersion": "edgek.dev/v1",
             "kind": "WorkloadPolicy",
             "metadata": {"name": "slow", "namespace": "diary"},
-            "spec": {"rollback": {"probation": "20m", "deadline": "30m", "data": "Restore"}},
+            "spec": {
+                "targets": {"selector": {}},
+                "together": True,
+                "rollback": {"probation": "20m", "deadline": "30m", "data": "Restore"},
+            },
         }
         first.edgek("apply", "-f", "-", input=json.dumps(policy))
         apply(first, "2", tmp_path)

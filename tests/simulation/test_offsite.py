@@ -5,10 +5,13 @@ from random import Random
 
 import pytest
 
+from edgek.api import levels
+from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
 from edgek.backup import schedules
 from edgek.behaviours.registry import settled
 from edgek.controllers.partition.home import home_of
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.storage.offsite import layout
 from edgek.store.api import Apply
 from tests.simulation.cluster_agent import Alarm
@@ -36,6 +39,9 @@ class Site(ClusterWorld):
         self.update()
         repository.after_forget = self.check_repository
         agent = self.rng.choice(self.agents)
+        for member in agent.snapshot.list(Member):  # as `peers/levels.py` does
+            marked = with_annotations(member, {levels.ANNOTATION: str(levels.LEVEL)})
+            agent.commit(*edit(member, marked), who="person")
         doc = _admit(agent, backup_schedule(schedule="@every 1m", keep=ONLY_ONE), None, apply=True)
         agent.commit(Apply(KEY, doc), who="person")
         assert self._within(90, lambda: "forget" in repository.calls)
