@@ -328,9 +328,10 @@ class Cluster:
     def _note_removal(self, view: View) -> None:
         if view.removed_by:
             message = (
-                f"{view.removed_by} says that this host was removed from the cluster, so it starts "
-                "no replacement pods and announces no address. Stop its agent, or rejoin with "
-                "`edgek join --discard TOKEN`"
+                f"{view.removed_by} says that this host was removed from the cluster, so it runs "
+                "no pod with data, starts no replacement pods and announces no address. Its files "
+                "stay. Stop its agent, or rejoin with `edgek join --discard TOKEN`, adding --name "
+                "if another host has its name now"
             )
             self.health.report(STANDING, ok=False, reason="Removed", message=message)
         elif STANDING in self.health.parts:

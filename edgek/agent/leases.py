@@ -14,6 +14,9 @@ No member has a list if the cluster predates fencing, or if its founder was remo
 asked for it. The most senior member then creates one, once every other member has confirmed that it
 has none. This is safe because a lease holder always knows the list that granted its lease.
 
+If a person removes so many voters that no majority is left, as when the founder has died, the node
+that runs `edgek node remove` or `edgek voters set` takes over as the only voter.
+
 If the fencing record cannot be read or written, this node does not vote, starts no fenced pods and
 reports the problem to the health registry. It retries every RETRY_S, because there is no
 notification when a full disk has space again.
@@ -32,10 +35,12 @@ from attrs import asdict
 
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
 from edgek.cache.cache import Cache
 from edgek.config import Config
 from edgek.controllers.ipam.delegation import is_leaving
 from edgek.controllers.partition.voter_warning import advice
+from edgek.controllers.policies import needs_lease
 from edgek.errors import (
     BadRequest,
     EdgekError,
@@ -233,6 +238,7 @@ class Leases:
                 " (if it has no list yet, all other members must be up too)",
             )
         try:
+            await self.replace_removed_voters()
             with trio.move_on_after(CHANGE_S):
                 await fencing.change_voters(ids, lease_s)
         except ValueError as error:
@@ -242,6 +248,52 @@ class Leases:
     def is_voter(self, name: str) -> bool:
         """Return whether the member is a voter in this node's copy of the list."""
         return self._fencing is not None and name in map(self._name, self._fencing.epoch.everybody)
+
+    def removal_hint(self, name: str) -> str:
+        """Say what must come before the removal of a member, or return "" if nothing must."""
+        if self._fencing is None or not self.is_voter(name):
+            return ""
+        view, epoch = self._membership.view, self._fencing.epoch
+        others = {p.node_id for p in view.others() if p.name != name} | {self._trust.node_id}
+        if view.is_live(name) or epoch.is_quorum(others):
+            staying = [each for each in self.voters_known() if each != name]
+            names = " ".join(staying or sorted({*view.live} - {name}))
+            return f"first give the vote to others: edgek voters set {names}"
+        snapshot = self._cache.snapshot
+        if not any(needs_lease(pod, snapshot) for pod in snapshot.list(Pod)):
+            return ""
+        return (
+            "if it is only cut off, a fenced pod could then run twice; make sure that it is "
+            f"switched off, and run: edgek node remove {name} --force"
+        )
+
+    async def replace_removed_voters(self, removed: str = "") -> None:
+        """Become the only voter if the voters that are still members can never be a majority.
+
+        This node must reach most of the members, which are first asked for a newer list. The cache
+        need not show yet that the member `removed` is gone."""
+        fencing = self._fencing
+        members = {m.spec.node_id for m in self._members() if m.metadata.name != removed}
+        others = members.intersection(p.node_id for p in self._membership.view.others())
+        if fencing is None or self._trust.node_id not in members:
+            return
+        if 2 * (len(others) + 1) <= len(members):
+            return
+        if others and self._is_stuck(fencing, members):
+            fencing.meet(others)
+            await trio.sleep(DIAL_S)
+        if self._is_stuck(fencing, members):
+            log.warning("fencing.taken_over voters=%s", ",".join(fencing.epoch.everybody))
+            await fencing.take_over(members)
+            fencing.meet(others)  # Those that answer with an older list are sent this one.
+
+    def _is_stuck(self, fencing: Fencing, members: set[str]) -> bool:
+        """Return whether the members cannot make a majority. A partial store cannot tell, and a
+        voter that still answers counts, since its Member may be on the way."""
+        epoch = fencing.epoch
+        answering = {peer.node_id for peer in self._membership.view.others()}
+        lacks_majority = bool(epoch.number) and not epoch.is_quorum(members | answering)
+        return lacks_majority and not self._cache.snapshot.presence.behind
 
     def statistics(self) -> dict[str, Any] | None:
         """Return the data for `edgek status`, or None if fencing has not been needed."""

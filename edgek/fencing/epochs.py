@@ -16,6 +16,9 @@ The *old* list decides the successor of n by single-decree Paxos, so a minority 
 two proposers cannot decide differently. The task saves promises and acceptances (`Voter.record`)
 to disk before it responds.
 
+There is one exception. If a person has removed so many voters from the cluster that no majority is
+left, a member takes over as the only voter, and grants nothing until the old leases have expired.
+
 Sources: Lamport, "Paxos Made Simple", 2001; Ongaro, "Consensus", 2014, §4.3 (joint consensus).
 """
 
@@ -30,6 +33,7 @@ from edgek.classes import field, frozen
 from edgek.fencing.times import LEASE_S_DEFAULT, LEASE_S_MAX, LEASE_S_MIN, LeaseDurations
 
 VOTERS_MAX = 7  # each renewal contacts all of them; seven tolerate three failures
+TAKEOVER_STEP = 100
 EPOCH_MAX = 2**31 - 1  # the upper half of a fencing token (claim.py)
 
 
@@ -118,6 +122,15 @@ def settled(epoch: Epoch, *, forward: bool = True) -> Epoch:
     if forward:  # accepted only when every older lease is over
         return check(Epoch(number, epoch.joining, lease_s=epoch.lease_s))
     return check(Epoch(number, epoch.voters, (), epoch.lease_s, epoch.longest_s))
+
+
+def taken_over(epoch: Epoch, voter: str, members: Iterable[str]) -> Epoch:
+    """The list of one voter that replaces a list which can never have a majority again.
+
+    No vote decides it. Its number is above any that the removed voters may have decided unheard,
+    and differs for each member, so that one list wins if two of them take over."""
+    number = epoch.number + TAKEOVER_STEP + sorted({voter, *members}).index(voter)
+    return check(Epoch(number, (voter,), (), epoch.lease_s, epoch.longest_s))
 
 
 def check(epoch: Epoch) -> Epoch:

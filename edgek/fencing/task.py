@@ -237,6 +237,14 @@ class Fencing:
                 await self._save()
         self._wake_loops()
 
+    async def take_over(self, members: Iterable[str]) -> None:
+        """Becomes the only voter, in place of removed ones. Raises StoreUnavailable."""
+        async with self._lock:
+            self._voter.take_over(members, self._now())
+            await self._save()
+            self._share_epoch(self._now())
+        self._wake_loops()
+
     def meet(self, members: Iterable[str]) -> None:
         """Asks these members (node ids) for their current voter list. Call it for members that have
         just become live, so that a node learns of a change that it missed."""

@@ -13,11 +13,13 @@ only grants from the same agent run and no later round, so it cannot undo a newe
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import attrs
 from attrs import define
 
 from edgek.fencing import messages as m
-from edgek.fencing.epochs import AcceptorState, Ballot, Epoch, Refusal
+from edgek.fencing.epochs import AcceptorState, Ballot, Epoch, Refusal, taken_over
 from edgek.fencing.messages import Verdict
 from edgek.fencing.record import TOKENS_RESERVED, Record
 
@@ -100,6 +102,11 @@ class Voter:
     def learn(self, epoch: Epoch, now: float) -> bool:
         """Adopts a decided epoch. Returns True if it is new, in which case `record` changed."""
         return self._acceptor.learn(epoch, now)
+
+    def take_over(self, members: Iterable[str], now: float) -> None:
+        """Becomes the only voter, once the leases that removed voters granted have expired."""
+        self._silent_until = now + self.epoch.quiet_s
+        self.learn(taken_over(self.epoch, self.me, members), now)
 
     def _ask(self, ask: m.Ask, now: float) -> m.Response:
         if ask.epoch != self.epoch.number or self.me not in self.epoch.everybody:

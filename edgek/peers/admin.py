@@ -42,7 +42,8 @@ class Voting(Protocol):
 
     async def voters(self) -> dict[str, Any]: ...
     async def set_voters(self, names: Iterable[str], lease_s: float | None) -> dict[str, Any]: ...
-    def is_voter(self, name: str) -> bool: ...
+    def removal_hint(self, name: str) -> str: ...
+    async def replace_removed_voters(self, removed: str) -> None: ...
 
 
 class ClusterAdmin:
@@ -255,17 +256,15 @@ class ClusterAdmin:
     async def remove_node(self, name: str, *, force: bool) -> dict[str, Any]:
         """Removes a node permanently: first its Member, then its Node, each synced. A repeated call
         finishes the removal. Raises NotFound, a store error, or, without `force`, Forbidden for
-        this node or a voter."""
+        this node or a voter that is needed."""
         if name == self._trust.node_name and not force:
             raise Forbidden(
                 f"remove node {name}: a node cannot remove itself",
                 hint="run this on another member, or use --force to remove this node permanently",
             )
-        if self._voting.is_voter(name) and not force:
-            raise Forbidden(
-                f"remove node {name}: it is a fencing voter",
-                hint="first replace it with edgek voters set; a majority of the voters must be up",
-            )
+        hint = "" if force else self._voting.removal_hint(name)
+        if hint:
+            raise Forbidden(f"remove node {name}: it is a fencing voter", hint=hint)
         node_key = ObjectKey(NODE, "", name)
         node = self._store.get(node_key)
         member = self._store.get(ObjectKey(MEMBER, "", name))
@@ -276,6 +275,7 @@ class ClusterAdmin:
             await self._peers.roster.remove(name)
         if node is not None:
             await self._store.commit([Delete(node_key, uid=node["metadata"]["uid"])])
+        await self._voting.replace_removed_voters(name)
         log.info("node.removed node=%s pods=%d", name, len(pods))
         bare = [named for named, owned in pods if not owned]
         return {

@@ -43,12 +43,21 @@ def find(pod: Pod, rivals: Iterable[Pod], snapshot: Snapshot, node: str) -> Obst
 
     `rivals` are other pods on this node whose containers run, or may yet be started.
     """
+    if snapshot.presence.removed and _uses_data(pod):
+        why = "this host was removed from the cluster, so its data may be out of date"
+        return Obstacle(message=why, stop=why, is_urgent=True)
     stop = why_stopped(pod, snapshot, node)
     why = _why_arriving(pod, snapshot, node) or stop
     if why:
         is_urgent = bool(stop) and not _is_planned_stop(pod, snapshot, node)
         return Obstacle(message=why, switching=True, stop=stop, is_urgent=is_urgent)
     return Obstacle(message=_why_blocked(pod, rivals, snapshot, node))
+
+
+def _uses_data(pod: Pod) -> bool:
+    """Return whether the pod has a claim, or is a Compose service with a path of the host."""
+    is_service = COMPOSE_SERVICE in pod.metadata.labels
+    return any(v.persistent_volume_claim or (is_service and v.host_path) for v in pod.spec.volumes)
 
 
 def _is_planned_stop(pod: Pod, snapshot: Snapshot, node: str) -> bool:

@@ -131,6 +131,6 @@ def copies_are_from_different_moments(violation: Violation, owner: "Owner") -> b
     return all(write.acknowledged >= owner.copy_taken - ROUNDING_S for write in affected)
 
 
-@known("removal-refused", "replace-host:node1")
+@known("removal-refused", "replace-host:node1", is_mended=True)
 def only_voter_cannot_be_removed(violation: Violation, _: "Owner") -> bool:
     return "it is a fencing voter" in violation.detail

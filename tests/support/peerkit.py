@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from functools import cached_property
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import attrs
 import trio
@@ -109,7 +110,10 @@ class Host:
     def cluster(self) -> ClusterAdmin:
         return ClusterAdmin(
             self.config, self.trust, self.store, self.members, self.peers,
-            SimpleNamespace(is_voter=self.voters.__contains__),
+            SimpleNamespace(
+                removal_hint=lambda name: "give its vote away" if name in self.voters else "",
+                replace_removed_voters=AsyncMock(),
+            ),
             restart=lambda: self.restarts.append(1), now=lambda: self.clock[0],
         )  # fmt: skip
 

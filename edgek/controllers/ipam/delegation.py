@@ -32,6 +32,7 @@ from collections.abc import Callable, Iterator, Mapping
 from edgek.api.cluster import AddressBlocks, Member, MemberSpec
 from edgek.api.codec import unstructure
 from edgek.api.core import Node, Service
+from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
 from edgek.api.machinery.dualstack import ipv4_of
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.registry import KINDS
@@ -40,7 +41,7 @@ from edgek.classes import define, evolve, field, frozen
 from edgek.config import Config
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.disruptions import disrupt
-from edgek.controllers.runtime.writes import create, edit, revision
+from edgek.controllers.runtime.writes import create, edit, revision, with_annotations
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable
 from edgek.network import blocks
 from edgek.store.api import Allocate, Delete, Replace, Write
@@ -176,7 +177,11 @@ def admission(
     )
     meta = ObjectMeta(name=name, finalizers=(BLOCKS_FINALIZER,))
     member = create(Member(metadata=meta, spec=spec))
-    former = (*_delete_former_pods(snapshot, name), *_take_former_homes(snapshot, name, me.name))
+    former = (
+        *_delete_former_pods(snapshot, name),
+        *_take_former_homes(snapshot, name, me.name),
+        *_mark_former_folders(snapshot, name),
+    )
     return given, (*former, *set_blocks(own, kept), member)
 
 
@@ -195,6 +200,14 @@ def _delete_former_pods(snapshot: Snapshot, name: str) -> Iterator[Write]:
     if snapshot.is_deleted(ObjectKey(Member.KIND, "", name)):
         for pod in snapshot.on_node(name):
             yield from disrupt(pod, "DeletionByPodGC", Delete(pod.key, uid=pod.metadata.uid))
+
+
+def _mark_former_folders(snapshot: Snapshot, name: str) -> Iterator[Write]:
+    """Keep a new host from creating a removed member's folders empty, and starting pods on them."""
+    if snapshot.is_deleted(ObjectKey(Member.KIND, "", name)):
+        for volume in snapshot.indexed(PersistentVolume, "node", name):
+            if volume.is_folder() and volume.claim_uid():
+                yield from edit(volume, with_annotations(volume, {CREATED: "true"}))
 
 
 def refuse_known(snapshot: Snapshot, name: str) -> None:

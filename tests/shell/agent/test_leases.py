@@ -36,6 +36,7 @@ class Net:
         self.nursery, self.path = nursery, path
         self.nodes: dict[str, Node] = {}
         self.removed: set[str] = set()
+        self.pods: list[str] = []
         self.members = [
             Member(
                 metadata=ObjectMeta(name=name),
@@ -65,7 +66,8 @@ class Node:
             node_id=IDS[name], node_name=name, cluster_id=CLUSTER, founder=founder
         )
         snapshot = SimpleNamespace(
-            list=lambda _kind: net.members,
+            list=lambda kind: net.members if kind is Member else net.pods,
+            presence=SimpleNamespace(behind=None),
             find=lambda _key: None,
             is_deleted=lambda key: key.name in net.removed,
         )
@@ -236,6 +238,38 @@ async def test_a_person_changes_the_list_on_any_member(tmp_path):
         assert not said["changing"]
         assert all(net.nodes["n2"].leases.is_voter(n) for n in net.nodes)
         assert not net.nodes["n2"].leases.is_voter("n4")
+
+
+async def test_a_dead_only_voter_is_removed_and_another_takes_over(tmp_path, monkeypatch):
+    monkeypatch.setattr(shell, "DIAL_S", 0.2)
+    monkeypatch.setattr(shell, "needs_lease", lambda *_: True)
+    async with network(tmp_path) as net:
+        for name in ("n1", "n2", "n3"):
+            await net.add(name, founder=name == "n1")
+        for name, node in net.nodes.items():
+            node.sees(*(n for n in net.nodes if n != name))
+        second, third = net.nodes["n2"], net.nodes["n3"]
+        for node in (second, third):
+            assert (await node.leases.voters())["voters"] == ["n1"]
+        assert second.leases.removal_hint("n1").endswith("edgek voters set n2 n3")
+        assert second.leases.removal_hint("n3") == ""
+        del net.nodes["n1"]
+        second.misses("n1")
+        second.sees("n3")
+        assert second.leases.removal_hint("n1") == ""
+        net.pods.append("a fenced pod")
+        assert second.leases.removal_hint("n1").endswith("edgek node remove n1 --force")
+
+        await second.leases.replace_removed_voters()
+        assert second.leases.is_voter("n1"), "it is still a member"
+        second.misses("n3")
+        await second.leases.replace_removed_voters("n1")
+        assert second.leases.is_voter("n1"), "one of two members is no majority"
+        second.sees("n3")
+        await second.leases.replace_removed_voters("n1")
+        assert second.leases.voters_known() == ("n2",)
+        assert second.fencing.status().silent_s > 1, "the dead voter's leases must expire first"
+        await until(third, lambda: third.leases.voters_known() == ("n2",))
 
 
 @pytest.mark.slow

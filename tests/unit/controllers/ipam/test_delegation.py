@@ -233,6 +233,22 @@ def test_a_name_is_admitted_once_and_again_after_its_removal():
     c.admit("b")
 
 
+def test_a_new_host_of_a_removed_name_does_not_create_its_folders():
+    c = Cluster()
+    c.admit("b")
+    marks = {"edgek.dev/node": "b"}
+    claim = {"namespace": "default", "name": "data", "uid": "of-the-claim"}
+    spec = {"hostPath": {"path": "/srv/data", "type": "DirectoryOrCreate"}, "claimRef": claim}
+    spec |= {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}}
+    meta = {"name": "folder", "annotations": marks}
+    key = ObjectKey("PersistentVolume", "", "folder")
+    c.commit(Create(key, {"apiVersion": "v1", "kind": key.kind, "metadata": meta, "spec": spec}))
+    c.remove("b")
+    assert "edgek.dev/created" not in c.snapshot.find(key).metadata.annotations
+    c.admit("b")
+    assert "edgek.dev/created" in c.snapshot.find(key).metadata.annotations
+
+
 def test_a_member_whose_successor_is_removed_gets_another():
     c = Cluster()
     c.admit("b")
