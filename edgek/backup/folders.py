@@ -41,8 +41,8 @@ def target(docs: Iterable[Document], node: str, old: str, moves: Mapping[str, st
         g for n in nodes if isinstance(n, Node) and n.key.name == node for g in n.status.grants
     )
     had = folders.Folders(saved).holding(Path(old))
-    new = Path(_moved(old, moves))
-    tops = map(Path, (_moved(str(had.path) if had else old, moves), *moves.values()))
+    new = Path(moved(old, moves))
+    tops = map(Path, (moved(str(had.path) if had else old, moves), *moves.values()))
     top = next((t for t in tops if new.is_relative_to(t) and folders.is_personal(t)), new)
     is_named = any(map(Path(old).is_relative_to, moves))
     return Target(new, had, top, had.disk if had and not is_named else "")
@@ -64,7 +64,7 @@ def check_moves(moves: Iterable[str], paths: Collection[str]) -> None:
         raise NotFound(f"restore: the backup has no folder to restore in {old}", hint=hint)
 
 
-def _moved(path: str, moves: Mapping[str, str]) -> str:
+def moved(path: str, moves: Mapping[str, str]) -> str:
     """Return the path with its longest prefix in `moves` replaced by the new one."""
     old = max((old for old in moves if Path(path).is_relative_to(old)), key=len, default=None)
     return path if old is None else str(moves[old] / Path(path).relative_to(old))

@@ -13,7 +13,7 @@ from edgek.cache.snapshot import Snapshot
 from edgek.controllers.storage.known_copies import recover_command
 from edgek.store.api import Document
 
-_BINDING = (pvc.BIND_COMPLETED, pvc.BOUND_BY_CONTROLLER, pvc.SELECTED_NODE, pvc.BOUND_CLASS)
+BINDING = (pvc.BIND_COMPLETED, pvc.BOUND_BY_CONTROLLER, pvc.SELECTED_NODE, pvc.BOUND_CLASS)
 _FREE = """-p '{"spec":{"claimRef":{"uid":null}}}'"""
 
 
@@ -43,7 +43,7 @@ async def keep(
             )
         elif await has_files(path):
             claim = _unbound(doc, left)
-            kept = (d for d in docs if _claim_uid(d) != doc["metadata"]["uid"])
+            kept = (d for d in docs if claim_uid(d) != doc["metadata"]["uid"])
             docs = [claim if each is doc else each for each in kept]
             free = ""
             if "volumeName" in claim["spec"]:
@@ -73,7 +73,7 @@ def _unbound(doc: Document, left: PersistentVolume) -> Document:
     """Return the claim without its old binding, and pointed at the folder of the volume `left`.
 
     A project's claim takes its folder by itself. Any other asks for the volume."""
-    marks = {k: v for k, v in doc["metadata"].get("annotations", {}).items() if k not in _BINDING}
+    marks = {k: v for k, v in doc["metadata"].get("annotations", {}).items() if k not in BINDING}
     spec = {**doc["spec"], "volumeName": left.key.name}
     if pvc.FOLDER in marks and spec.get("storageClassName") == pvc.FOLDER_CLASS:
         marks |= {pvc.FOLDER: left.path(), pvc.FOLDER_NODE: left.node()}
@@ -81,7 +81,7 @@ def _unbound(doc: Document, left: PersistentVolume) -> Document:
     return {**doc, "metadata": {**doc["metadata"], "annotations": marks}, "spec": spec}
 
 
-def _claim_uid(doc: Document) -> str | None:
+def claim_uid(doc: Document) -> str | None:
     """Return the uid of a PersistentVolume's claim, or None for any other document."""
     ref = doc["spec"].get("claimRef") if doc["kind"] == PersistentVolume.KIND else None
     return ref.get("uid") if ref else None

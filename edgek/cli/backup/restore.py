@@ -1,38 +1,22 @@
-"""`edgek restore`: checks a backup, sends its keys, images and volumes, and then its objects.
-
-The objects are created last and in one transaction. Until then the host stays empty, so a restore
-that was interrupted can be run again. It continues with what the agent has kept.
-"""
+"""`edgek restore`: reads a backup from a file, a repository or a recovery kit."""
 
 from __future__ import annotations
 
 import hashlib
-import json
 import os
-import sys
-import time
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack
 from dataclasses import replace
-from typing import IO
-from urllib.parse import urlencode
 
 import click
 
 from edgek.cli import options
-from edgek.cli.backup import age, archive, common, repository
+from edgek.cli.backup import age, common, repository, sending
 from edgek.cli.backup.archive import Backup
 from edgek.cli.backup.repository import Repository
 from edgek.cli.client.http import Client
-from edgek.cli.cluster import common as cluster
-from edgek.cli.cluster.join import UNREACHABLE, watching_folder_of
-from edgek.cli.failure import Failure, printable
-from edgek.cli.output import formats as output
+from edgek.cli.failure import Failure
 from edgek.document import Doc
-from edgek.storage.offsite import layout
-from edgek.util.humanize import counted
 
-RESTART_S = 120.0
 CLAIM = "PersistentVolumeClaim"
 
 
@@ -45,6 +29,7 @@ def _moves(_context: click.Context, _option: click.Parameter, words: list[str]) 
 
 @click.command(
     epilog=options.examples("""
+sudo edgek restore --kit edgek-kit-offsite.txt                        start again on a bare host
 edgek restore shelf.age --passphrase-file pass.txt                    on a freshly installed host
 edgek restore shelf.age --passphrase-file pass.txt --namespace shop   into a running cluster
 edgek restore --repository s3:https://HOST/BUCKET --credentials keys/ from an off-site backup
@@ -52,6 +37,14 @@ edgek restore --schedule nightly --point 4be1d07a -n shop --claim db  one claim 
 """)
 )
 @click.argument("path", metavar="[FILE]", required=False)
+@click.option("--kit", metavar="FILE", help="Start again with the kit that `edgek protect` wrote.")
+@click.option(
+    "--surviving",
+    type=click.Choice(["keep", "replace"]),
+    help="With --kit: go on with the folders that are still on this host, or set them aside. "
+    "The default is to keep them if they are newer than the backup.",
+)
+@click.option("-y", "--yes", is_flag=True, help="With --kit: do not ask.")
 @common.passphrase_option
 @repository.source_options
 @click.option("--point", metavar="ID", help="The repository's point in time, if not the newest.")
@@ -73,7 +66,11 @@ edgek restore --schedule nightly --point 4be1d07a -n shop --claim db  one claim 
 @click.option("--dry-run", is_flag=True, help="Show what would be restored, and change nothing.")
 @common.bandwidth_option
 def restore(
+    *,
     path: str | None,
+    kit: str | None,
+    surviving: str | None,
+    yes: bool,
     passphrase_file: str | None,
     point: str | None,
     namespace: str | None,
@@ -84,11 +81,23 @@ def restore(
     bytes_per_s: int,
     **source: str | None,
 ) -> None:
-    """Rebuild a cluster on this empty host from a file of `edgek backup`, or from a repository.
+    """Rebuild a cluster on this empty host from a recovery kit, a backup file or a repository.
 
     The restored volumes are on this host, and other hosts then join it. With --namespace, that
     namespace's missing objects and volumes are added to a running cluster, and nothing is replaced.
     """
+    from edgek.cli.backup import homes  # It is slow to import.
+
+    if kit is not None:
+        from edgek.cli.backup import from_kit
+
+        if (path, passphrase_file, namespace, claim, source["schedule"]) != (None,) * 5:
+            raise click.UsageError("--kit restores the whole site, and names the repository")
+        wishes = from_kit.Wishes(point, moves, surviving, partial, dry_run, yes, bytes_per_s)
+        from_kit.restore(kit, source["repository"], source["credentials"], wishes)
+        return
+    if surviving:
+        raise click.UsageError("--surviving needs --kit")
     if "" in (namespace, claim):
         raise click.UsageError(f"--{'claim' if namespace else 'namespace'} needs a name")
     if claim and not namespace:
@@ -110,8 +119,8 @@ def restore(
             # The header of an age file is random, so it tells the file from all others.
             header = hashlib.sha256(os.pread(file.fileno(), 256, 0)).hexdigest()
             found = replace(found, volumes=[item | {"snapshot": header} for item in found.volumes])
-        found = _only_claim(found, claim) if claim else found
-        plan = _send_objects(found, namespace, {}, moves, dry_run=True)
+        found = _only_claim(found, claim) if claim else homes.with_moved_records(found, moves)
+        plan = sending.send_objects(found, namespace, {}, moves, dry_run=True)
         if moves and "moves" not in plan:
             raise Failure("restore: the agent does not know --folder", "upgrade edgek on its host")
         if claim and f"{CLAIM} {claim}" in plan["kept"]:
@@ -119,16 +128,18 @@ def restore(
             raise Failure(f"the claim {claim} exists, and is left as it is", hint)
         if not dry_run:
             if namespace is None:
-                _send_authority(found)
-            staged, imported = _continue(found, plan, is_off_site)
+                sending.send_authority(found)
+            staged, imported = sending.take_finished(found, plan, is_off_site)
             if path is None:
-                staged |= _fetch_data(found, plan, off_site, unread if partial else None)
+                staged |= sending.fetch_data(found, plan, off_site, unread if partial else None)
             else:
                 with age.decrypting(file, passphrase, path) as plain:
-                    staged |= _send_data(found, plan, plain, bytes_per_s)
+                    staged |= sending.send_data(found, plan, plain, bytes_per_s)
             images = {"images": imported + plan["images"]}
-            plan = _send_objects(found, namespace, staged, moves, dry_run=False) | images
-    _report(found, plan, namespace, unread, dry_run=dry_run)
+            plan = sending.send_objects(found, namespace, staged, moves, dry_run=False) | images
+    sending.report(found, plan, namespace, unread, dry_run=dry_run)
+    if not (dry_run or claim):
+        homes.write_files(found, plan, namespace, moves)
     if unread:
         raise SystemExit(common.PARTIAL)
 
@@ -147,153 +158,3 @@ def _only_claim(found: Backup, name: str) -> Backup:
         hint = f"`edgek volume recover {name}` lists the copies that have some"
         raise Failure(f"the backup of {found.header['created']} has no data of claim {name}", hint)
     return replace(found, objects=objects + claims, missing=[])
-
-
-def _report(
-    found: Backup, plan: Doc, namespace: str | None, unread: list[str], *, dry_run: bool
-) -> None:
-    gaps = [gap for name, gap in common.gaps(found).items() if name in plan["volumes"]]
-    left_out = common.left_out(found, namespace)
-    gaps += (f"in this backup, {place['message']}" for place in left_out)
-    for warning in (*plan["warnings"], *gaps, *common.lacks(found, namespace), *unread):
-        sys.stderr.write(printable(f"Warning: {warning}\n"))
-    lines = [f"{name} exists and is left as it is" for name in plan["kept"]]
-    lines.append(
-        f"{'would restore' if dry_run else 'restored'} {counted(plan['created'], 'object')}, "
-        f"{counted(len(plan['images']), 'image')} and {counted(len(plan['volumes']), 'volume')} "
-        f"of {found.header['created']} on node {plan['node']}"
-        + f", without the data of {counted(len(left_out), 'place')}"
-        * bool(left_out)
-    )
-    lines += [*plan.get("notes", ()), *_access(plan, namespace)]
-    lines += (
-        f"the path {item['path']} of node {item['node']} is left to you: "
-        f"`restic restore {item['snapshot']} --target DIR` fetches it"
-        for item in found.header.get("paths", ())
-        if not namespace or any(place["savedAsPath"] for place in left_out)
-    )
-    if namespace is None and not dry_run:
-        lines.append(
-            "To add the other hosts, run `edgek token create` here and `edgek join` there."
-        )
-    output.write(printable("\n".join(lines) + "\n"))
-
-
-def _access(plan: Doc, namespace: str | None) -> Iterator[str]:
-    if users := plan.get("users"):
-        yield f"These users have access again, even if revoked since the backup: {', '.join(users)}"
-        yield "To revoke one, run `edgek user revoke NAME`."
-    for name, subjects in plan.get("bindings", {}).items():
-        undo = f"edgek delete rolebinding {name} -n {namespace}"
-        yield f"RoleBinding {name} gives {', '.join(subjects)} access again; to end that: {undo}"
-
-
-def _send_objects(
-    found: Backup,
-    namespace: str | None,
-    staged: dict[str, str],
-    moves: dict[str, str],
-    *,
-    dry_run: bool,
-) -> Doc:
-    request = {
-        "namespace": namespace or "",
-        "volumes": dict.fromkeys((v["name"] for v in found.volumes), "") if dry_run else staged,
-        "backups": {item["name"]: item["snapshot"] for item in found.volumes if dry_run},
-        "images": found.images,
-        "moves": moves,
-        "authority": found.authority["certificate"],
-    }
-    lines = (json.dumps(doc).encode() + b"\n" for doc in (request, *found.objects))
-    return _upload("backup/objects" + ("?dryRun=All" if dry_run else ""), lines)
-
-
-def _send_authority(found: Backup) -> None:
-    """Give the host the backup's CA, and wait for the restart of its agent."""
-    with closing(Client()) as client, watching_folder_of(client.path) as wait:
-        if not cluster.post(client, "backup/authority", found.authority)["restarting"]:
-            return
-        deadline = time.monotonic() + RESTART_S
-        client.wait_closed(RESTART_S)
-        while time.monotonic() < deadline:
-            try:
-                cluster.get(client, "cluster")
-                return
-            except Failure as failure:
-                if failure.reason not in UNREACHABLE:
-                    raise
-            wait(1.0)
-    raise Failure(
-        "the agent has not restarted with the backup's keys",
-        "start it (see journalctl -u edgek), and run this command again",
-    )
-
-
-def _continue(found: Backup, plan: Doc, is_off_site: bool) -> tuple[dict[str, str], list[str]]:
-    """Take the volumes and images that an earlier attempt has finished out of the plan, and return
-    them."""
-    begun, staged = plan.get("begun", {}), {}
-    for item in (item for item in found.volumes if item["name"] in begun):
-        what = f"volume {common.volume_name(item)}"
-        if copy := begun[item["name"]]:
-            staged[item["name"]], text = copy, f"{what} is complete from an earlier attempt"
-            del plan["volumes"][item["name"]]
-        else:
-            text = f"continuing {what}" + " (restic before 0.17 begins it again)" * is_off_site
-        sys.stderr.write(printable(f"{text}\n"))
-    imported = [path for path in plan["images"] if path in plan.get("imported", ())]
-    plan["images"] = [path for path in plan["images"] if path not in imported]
-    return staged, imported
-
-
-def _send_data(found: Backup, plan: Doc, plain: IO[bytes], bytes_per_s: int) -> dict[str, str]:
-    """Return the name of the copy that the agent has made of each volume."""
-    images = {item["path"]: item for item in found.images if item["path"] in plan["images"]}
-    volumes = {item["path"]: item for item in found.volumes if item["name"] in plan["volumes"]}
-    staged = {}
-    for path, chunks in archive.streams(plain):
-        if item := images.get(path):
-            what = f"image {item['name']}"
-            data = common.transfer(what, chunks, bytes_per_s, item["sizeBytes"])
-            _upload(f"images?{urlencode({'name': item['name']})}", data)
-        elif item := volumes.get(path):
-            what, name = f"volume {common.volume_name(item)}", item["name"]
-            place = {"volume": name, "backup": item["snapshot"], "directory": plan["volumes"][name]}
-            data = common.transfer(what, chunks, bytes_per_s, item["sizeBytes"])
-            staged[name] = _upload(f"backup/volumes?{urlencode(place)}", data)["copy"]
-    return staged
-
-
-def _fetch_data(
-    found: Backup, plan: Doc, source: Repository, unread: list[str] | None
-) -> dict[str, str]:
-    """As `_send_data`. With `unread`, what cannot be read is noted there and left out."""
-
-    @contextmanager
-    def reading(what: str) -> Iterator[None]:
-        try:
-            yield
-        except Failure as failure:
-            message = f"nothing was restored: {what}: {failure.message}"
-            if failure.reason in UNREACHABLE:  # The agent is gone; the repository may well have it.
-                raise Failure(message, failure.hint) from None
-            if unread is None:
-                hints = failure.hint, "try again or another --point, or add --partial to go without"
-                raise Failure(message, "; ".join(filter(None, hints))) from None
-            unread.append(f"{what} is not restored: {failure.message}")
-
-    staged, wanted, plan["images"] = dict[str, str](), plan["images"], []
-    for item in (item for item in found.volumes if item["name"] in plan["volumes"]):
-        with reading(f"the volume {common.volume_name(item)}"):
-            staged[item["name"]] = source.fetch(item, plan["volumes"][item["name"]])
-    for item in (item for item in found.images if item["path"] in wanted):
-        with reading(what := f"image {item['name']}"):
-            data = source.file(what, item["snapshot"], layout.IMAGE)
-            _upload(f"images?{urlencode({'name': item['name']})}", data)
-            plan["images"].append(item["path"])
-    return staged
-
-
-def _upload(path: str, chunks: Iterator[bytes]) -> Doc:
-    with closing(Client()) as client:
-        return client.upload(f"{cluster.BASE}/{path}", chunks).json()

@@ -10,8 +10,9 @@ import posixpath
 import shlex
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, redirect_stdout
+from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -160,11 +161,13 @@ def plan(
     *,
     needs_bytes: int = 0,
     former_disk: str = "",
+    writes: Callable[[str, str], bool] = lambda name, state: True,
 ) -> Plan:
     """Plan a home at `path`, or without one, at the record's. Raises Failure, and changes nothing.
 
     `docs` are the project's workloads and claims, with host paths as under the record's folder.
-    `former_disk` is the mount point that held that folder, if it is known."""
+    `former_disk` is the mount point that held that folder, if it is known. `writes` chooses among
+    the files, by their names and whether they are "new", the "same" or one that "differs"."""
     from edgek.cli.compose import locating
     from edgek.compose import home_files
     from edgek.install.project_home import Request
@@ -178,9 +181,10 @@ def plan(
     request = Request(path, given.files, data, used, former_disk, record.by_administrator)
     found = _ask(target, "survey", request)
     if found["path"] != path:  # The name of the folder that a link leads to may be another.
-        return plan(
-            target, record, found["path"], docs, needs_bytes=needs_bytes, former_disk=former_disk
-        )
+        again = partial(plan, needs_bytes=needs_bytes, former_disk=former_disk, writes=writes)
+        return again(target, record, found["path"], docs)
+    found["files"] = {name: state for name, state in found["files"].items() if writes(name, state)}
+    request = request._replace(files={name: given.files[name] for name in found["files"]})
     if found["freeBytes"] < needs_bytes + sum(map(len, given.files.values())):
         raise Failure(
             f"{path} on {target.node} has {binary_size(found['freeBytes'])} free, and "

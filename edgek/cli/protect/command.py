@@ -8,13 +8,14 @@ from pathlib import Path
 import click
 
 from edgek.cli import options
+from edgek.cli.backup import site
 from edgek.cli.backup.kit import PASSWORD
 from edgek.cli.client.watching import Deadline
 from edgek.cli.cluster import common as cluster
 from edgek.cli.failure import Failure, printable
 from edgek.cli.output import formats as output
 from edgek.cli.projects import common
-from edgek.cli.protect import kit_file, progress, report, site
+from edgek.cli.protect import kit_file, progress, report
 
 _DRY_RUN = "Nothing was changed (dry run)."
 

@@ -13,9 +13,9 @@ import click
 from edgek.api import project_record
 from edgek.cli import person
 from edgek.cli.backup import kit as kits
+from edgek.cli.backup import site
 from edgek.cli.backup.kit import Kit
 from edgek.cli.failure import Failure, printable
-from edgek.cli.protect import site
 
 
 def path_for(schedule: str, given: str | None) -> Path:
@@ -70,8 +70,9 @@ def _present(path: Path) -> Kit | None:
 
 def _project_folders() -> Iterator[tuple[str, str]]:
     for secret in site.every("Secret", project_record.NAMESPACE):
-        if site.name_of(secret).startswith(project_record.NAME_PREFIX):
+        name = site.name_of(secret)
+        if name.startswith(project_record.NAME_PREFIX):
             with suppress(ValueError):
                 record = project_record.decode(secret.get("data"))
-                if record.folder:
+                if record.folder and project_record.key_of(record.project).name == name:
                     yield record.project, record.folder

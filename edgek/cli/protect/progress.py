@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from typing import NamedTuple
 
+from edgek.cli.backup import site
 from edgek.cli.client.watching import Deadline
 from edgek.cli.failure import INTERRUPTED, Failure
 from edgek.cli.output.live import Live
-from edgek.cli.protect import site
 from edgek.document import Doc
 from edgek.util.humanize import binary_size
 

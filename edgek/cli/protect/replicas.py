@@ -13,9 +13,9 @@ from edgek.api.kinds import replicapolicy
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cache import claims
 from edgek.cache.index import Index
+from edgek.cli.backup import site
 from edgek.cli.client import kinds
 from edgek.cli.failure import Failure
-from edgek.cli.protect import site
 from edgek.controllers.storage import replicas
 from edgek.controllers.storage.space import storage_on
 from edgek.document import Doc
@@ -32,7 +32,7 @@ def plan(places: Sequence[Doc]) -> list[str]:
     if older := levels.lacking(replicapolicy.LEVEL, snapshot.list(Member)):
         message = f"nothing was changed: {older[0]} runs an older version of edgek"
         raise Failure(message, "run: edgek node upgrade")
-    reachable = [host["name"] for host in hosts if host["state"] == "alive"]
+    reachable = [host["name"] for host in hosts if host["state"] in ("alive", "indirect")]
     if len(reachable) < 2:
         how = "bring the other one back" if hosts[1:] else "add one with `edgek node add USER@HOST`"
         message = "nothing was changed: replicas need a second host"

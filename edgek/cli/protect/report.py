@@ -8,9 +8,9 @@ from datetime import datetime
 
 from edgek.api import project_record
 from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.cli.backup import site
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import ago
-from edgek.cli.protect import site
 from edgek.document import Doc
 from edgek.util.humanize import binary_size
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from edgek.cli.backup import repository, restore
+from edgek.cli.backup import repository, sending
 from edgek.cli.backup.archive import Backup
 from edgek.cli.failure import Failure
 from edgek.cli.root import run
@@ -101,7 +101,7 @@ def test_a_restore_names_the_places_that_it_leaves_empty(capsys):
     pods = [writer("/srv/a", "/srv/b", nodeName="n"), writer("/srv/c", namespace="shop")]
     header = {"created": "T", "paths": [{"node": "n", "path": "/srv/b", "snapshot": "5ce1e573"}]}
     plan = {"volumes": {}, "images": [], "kept": [], "warnings": [], "created": 1, "node": "n"}
-    restore._report(Backup(header, {}, pods, [], [], []), plan, "default", [], dry_run=False)
+    sending.report(Backup(header, {}, pods, [], [], []), plan, "default", [], dry_run=False)
     out, err = capsys.readouterr()
     assert "without the data of 2 places" in out
     assert "restic restore 5ce1e573" in out

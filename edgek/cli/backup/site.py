@@ -1,4 +1,4 @@
-"""Reads and writes the objects that `edgek protect` is about."""
+"""Reads and writes the objects that `edgek protect` and `edgek restore --kit` are about."""
 
 from __future__ import annotations
 

@@ -1,0 +1,195 @@
+"""The plan of `edgek restore --kit`. Making it changes nothing, and may raise Failure."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import NamedTuple
+
+from edgek.backup import new_host
+from edgek.backup.new_host import Data
+from edgek.cli.backup import common, homes, sending, survivors
+from edgek.cli.backup.archive import Backup
+from edgek.cli.backup.kit_point import Choice
+from edgek.cli.backup.survivors import Survivor
+from edgek.cli.failure import Failure
+from edgek.cli.output.live import ago
+from edgek.cli.projects import home, local_time
+from edgek.cli.projects.own_files import read_text
+from edgek.document import Doc
+from edgek.storage.layout.on_disk import SPARE_BYTES
+from edgek.util.humanize import binary_size
+
+SCHEDULE = "BackupSchedule"
+
+
+class Plan(NamedTuple):
+    backup: Backup  # as it is to be sent
+    moves: dict[str, str]  # those that concern a folder which is restored
+    homes: list[home.Plan]
+    aside: list[Survivor]
+    lines: list[str]
+
+
+def make(
+    target: home.Target, choice: Choice, moves: Mapping[str, str], surviving: str | None
+) -> Plan:
+    found = homes.with_moved_records(choice.backup, moves)
+    data = new_host.data_of(found.objects, found.volumes, moves)
+    taken_at = datetime.fromisoformat(found.header["created"]).timestamp()
+    present = survivors.find(data)
+    kept = survivors.to_keep(present, taken_at, surviving)
+    aside = [each for each in present if each not in kept]
+    alive = {each.data.project for each in kept if not each.data.is_read_only}
+    stopped = sorted(name for name in alive if _was_edited(found, name))
+    sent = _for_this_host(found, target.node, data, kept, stopped)
+    used_moves = _used(moves, choice.backup, sent)
+    answer = sending.send_objects(sent, None, {}, used_moves, dry_run=True)
+    plans = list(homes.plans(target, sent, data, alive))
+    _check_room([each for each in data if each.volume in answer["volumes"]], answer)
+    lines = [
+        f"This restores the backup {choice.point['id']} of {_time(taken_at)} on {target.node}.",
+        *_project_lines(sent, data, plans, kept, aside, stopped),
+        *_closing_lines(taken_at, has_survivors=bool(alive)),
+    ]
+    paths = tuple(f"{each.data.path()} " for each in aside)  # They will be empty by then.
+    warnings = [*choice.warnings, *(w for w in answer["warnings"] if not w.startswith(paths))]
+    warnings += (f"in this backup, {place['message']}" for place in common.left_out(found))
+    warnings += (*common.gaps(found).values(), *common.lacks(found, None))
+    lines += (f"Warning: {warning}" for warning in warnings)
+    return Plan(sent, used_moves, plans, aside, lines)
+
+
+def _was_edited(found: Backup, project: str) -> bool:
+    """Return whether a surviving Compose or env file is not that of the backup."""
+    record = homes.records(found).get(project)
+    if record is None:
+        return False
+    for name, content in record.files.items():
+        text = read_text(Path(record.folder, name))
+        if text is not None and text != content.decode("utf-8-sig", errors="replace"):
+            return True
+    return False
+
+
+def _for_this_host(
+    found: Backup, node: str, data: Sequence[Data], kept: Sequence[Survivor], stopped: Sequence[str]
+) -> Backup:
+    """Pin the workloads here, and leave out the volumes that survive. The BackupSchedules are left
+    out too, and are created once the data is in place."""
+    former = defaultdict[str, set[str]](set)
+    for each in data:
+        former[each.project].add(each.node)
+    every = {each.node for each in data} or {found.header["node"]}
+    docs = []
+    for doc in (doc for doc in found.objects if doc["kind"] != SCHEDULE):
+        namespace = doc["metadata"].get("namespace", "")
+        changed = new_host.pinned_here(doc, former.get(namespace, every), node)
+        docs.append(new_host.stopped(changed) if namespace in stopped else changed)
+    for survivor in kept:
+        docs = new_host.on_surviving_folder(docs, survivor.data, node)
+    names = {survivor.data.volume for survivor in kept}
+    volumes = [item for item in found.volumes if item["name"] not in names]
+    return replace(found, objects=list(map(dict, docs)), volumes=volumes)
+
+
+def _used(moves: Mapping[str, str], found: Backup, sent: Backup) -> dict[str, str]:
+    """Return the moves that the agent needs. Raises Failure for one that concerns nothing."""
+
+    def paths(backup: Backup) -> list[str]:
+        return [each.folder for each in new_host.data_of(backup.objects, backup.volumes, {})]
+
+    def holds(old: str, folders: Sequence[str]) -> bool:
+        return any(Path(folder).is_relative_to(old) for folder in folders)
+
+    every = sorted({*paths(found), *(each.folder for each in homes.records(found).values())} - {""})
+    for old in (old for old in moves if not holds(old, every)):
+        raise Failure(f"the backup has no folder in {old}", f"it has: {', '.join(every) or 'none'}")
+    return {old: new for old, new in moves.items() if holds(old, paths(sent))}
+
+
+def _check_room(data: Sequence[Data], answer: Doc) -> None:
+    """A folder's files are fetched beside it and then copied, so the largest counts twice."""
+    by_disk = defaultdict[int, list[tuple[str, Data]]](list)
+    for each in (each for each in data if not answer["begun"].get(each.volume)):
+        path = each.folder or answer["volumes"][each.volume]
+        while not os.path.exists(path):
+            path = os.path.dirname(path)
+        by_disk[os.stat(path).st_dev].append((path, each))
+    for places in by_disk.values():
+        fetched = sum(d.size_bytes or 0 for _, d in places if d.volume not in answer["begun"])
+        copied = max((d.size_bytes or 0 for _, d in places if d.folder), default=0)
+        path = places[0][0]
+        free = shutil.disk_usage(path).free
+        if free < fetched + copied + SPARE_BYTES:
+            needed = binary_size(fetched + copied + SPARE_BYTES)
+            raise Failure(
+                f"nothing was changed: the disk of {path} has {binary_size(free)} free, and the "
+                f"restore needs {needed} there",
+                "free some space, or name a larger disk with --folder OLD=NEW",
+            )
+
+
+def _project_lines(
+    found: Backup,
+    data: Sequence[Data],
+    plans: Sequence[home.Plan],
+    kept: Sequence[Survivor],
+    aside: Sequence[Survivor],
+    stopped: Sequence[str],
+) -> Iterator[str]:
+    running = (doc for doc in found.objects if doc["kind"] in ("Deployment", "StatefulSet"))
+    names = {doc["metadata"]["namespace"] for doc in running}
+    names |= {each.project for each in data} | {plan.project for plan in plans}
+    for name in sorted(names - {""}):
+        own = [each for each in data if each.project == name]
+        surviving = {each.data: each for each in kept if each.data in own}
+        lines = [line for plan in plans if plan.project == name for line in plan.lines]
+        for each in own:
+            lines.append(_kept_line(surviving[each]) if each in surviving else _data_line(each))
+            lines += (_aside_line(old) for old in aside if old.data == each)
+        written = [each for each in own if not each.is_read_only]
+        if len({each in surviving for each in written}) > 1:
+            lines.append("Its data is then from two moments, which may not fit each other.")
+        if name in stopped:
+            lines.append("Its files were edited after the backup, so it stays stopped for you.")
+        elif any(each in surviving for each in written):
+            lines.append("It starts with the backup's versions, even if it was updated later.")
+        yield f"{name}:"
+        yield from (f"  {line}" for line in lines or ["It has no data."])
+
+
+def _data_line(data: Data) -> str:
+    size = "" if data.size_bytes is None else f" ({binary_size(data.size_bytes)})"
+    return f"{data.path() or f'The claim {data.claim}'} gets the backup's data{size}."
+
+
+def _facts(survivor: Survivor) -> str:
+    return f"{binary_size(survivor.size_bytes)}, written {_time(survivor.written_at)}"
+
+
+def _kept_line(survivor: Survivor) -> str:
+    path = survivor.data.path()
+    return f"{path} has survived ({_facts(survivor)}) and is kept; else add --surviving replace."
+
+
+def _aside_line(survivor: Survivor) -> str:
+    name = os.path.basename(survivors.aside_name(survivor))
+    return f"  What is there ({_facts(survivor)}) becomes {name}; else add --surviving keep."
+
+
+def _closing_lines(taken_at: float, *, has_survivors: bool) -> Iterator[str]:
+    age = ago(max(0, time.time() - taken_at))
+    except_for = ", except in the folders that are kept" if has_survivors else ""
+    yield f"All that was written since {_time(taken_at)} ({age} ago) is lost{except_for}."
+    yield "If the old hosts still run, switch them off first: both sites would serve and back up."
+
+
+def _time(moment: float) -> str:
+    return local_time.show(datetime.fromtimestamp(moment, UTC))

@@ -1,0 +1,78 @@
+"""Finds the data folders that are still on this host, as when only the system's disk has died."""
+
+from __future__ import annotations
+
+import os
+import stat
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from edgek.backup.new_host import Data
+from edgek.cli.failure import Failure
+from edgek.util.atomic import sync_directory
+
+SMALL_BYTES = 64 << 10  # A smaller difference in size says nothing.
+
+
+class Survivor(NamedTuple):
+    data: Data
+    size_bytes: int
+    written_at: float
+
+    def is_much_smaller(self) -> bool:
+        """A fresh clone of the project, or a first start without data, leaves such a folder."""
+        saved = self.data.size_bytes or 0
+        return self.size_bytes < min(saved / 2, saved - SMALL_BYTES)
+
+
+def find(data: Sequence[Data]) -> list[Survivor]:
+    """Return the folders that have files. Raises OSError."""
+    found = []
+    for each in (each for each in data if each.folder and each.claim):
+        entries = list(_walk(each.path()))
+        times = [entry.st_mtime for entry in entries if not stat.S_ISDIR(entry.st_mode)]
+        if times:
+            found.append(Survivor(each, sum(e.st_blocks * 512 for e in entries), max(times)))
+    return found
+
+
+def _walk(top: str) -> Iterator[os.stat_result]:
+    def fail(error: OSError) -> None:
+        raise error
+
+    if os.path.exists(top):
+        yield os.stat(top)
+    if os.path.isdir(top):
+        for directory, folders, files in os.walk(top, onerror=fail):
+            yield from (os.lstat(f"{directory}/{name}") for name in (*folders, *files))
+
+
+def to_keep(found: Sequence[Survivor], taken_at: float, wish: str | None) -> list[Survivor]:
+    """Return the folders to go on with. If one of a project's was written after the backup, its
+    disk has survived, and the folders beside it belong to the same moment."""
+    if wish:
+        return list(found) if wish == "keep" else []
+    whole = [each for each in found if not each.is_much_smaller()]
+    newer = [each for each in whole if each.written_at > taken_at]
+    alive = {each.data.project for each in newer if not each.data.is_read_only}
+    return [each for each in whole if each in newer or each.data.project in alive]
+
+
+def aside_name(survivor: Survivor) -> str:
+    """Return the path to which a folder is renamed. Raises Failure for a disk's own folder."""
+    path = survivor.data.path()
+    if os.path.ismount(path):
+        hint = "move its files away yourself, or add --surviving keep"
+        raise Failure(f"{path} has files and is a mount point, so it cannot be set aside", hint)
+    stem = f"{path}.before-restore-{time.strftime('%Y-%m-%d')}"
+    names = (stem if number == 1 else f"{stem}-{number}" for number in range(1, 1 << 20))
+    return next(name for name in names if not os.path.lexists(name))
+
+
+def set_aside(survivor: Survivor) -> None:
+    """Raises OSError."""
+    path = Path(survivor.data.path())
+    path.rename(aside_name(survivor))
+    sync_directory(path.parent)

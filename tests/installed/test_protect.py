@@ -1,0 +1,152 @@
+"""`edgek protect` and `edgek restore --kit` with real grants, sudo and sshd. It is one story."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+
+import pytest
+
+from edgek.install import sample
+from tests.installed import cache
+from tests.installed.host import Host, eventually
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(not shutil.which("restic"), reason="needs restic"),
+]
+
+FOLDER = "/home/pi/apps/blog"
+KIT = "/home/pi/edgek-kit-offsite.txt"
+CONTENT = f"cd {FOLDER}/data; stat -c '%n %u:%g %a' *; md5sum *"
+SERVICE = {
+    "image": sample.IMAGE,
+    "init": True,
+    "entrypoint": ["sleep", "9999"],
+    "environment": {"TITLE": "${TITLE}"},
+    "volumes": ["./data:/data", "cache:/cache"],
+}
+
+
+def as_pi(line: str) -> str:
+    return f"runuser -l pi -c {shlex.quote(f'exec 2>&1; {line}')}"
+
+
+def say(host: Host, line: str, code: int = 0) -> str:
+    done = host.attempt(as_pi(line))
+    print(f"pi@{host.name}$ {line}\n{done.stdout}")
+    assert done.returncode == code
+    return done.stdout
+
+
+def install(host: Host, edgek: str = "v/bin/edgek") -> None:
+    host.run(f"{edgek} install; usermod -aG edgek pi")
+
+
+@pytest.fixture(scope="module")
+def hosts(boot):
+    """The project runs on cellar, pinned to it. attic is a member, and has sshd."""
+    base = cache.system()
+    system = cache._cached(
+        "sshd", str(base), lambda into: cache._debian(into, "openssh-server", base=base)
+    )
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(cache, "system", lambda: system)
+        cellar, attic = boot("cellar"), boot("attic")
+    cellar.fetch_wheel()
+    cache.sh("cp", "-a", cellar.path("/root/v"), attic.path("/root/v"))
+    for host in (cellar, attic):
+        host.run("useradd -m pi; echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi")
+        host.run("chmod 700 /home/pi; rm -f /usr/bin/restic")
+        install(host)
+    shutil.copy(shutil.which("restic"), cellar.path("/usr/bin/restic"))
+    attic.run("edgek join -", cellar.run("edgek token create"))
+    key = cellar.run(as_pi("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519 >&-; cat .ssh/*.pub"))
+    attic.run(as_pi("mkdir -m 700 .ssh; cat > .ssh/authorized_keys"), key)
+    cellar.path("/root/image.tar").write_bytes(sample.archive())
+    cellar.run("edgek image import image.tar")
+    project = {"services": {"app": SERVICE}, "volumes": {"cache": {}}}
+    project["x-edgek"] = {"nodeName": "cellar"}
+    files = f"mkdir -p {FOLDER}/data; cd {FOLDER}; cat > compose.yaml; echo TITLE=one > .env"
+    cellar.run(as_pi(files), json.dumps(project))
+    cellar.run(f"cd {FOLDER}/data; echo first > post; chown 33:33 post; chmod 600 post")
+    say(cellar, f"sudo edgek host folder {FOLDER} --keep-owners")
+    say(cellar, f"cd {FOLDER}; edgek compose up -d --wait")
+    say(cellar, f"cd {FOLDER}; edgek compose exec -T app sh -c 'echo warm > /cache/state'")
+    return cellar, attic
+
+
+def test_what_is_missing_is_named_before_anything_changes(hosts):
+    cellar, attic = hosts
+    assert "Nothing is backed up" in say(cellar, "edgek protect")
+    cellar.run("mkdir /mnt/usb")
+    command = "edgek protect --to /mnt/usb/edgek --replicas --yes"
+    assert "on attic, run: sudo apt-get install restic" in say(cellar, command, 1)
+    shutil.copy(shutil.which("restic"), attic.path("/usr/bin/restic"))
+    assert f"--to sftp:pi@{cellar.address}:/mnt/usb/edgek" in say(cellar, command, 1)
+    assert not cellar.exists(KIT)
+    assert not cellar.exists("/mnt/usb/edgek")
+    assert not cellar.get("backupschedules,replicapolicies")["items"]
+
+
+def test_one_command_protects_the_site_and_can_be_repeated(hosts):
+    cellar, attic = hosts
+    attic.run("install -d -o pi /srv/backups")  # as the refusal above advises
+    command = f"edgek protect --to sftp:pi@{attic.address}:/srv/backups --replicas --yes"
+    said = say(cellar, f"sudo {command}")
+    assert attic.run("ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub").split()[1] in said
+    assert "edgek node failover" in said
+    assert "Not protected" not in said
+    assert cellar.run(f"stat -c '%U %a' {KIT}") == "pi 600\n"
+    kit, made = cellar.run(f"cat {KIT}"), cellar.uids("backupschedules,volumereplicas,secrets")
+    report = json.loads(cellar.run(as_pi(f"{command} -o json 2>/dev/null")))
+    (project,) = report["projects"]
+    assert [bool(p["lastBackup"] and p["lastReplica"]) for p in project["places"]] == [True] * 2
+    assert cellar.run(f"cat {KIT}") == kit
+    assert cellar.uids("backupschedules,volumereplicas,secrets") == made
+    assert attic.run("grep -c edgek-backup /home/pi/.ssh/authorized_keys") == "1\n"
+    password = kit.partition("\nRESTIC_PASSWORD: ")[2].split()[0]
+    assert password not in said + cellar.run("journalctl") + attic.run("journalctl")
+
+
+def test_a_bare_host_of_another_name_starts_again(hosts):
+    cellar, attic = hosts
+    before = cellar.run(CONTENT)
+    attic.run(as_pi("cat > kit.txt"), cellar.run(f"cat {KIT}"))
+    cellar.attempt("systemctl poweroff")
+    attic.run("edgek uninstall --purge --yes")
+    assert " install" in attic.attempt("v/bin/edgek restore --kit /home/pi/kit.txt").stderr
+    install(attic)
+    assert "add --yes" in say(attic, "sudo edgek restore --kit kit.txt", 1)
+    assert not attic.exists(FOLDER)
+    say(attic, "sudo edgek restore --kit kit.txt --yes")
+    assert attic.run(CONTENT) == before
+    in_project = f"cd {FOLDER}; edgek compose"
+    assert say(attic, f"{in_project} exec -T app cat /cache/state") == "warm\n"
+    say(attic, f"cd {FOLDER}; sed -i s/one/two/ .env; sed -i s/cellar/attic/ compose.yaml")
+    say(attic, f"{in_project} up -d --wait")
+    assert say(attic, f"{in_project} exec -T app printenv TITLE") == "two\n"
+    attic.settle()
+    assert len({p["cluster"] for p in points(attic)}) == 2
+
+
+def points(host: Host) -> list[dict]:
+    return json.loads(host.run("edgek backup list -o json"))["items"]
+
+
+def test_a_folder_that_survives_the_system_is_kept_with_its_edited_files(hosts):
+    _, attic = hosts
+    attic.run(f"sleep 1; echo later > {FOLDER}/data/newer; sed -i s/two/three/ {FOLDER}/.env")
+    before = attic.run(CONTENT)
+    attic.run("edgek uninstall --purge --yes; useradd other")
+    install(attic)
+    restore = "sudo edgek restore --kit kit.txt --repository /srv/backups --yes"
+    assert f"{FOLDER}/data has survived" in say(attic, restore)
+    assert not attic.get("pods -n blog")["items"]
+    say(attic, f"cd {FOLDER}; edgek compose up -d --wait")
+    assert attic.run(CONTENT) == before
+    said = say(attic, f"cd {FOLDER}; edgek compose exec -T app sh -c 'cat /data/newer; env'")
+    assert {"later", "TITLE=three"} <= {*said.split()}
+    eventually(lambda: len({p["cluster"] for p in points(attic)}) == 3, "the next backup")
+    say(attic, "edgek protect --to /srv/backups --kit new.txt --yes")
