@@ -18,6 +18,11 @@ def login() -> pwd.struct_passwd:
         raise Failure(f"the user id {uid} has no login", "run this as an ordinary user") from None
 
 
+def home() -> str:
+    user = login()
+    return os.path.expanduser("~") if user.pw_uid == os.geteuid() else user.pw_dir
+
+
 def process_options() -> dict[str, Any]:
     """Return the arguments with which `subprocess` runs a program as the person."""
     user = login()

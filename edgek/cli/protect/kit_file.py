@@ -20,7 +20,7 @@ from edgek.cli.failure import Failure, printable
 
 def path_for(schedule: str, given: str | None) -> Path:
     """Without a file's name, it is named after the schedule, by default in the person's home."""
-    path = Path(os.path.abspath(given or person.login().pw_dir))
+    path = Path(os.path.abspath(given or person.home()))
     return path / f"edgek-kit-{schedule}.txt" if given is None or path.is_dir() else path
 
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from edgek.cli.backup import repository, sending
+from edgek.cli.backup import repository, restore, sending
 from edgek.cli.backup.archive import Backup
 from edgek.cli.failure import Failure
 from edgek.cli.root import run
@@ -71,7 +71,7 @@ def test_only_a_damaged_volume_is_left_out_and_on_request(monkeypatch, capsys, p
     found = Backup({"created": "T"}, {}, [], [], volumes, [])
     monkeypatch.setattr(repository.Repository, "read", lambda *_: found)
     monkeypatch.setattr(repository.Repository, "fetch", fetch)
-    monkeypatch.setattr(restore, "_send_objects", send)
+    monkeypatch.setattr(sending, "send_objects", send)
     code = run(["restore", "--schedule=s", "-n", "shop", *["--partial"] * partial])
     assert (code, created) == ((3, [{"good": "copy"}]) if partial and not reason else (1, []))
     assert re.search("the volume shop/bad.*: it is damaged", capsys.readouterr().err)
