@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from edgek.cli.backup import repository, restore, sending
+from edgek.cli.backup import repository, sending
 from edgek.cli.backup.archive import Backup
 from edgek.cli.failure import Failure
 from edgek.cli.root import run
